@@ -1,12 +1,14 @@
 //! Finds each program. It may come from the variables that other Kubernetes test tools use too (`KUBEBUILDER_ASSETS` and
-//! `TEST_ASSET_*`). Otherwise it comes from the cache, and is built if it is missing there.
+//! `TEST_ASSET_*`). Otherwise it comes from the cache, and is installed or built if it is missing there.
 
 use std::path::PathBuf;
 
-use crate::versions::{Family, PROGRAMS, Program, program};
-use crate::{build, cache, versions::Kubernetes};
+use crate::versions::{Apart, Family, PROGRAMS, Program, Sources, UnknownVersion, program};
+use crate::{build, cache, prebuilt};
 
 const FOLDER: &str = "KUBEBUILDER_ASSETS";
+const QUICK_WAY: &str =
+    "To get it in seconds, install micromamba (https://mamba.readthedocs.io), and start again";
 
 /// Why there is no such program.
 #[derive(Debug, thiserror::Error)]
@@ -14,6 +16,15 @@ pub enum Error {
     /// It could not be built.
     #[error(transparent)]
     Build(#[from] build::Error),
+    /// It could not be installed.
+    #[error(transparent)]
+    Install(#[from] prebuilt::Error),
+    /// See [`UnknownVersion`].
+    #[error(transparent)]
+    Version(#[from] UnknownVersion),
+    /// This version only exists prebuilt, and the machine has no installer for it.
+    #[error("Go cannot build this version of {0}. {QUICK_WAY}")]
+    OnlyPrebuilt(&'static str),
     /// A variable names a file that does not exist.
     #[error("{variable} names {}, but there is no such file", file.display())]
     Missing {
@@ -40,20 +51,9 @@ impl Programs {
     /// Finds the programs, and builds missing ones. With the controller manager, this builds kubectl too, because a test may
     /// need it later. Blocks.
     pub(crate) fn find(controller_manager: bool) -> Result<Self, Error> {
-        let wanted = |p: &&Program| {
-            if controller_manager {
-                p.default
-            } else {
-                matches!(p.name, "etcd" | "kube-apiserver")
-            }
-        };
-        let needed: Vec<_> = PROGRAMS
-            .iter()
-            .filter(wanted)
-            .filter(|p| given(p).is_none())
-            .collect();
-        if !needed.is_empty() {
-            build::ensure(&needed)?;
+        let (etcd, apiserver) = (locate("etcd")?, locate("kube-apiserver")?);
+        if let Some(kubectl) = program("kubectl").filter(|p| controller_manager && given(p).is_none()) {
+            cached(kubectl)?;
         }
         let controller_manager = match controller_manager.then(|| locate("kube-controller-manager")) {
             None => None,
@@ -61,24 +61,40 @@ impl Programs {
             Some(found) => Some(found?),
         };
         Ok(Self {
-            etcd: locate("etcd")?,
-            apiserver: locate("kube-apiserver")?,
+            etcd,
+            apiserver,
             controller_manager,
         })
     }
 }
 
-/// Returns the path of a program, and builds it if necessary. Blocks.
+/// Returns the path of a program, and installs or builds it if necessary. Blocks.
 pub fn locate(name: &str) -> Result<PathBuf, Error> {
     let program = program(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
     match given(program) {
         Some((_, file)) if file.exists() => Ok(file),
         Some((variable, file)) => Err(Error::Missing { variable, file }),
-        None => Ok(build::ensure(&[program])?.join(name)),
+        None => cached(program),
     }
 }
 
-/// Builds these programs. Without names, it builds those of a control plane. Returns their folders. It ignores
+fn cached(program: &'static Program) -> Result<PathBuf, Error> {
+    let sources = Sources::of(program)?;
+    if let Some(tool) = &sources.prebuilt
+        && let Some(file) = prebuilt::ensure(tool)?
+    {
+        return Ok(file.with_file_name(program.name));
+    }
+    let kubernetes = sources.built.ok_or(Error::OnlyPrebuilt(program.name))?;
+    let in_conda_forge = sources.prebuilt.is_some() && program.family != Family::Apart(Apart::Promtool);
+    Ok(build::ensure(
+        kubernetes,
+        program,
+        in_conda_forge.then_some(QUICK_WAY),
+    )?)
+}
+
+/// Installs or builds these programs. Without names, it gets those of a control plane. Returns their paths. It ignores
 /// `KUBEBUILDER_ASSETS` and `TEST_ASSET_*`. Blocks.
 pub fn build_programs(names: &[String]) -> Result<Vec<PathBuf>, Error> {
     let programs: Vec<_> = if names.is_empty() {
@@ -87,23 +103,20 @@ pub fn build_programs(names: &[String]) -> Result<Vec<PathBuf>, Error> {
         let known = |name: &String| program(name).ok_or_else(|| Error::Unknown(name.clone()));
         names.iter().map(known).collect::<Result<Vec<_>, _>>()?
     };
-    // Each program that is no part of a control plane has a folder of its own.
-    let (apart, together): (Vec<_>, Vec<_>) = programs
-        .into_iter()
-        .partition(|p| matches!(p.family, Family::Apart(_)));
-    let mut groups = vec![together];
-    groups.extend(apart.into_iter().map(|program| vec![program]));
-    let groups = groups.into_iter().filter(|group| !group.is_empty());
-    groups.map(|group| Ok(build::ensure(&group)?)).collect()
+    programs.into_iter().map(cached).collect()
 }
 
-/// The kubectl to run. If it was not built, this is the one in `PATH`.
+/// The kubectl to run. If it is not in the cache, this is the one in `PATH`.
 pub(crate) fn kubectl() -> PathBuf {
-    let cached = || Some(cache::folder(Kubernetes::chosen().ok()?, Family::Kubernetes)?.join("kubectl"));
+    let in_cache = |kubectl: &Program| {
+        let sources = Sources::of(kubectl).ok()?;
+        Some(match sources.prebuilt.as_deref().and_then(prebuilt::path) {
+            Some(file) => file.with_file_name(kubectl.name),
+            None => cache::folder(sources.built?, kubectl.family)?.join(kubectl.name),
+        })
+    };
     program("kubectl")
-        .and_then(given)
-        .map(|(_, file)| file)
-        .or_else(cached)
+        .and_then(|kubectl| given(kubectl).map(|(_, file)| file).or_else(|| in_cache(kubectl)))
         .filter(|file| file.exists())
         .unwrap_or_else(|| PathBuf::from("kubectl"))
 }
@@ -118,8 +131,12 @@ fn given(program: &Program) -> Option<(String, PathBuf)> {
     let variable = format!("TEST_ASSET_{}", program.name.to_uppercase().replace('-', "_"));
     match value(&variable) {
         Some(file) => Some((variable, file)),
-        // That folder has only the programs of a control plane.
-        None if matches!(program.family, Family::Apart(_)) => None,
-        None => value(FOLDER).map(|folder| (FOLDER.to_owned(), folder.join(program.name))),
+        None if program.family == Family::Apart(Apart::ClientGo) => None,
+        None => {
+            let file = value(FOLDER)?.join(program.name);
+            // The programs of a control plane must fit each other. Others, such as Helm, may come from the cache.
+            let optional = matches!(program.family, Family::Apart(_));
+            (!optional || file.exists()).then(|| (FOLDER.to_owned(), file))
+        }
     }
 }

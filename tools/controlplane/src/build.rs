@@ -10,20 +10,18 @@ use std::time::{Duration, Instant};
 use crate::cache::{self, BuildLock};
 use crate::process::tail;
 use crate::progress::{Progress, say};
-use crate::versions::{Family, Kubernetes, Program, UnknownVersion};
+use crate::versions::{Family, Kubernetes, Program};
 
 /// Why a program could not be built.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// See [`UnknownVersion`].
-    #[error(transparent)]
-    Version(#[from] UnknownVersion),
     /// There is no folder for the built programs.
     #[error("there is no home folder for the built programs. Set {}=DIR", cache::VARIABLE)]
     NoCache,
     /// Programs must be built, but Go is not installed.
     #[error(
         "{missing} must be built once, but there is no `go` on PATH. Do one of these:\n  \
+         - install micromamba (https://mamba.readthedocs.io), which gets the default version in seconds\n  \
          - install Go 1.26 or newer (https://go.dev/dl); the first build takes about 13 minutes on two cores\n  \
          - KUBEBUILDER_ASSETS=DIR, a folder that holds etcd, kube-apiserver and kubectl \
          (kube-controller-manager too, if owner references and deletion of namespaces matter)\n  \
@@ -33,8 +31,8 @@ pub enum Error {
         cache = cache::VARIABLE, folder = folder.display()
     )]
     NoGo {
-        /// The programs that are not in the cache.
-        missing: String,
+        /// The program that is not in the cache.
+        missing: &'static str,
         /// The folder of the cache for these programs.
         folder: PathBuf,
     },
@@ -76,59 +74,58 @@ pub enum Error {
     },
 }
 
-/// Returns the folder of the cache with these programs, and builds missing ones. They must all belong to the same folder.
-/// Blocks, possibly for many minutes.
-pub(crate) fn ensure(programs: &[&'static Program]) -> Result<PathBuf, Error> {
-    let kubernetes = Kubernetes::chosen()?;
-    let family = programs.first().map_or(Family::Kubernetes, |p| p.family);
-    let folder = cache::folder(kubernetes, family).ok_or(Error::NoCache)?;
+/// Returns the path of a program in the cache, and builds it if it is missing. Before a build, it prints `advice`. Blocks,
+/// possibly for many minutes.
+pub(crate) fn ensure(
+    kubernetes: &Kubernetes,
+    program: &'static Program,
+    advice: Option<&str>,
+) -> Result<PathBuf, Error> {
+    let folder = cache::folder(kubernetes, program.family).ok_or(Error::NoCache)?;
     let io = |source| Error::Io {
         folder: folder.clone(),
         source,
     };
-    let missing = || {
-        programs
-            .iter()
-            .copied()
-            .filter(|p| !folder.join(p.name).exists())
-            .collect::<Vec<_>>()
-    };
+    let Program { name, minutes, .. } = *program;
+    let file = folder.join(name);
     // Take no lock if there is nothing to build. So a read-only cache works too.
-    if missing().is_empty() {
-        return Ok(folder);
+    if file.exists() {
+        return Ok(file);
     }
     if !go_is_there() {
-        if let (Family::Apart(_), Some(first)) = (family, missing().first()) {
-            let program = first.name;
-            return Err(Error::NoGoForOne { program, folder });
-        }
-        let missing = missing().iter().map(|p| p.name).collect::<Vec<_>>().join(", ");
-        return Err(Error::NoGo { missing, folder });
+        return Err(match program.family {
+            Family::Apart(_) => Error::NoGoForOne {
+                program: name,
+                folder,
+            },
+            Family::Etcd | Family::Kubernetes => Error::NoGo {
+                missing: name,
+                folder,
+            },
+        });
     }
     let _lock = BuildLock::take(&folder, |pid| {
         say(&format!("waiting for another build (pid {pid})"));
     })
     .map_err(io)?;
     remove_leftovers(&folder).map_err(io)?;
-    // Look again, because the other build may have built them.
-    let missing = missing();
-    let (total, minutes) = (missing.len(), missing.iter().map(|p| p.minutes).sum::<u64>());
-    let names: Vec<_> = missing.iter().map(|p| p.name).collect();
-    if total > 0 {
+    // Look again, because the other build may have built it.
+    if !file.exists() {
         say(&format!(
-            "{} must be built from source, once for this machine. That takes about {minutes} min on two idle cores",
-            names.join(" and ")
+            "{name} must be built from source, once for this machine. That takes about {minutes} min on two idle cores"
         ));
-    }
-    for (index, program) in missing.into_iter().enumerate() {
-        let whose = match family {
-            Family::Apart(_) => String::new(),
-            Family::Etcd | Family::Kubernetes => format!(" for Kubernetes {}", kubernetes.minor),
+        if let Some(advice) = advice {
+            say(advice);
+        }
+        let text = match program.family {
+            Family::Apart(_) => format!("building {name}"),
+            Family::Etcd | Family::Kubernetes => {
+                format!("building {name} for Kubernetes {}", kubernetes.minor)
+            }
         };
-        let text = format!("building {}{whose} ({} of {total})", program.name, index + 1);
         build(kubernetes, program, &folder, Progress::new(text))?;
     }
-    Ok(folder)
+    Ok(file)
 }
 
 /// Deletes what interrupted builds have left. Only the holder of the lock may call this.
@@ -193,6 +190,8 @@ fn build(
         .arg(program.package)
         .current_dir(&source)
         .env("CGO_ENABLED", "0")
+        // The compiler spends less time on collecting garbage, as long as it has memory to spare.
+        .envs([("GOGC", "600"), ("GOMEMLIMIT", "2GiB")])
         // Somebody's go.work may be in a folder above the cache.
         .env("GOWORK", "off")
         .stdin(Stdio::null())

@@ -145,9 +145,14 @@ impl Cluster {
             format!("--service-account-key-file={}", pki("sa.pub")),
             format!("--service-account-signing-key-file={}", pki("sa.key")),
             "--service-cluster-ip-range=10.0.0.0/24".to_owned(),
-            // Otherwise a stop takes a minute, because it waits for open watches, such as those of kube-controller-manager.
-            "--shutdown-watch-termination-grace-period=5s".to_owned(),
         ];
+        match minor_version(&self.spec.apiserver) {
+            // These versions also listen on a fixed port, without authentication.
+            Some(..20) => arguments.push("--insecure-port=0".to_owned()),
+            Some(20..27) => {}
+            // Otherwise a stop takes a minute, because it waits for open watches, such as those of kube-controller-manager.
+            _ => arguments.push("--shutdown-watch-termination-grace-period=5s".to_owned()),
+        }
         if self.spec.controller_manager.is_none() {
             // Without kube-controller-manager, nobody creates the service accounts that this plugin waits for.
             arguments.push("--disable-admission-plugins=ServiceAccount".to_owned());
@@ -277,6 +282,9 @@ impl Cluster {
             format!("--service-account-private-key-file={}", self.path("pki/sa.key")),
             format!("--root-ca-file={}", self.path(pki::AUTHORITY_CERTIFICATE)),
         ];
+        if let Some(..22) = minor_version(program) {
+            arguments.push("--port=0".to_owned());
+        }
         arguments.extend(self.spec.controller_manager_arguments.iter().cloned());
         let process = start("kube-controller-manager", program, &arguments, &self.logs())?;
         let process = self.controller_manager.insert(process);
@@ -313,6 +321,16 @@ fn start(name: &'static str, program: &Path, arguments: &[String], logs: &Path) 
         program: program.to_owned(),
         source,
     })
+}
+
+/// The 34 of a program that calls itself `Kubernetes v1.34.3`.
+fn minor_version(program: &Path) -> Option<u32> {
+    let output = std::process::Command::new(program)
+        .arg("--version")
+        .output()
+        .ok()?;
+    let version = String::from_utf8_lossy(&output.stdout);
+    version.split_once("v1.")?.1.split('.').next()?.parse().ok()
 }
 
 /// A client that never retries. The callers do that.

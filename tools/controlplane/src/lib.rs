@@ -1,5 +1,5 @@
-//! A real Kubernetes control plane for tests: etcd, kube-apiserver and kube-controller-manager. They are built once per machine
-//! from Go modules, start in seconds, and always end with the test run.
+//! A real Kubernetes control plane for tests: etcd, kube-apiserver and kube-controller-manager. They are installed once per
+//! machine, from conda-forge or else from Go modules. They start in seconds, and always end with the test run.
 //!
 //! ```no_run
 //! # async fn a_test() -> Result<(), leasewarden_controlplane::Error> {
@@ -16,10 +16,10 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `USE_EXISTING_CLUSTER=true` | test on the cluster of the current kubeconfig, in new namespaces, and start nothing |
-//! | `KUBEBUILDER_ASSETS=DIR` | use the programs in this folder. Only kube-controller-manager may be missing |
+//! | `KUBEBUILDER_ASSETS=DIR` | use the programs in this folder. kube-controller-manager and Helm may be missing |
 //! | `TEST_ASSET_KUBE_APISERVER=FILE`, `TEST_ASSET_ETCD`, `TEST_ASSET_KUBECTL` | use this file for one program |
-//! | `LEASEWARDEN_KUBERNETES=1.36` | use another Kubernetes version than the default |
-//! | `LEASEWARDEN_CACHE=DIR` | keep the built programs in this folder. The default is `~/.cache/leasewarden` |
+//! | `LEASEWARDEN_KUBERNETES=1.37` | use another Kubernetes version than the default |
+//! | `LEASEWARDEN_CACHE=DIR` | keep the programs in this folder. The default is `~/.cache/leasewarden` |
 //! | `LEASEWARDEN_TEST_KUBECONFIG=FILE` | use a control plane that is already running. `controlplane run` sets this |
 //! | `LEASEWARDEN_CONTROLPLANE_BIN=FILE` | use this `controlplane` program, if the right one is not found |
 //!
@@ -41,6 +41,7 @@ mod monitoring;
 mod namespace;
 mod pki;
 mod ports;
+mod prebuilt;
 mod process;
 mod progress;
 mod protocol;
@@ -61,5 +62,7 @@ pub use kubeconfig::Error as KubeconfigError;
 pub use monitoring::{Error as MonitoringError, monitoring_crds};
 pub use namespace::TestNamespace;
 pub use pki::Error as CertificateError;
+pub use ports::free as free_port;
+pub use prebuilt::Error as InstallError;
 pub use supervisor::Error as SupervisorError;
 pub use versions::UnknownVersion;

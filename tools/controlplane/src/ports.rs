@@ -7,7 +7,7 @@ const FIRST: u16 = 15_000;
 const COUNT: u16 = 15_000;
 
 /// Returns a port that is free now. Another process may take it before you use it.
-pub(crate) fn free() -> std::io::Result<u16> {
+pub fn free() -> std::io::Result<u16> {
     let mut last = None;
     for _ in 0..100 {
         // Random, so that control planes that start at the same time seldom try the same port.

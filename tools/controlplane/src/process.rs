@@ -37,7 +37,7 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output);
-        for name in ["PATH", "HOME", "TMPDIR", "TZ"] {
+        for name in ["GOGC", "PATH", "HOME", "TMPDIR", "TZ"] {
             if let Some(value) = std::env::var_os(name) {
                 command.env(name, value);
             }

@@ -1,4 +1,4 @@
-//! Shows the progress of a build: which program it is, how many there are, and how long it has taken. On a terminal, this is
+//! Shows the progress of a build: which program it is, and how long it has taken. On a terminal, this is
 //! one line that is updated. In the log of a CI run, it is a line now and then. It does not use `eprintln!`, because tests
 //! capture that, and a build of some minutes would look as if it hung.
 

@@ -1,5 +1,4 @@
-//! The list of programs and Kubernetes versions. To add one, add it to [`PROGRAMS`] or [`KUBERNETES`]. [`build`](crate::build)
-//! builds them.
+//! The list of programs and Kubernetes versions. To add one, add it to [`PROGRAMS`], [`PREBUILT`] or [`KUBERNETES`].
 
 use sha2::{Digest, Sha256};
 
@@ -185,7 +184,7 @@ const PROMTOOL: Module = Module {
     sources: &[],
 };
 
-/// A Kubernetes version that tests can run on.
+/// A Kubernetes version that Go builds.
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
     /// The value of [`VARIABLE`] that selects it.
@@ -195,7 +194,10 @@ pub(crate) struct Kubernetes {
     module: Module,
 }
 
-/// The default version comes first.
+/// The versions that `hack/tools.sh` installs: the default, the oldest for the operator, and the oldest for the library.
+const PREBUILT: [&str; 3] = ["1.34.3", "1.32.3", "1.18.8"];
+
+/// The first one is the default on a machine that cannot install [`PREBUILT`].
 pub(crate) const KUBERNETES: &[Kubernetes] = &[
     Kubernetes {
         minor: "1.37",
@@ -224,30 +226,61 @@ pub(crate) const VARIABLE: &str = "LEASEWARDEN_KUBERNETES";
 
 /// There is no such version to select.
 #[derive(Debug, thiserror::Error)]
-#[error("{VARIABLE}={asked:?}: choose one of: {}", KUBERNETES.iter().map(|k| k.minor).collect::<Vec<_>>().join(", "))]
+#[error(
+    "{VARIABLE}={asked:?}: choose one of {} (prebuilt) or {} (built with Go)",
+    PREBUILT.map(minor).join(", "),
+    KUBERNETES.iter().map(|k| k.minor).collect::<Vec<_>>().join(", ")
+)]
 pub struct UnknownVersion {
     asked: String,
 }
 
-impl Kubernetes {
-    /// The selected version.
-    pub(crate) fn chosen() -> Result<&'static Self, UnknownVersion> {
-        match std::env::var(VARIABLE) {
-            Ok(asked) if !asked.is_empty() => Self::named(&asked),
-            _ => Ok(&KUBERNETES[0]),
-        }
+/// The ways to get a program, in the order in which they are tried.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    /// The tool of `hack/tools.sh` that has the program in its folder.
+    pub(crate) prebuilt: Option<String>,
+    pub(crate) built: Option<&'static Kubernetes>,
+}
+
+impl Sources {
+    pub(crate) fn of(program: &Program) -> Result<Self, UnknownVersion> {
+        let prebuilt = match program.family {
+            Family::Etcd | Family::Kubernetes => {
+                return Self::named(&std::env::var(VARIABLE).unwrap_or_default());
+            }
+            Family::Apart(Apart::ClientGo | Apart::KubeRouter) => None,
+            Family::Apart(_) => Some(program.name.to_owned()),
+        };
+        Ok(Self {
+            prebuilt,
+            built: KUBERNETES.first(),
+        })
     }
 
-    fn named(asked: &str) -> Result<&'static Self, UnknownVersion> {
+    /// The sources of a Kubernetes version. The empty name stands for the default.
+    fn named(asked: &str) -> Result<Self, UnknownVersion> {
         let wanted = asked.trim_start_matches('v');
-        KUBERNETES
+        let fits = |version: &str| asked.is_empty() || version == wanted || minor(version) == wanted;
+        let prebuilt = PREBUILT.into_iter().find(|version| fits(version));
+        let built = KUBERNETES
             .iter()
-            .find(|k| k.minor == wanted || k.version.trim_start_matches('v') == wanted)
-            .ok_or_else(|| UnknownVersion {
+            .find(|k| fits(k.version.trim_start_matches('v')));
+        if prebuilt.is_none() && built.is_none() {
+            return Err(UnknownVersion {
                 asked: asked.to_owned(),
-            })
+            });
+        }
+        let prebuilt = prebuilt.map(|version| format!("kube-apiserver@{version}"));
+        Ok(Self { prebuilt, built })
     }
+}
 
+fn minor(version: &str) -> &str {
+    version.rsplit_once('.').map_or(version, |(minor, _)| minor)
+}
+
+impl Kubernetes {
     pub(crate) fn module(&self, family: Family) -> &Module {
         match family {
             Family::Etcd => &ETCD,
@@ -392,9 +425,11 @@ mod tests {
 
     #[test]
     fn the_error_for_an_unknown_version_lists_the_known_ones() {
-        let error = Kubernetes::named("1.12").unwrap_err().to_string();
+        let error = Sources::named("1.12").unwrap_err().to_string();
         assert!(
-            error.contains("1.12") && error.contains("1.37") && error.contains("1.36"),
+            ["1.12", "1.34", "1.36", "1.37"]
+                .iter()
+                .all(|version| error.contains(version)),
             "{error}"
         );
     }

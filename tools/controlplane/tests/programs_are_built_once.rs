@@ -1,14 +1,16 @@
-//! Builds with a fake `go`. It writes a word instead of a program, and waits when a test wants that.
+//! Builds with a fake `go`, and installs with a fake conda. They write a word instead of a program, and wait when a test wants that.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod common;
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use common::{Place, Running, wait_until};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 /// Records the name of the program, writes half of the file, waits until the test lets it continue, and writes the whole file.
 const GO: &str = r#"#!/bin/sh
@@ -22,6 +24,18 @@ while [ ! -e "$PLACE/go-on-$name" ] && [ ! -e "$PLACE/go-on" ]; do sleep 0.02; d
 printf whole > "$2"; chmod +x "$2"
 "#;
 
+/// Does the same for all programs of a control plane, and records its packages.
+const CONDA: &str = r#"#!/bin/sh
+while [ "$1" != --prefix ]; do shift; done
+mkdir -p "$2/bin"; cd "$2/bin"; shift 2
+write() { for name in etcd kube-apiserver kubectl; do printf "$1" > $name; chmod +x $name; done; }
+write half
+echo "$*" >> "$PLACE/calls"
+while [ ! -e "$PLACE/go-on" ] && [ -d "$PLACE" ]; do sleep 0.02; done
+[ ! -e "$PLACE/fail" ] || { echo "no space left" >&2; exit 1; }
+write whole
+"#;
+
 const DEFAULT: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"];
 
 struct Builds(Place);
@@ -31,14 +45,32 @@ impl Builds {
         let place = Place::new();
         let bin = place.path().join("bin");
         std::fs::create_dir(&bin).unwrap();
-        std::fs::write(bin.join("go"), GO).unwrap();
-        std::fs::set_permissions(bin.join("go"), PermissionsExt::from_mode(0o755)).unwrap();
-        Self(place)
+        // Nothing else is in PATH, so that a conda of this machine is not found.
+        let path = std::env::var_os("PATH").unwrap();
+        for name in "basename bash chmod flock ln mkdir mktemp rm sleep".split(' ') {
+            let mut files = std::env::split_paths(&path).map(|folder| folder.join(name));
+            std::os::unix::fs::symlink(files.find(|file| file.exists()).unwrap(), bin.join(name)).unwrap();
+        }
+        Self(place).with("go", GO)
+    }
+
+    fn with(self, name: &str, script: &str) -> Self {
+        let file = self.0.path().join("bin").join(name);
+        std::fs::write(&file, script).unwrap();
+        std::fs::set_permissions(file, PermissionsExt::from_mode(0o755)).unwrap();
+        self
+    }
+
+    /// The content of the file that `controlplane path` prints.
+    fn located(&self, name: &str) -> String {
+        let output = self.command(&["path", name]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        std::fs::read_to_string(String::from_utf8(output.stdout).unwrap().trim()).unwrap()
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.0.controlplane(arguments);
-        let path = format!("{}:/usr/bin:/bin", self.0.path().join("bin").display());
+        let path = self.0.path().join("bin");
         command
             .env("PATH", path)
             .env("PLACE", self.0.path())
@@ -69,6 +101,10 @@ impl Builds {
 
 fn without_assets(command: &mut Command) {
     for name in [
+        "CONDA_EXE",
+        "MAMBA_EXE",
+        "LEASEWARDEN_KUBERNETES",
+        "TEST_ASSET_HELM",
         "KUBEBUILDER_ASSETS",
         "TEST_ASSET_ETCD",
         "TEST_ASSET_KUBE_APISERVER",
@@ -183,6 +219,7 @@ fn without_go_the_error_lists_what_to_do() {
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success());
         for way in [
+            "install micromamba",
             "install Go",
             "KUBEBUILDER_ASSETS",
             "TEST_ASSET_KUBE_APISERVER",
@@ -267,7 +304,91 @@ fn variables_can_name_programs() {
         &[("KUBEBUILDER_ASSETS", folder), ("TEST_ASSET_KUBECTL", &other)],
     );
     assert_eq!(String::from_utf8_lossy(&found.stdout).trim(), other);
+    std::fs::write(format!("{folder}/helm"), "").unwrap();
+    let found = path("helm", &[("KUBEBUILDER_ASSETS", folder)]);
+    assert_eq!(
+        String::from_utf8_lossy(&found.stdout).trim(),
+        format!("{folder}/helm")
+    );
     let missing = path("etcd", &[("KUBEBUILDER_ASSETS", folder)]);
     assert!(!missing.status.success());
     assert!(String::from_utf8_lossy(&missing.stderr).contains("KUBEBUILDER_ASSETS names"));
+}
+
+#[test]
+fn each_kind_of_conda_installs_pinned_versions_once() {
+    for conda in ["micromamba", "mamba", "conda"] {
+        let builds = Builds::new().with(conda, CONDA);
+        builds.touch("go-on");
+        assert_eq!([builds.located("etcd"), builds.located("kubectl")], ["whole"; 2]);
+        let packages = "kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16";
+        assert_eq!(
+            builds.calls(),
+            [format!("--override-channels --channel conda-forge {packages}")]
+        );
+    }
+}
+
+#[test]
+fn two_installations_at_once_take_turns() {
+    let builds = Builds::new().with("micromamba", CONDA);
+    let mut first = Running::start(builds.command(&["build"]).stderr(Stdio::null()));
+    wait_until("the first installs", || builds.calls().len() == 1);
+    let mut second = Running::start(builds.command(&["build"]).stderr(Stdio::piped()));
+    let said = BufReader::new(second.child.stderr.as_mut().unwrap())
+        .lines()
+        .next();
+    assert_eq!(said.unwrap().unwrap(), "tools: waiting for another installation");
+    builds.touch("go-on");
+    assert!(first.child.wait().unwrap().success());
+    assert!(second.child.wait().unwrap().success());
+    assert_eq!(builds.located("etcd"), "whole");
+    assert_eq!(builds.calls().len(), 1);
+}
+
+#[test]
+fn a_killed_or_failed_installation_is_done_again() {
+    let builds = Builds::new().with("micromamba", CONDA);
+    let mut killed = Running::start(builds.command(&["build"]).process_group(0));
+    wait_until("it is half installed", || builds.calls().len() == 1);
+    kill_process_group(Pid::from_child(&killed.child), Signal::KILL).unwrap();
+    killed.child.wait().unwrap();
+
+    builds.touch("go-on");
+    builds.touch("fail");
+    let failed = builds.command(&["build"]).output().unwrap();
+    assert!(!failed.status.success());
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("no space left"));
+
+    std::fs::remove_file(builds.0.path().join("fail")).unwrap();
+    assert_eq!(builds.located("etcd"), "whole");
+    let cache = std::fs::read_dir(builds.0.path().join("cache/tools")).unwrap();
+    let attempts = cache
+        .flatten()
+        .filter(|entry| entry.file_type().unwrap().is_dir());
+    assert_eq!(attempts.count(), 1);
+}
+
+#[test]
+fn a_build_first_names_the_quick_way() {
+    let builds = Builds::new();
+    builds.touch("go-on");
+    let output = builds.command(&["path", "etcd"]).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    let (before, _) = said.split_once("building etcd").unwrap();
+    assert!(before.contains("install micromamba"), "{said}");
+}
+
+#[test]
+fn a_chosen_version_is_never_replaced_by_another() {
+    let get = |builds: &Builds, version| {
+        builds.touch("go-on");
+        let mut command = builds.command(&["path", "kubectl"]);
+        let output = command.env("LEASEWARDEN_KUBERNETES", version).output().unwrap();
+        (output.status.success(), builds.calls())
+    };
+    let with_conda = Builds::new().with("micromamba", CONDA);
+    assert_eq!(get(&with_conda, "1.37"), (true, vec!["kubectl".to_owned()]));
+    assert!(get(&with_conda, "1.18").1[1].contains("kubernetes-server=1.18.8"));
+    assert_eq!(get(&Builds::new(), "1.18"), (false, vec![]));
 }

@@ -14,8 +14,8 @@ use leasewarden_controlplane::{Error, build_programs, down, locate, supervise};
 
 /// A real Kubernetes control plane for tests
 ///
-/// The first run builds etcd, kube-apiserver, kube-controller-manager and kubectl from Go modules, and keeps them in
-/// ~/.cache/leasewarden. That needs Go 1.26, and takes about 13 minutes on two cores. After that, a control plane is ready in a
+/// The first run installs etcd, kube-apiserver, kube-controller-manager and kubectl from conda-forge into ~/.cache/leasewarden.
+/// Without micromamba, mamba or conda, Go 1.26 builds them, in about 13 minutes on two cores. Then a control plane is ready in a
 /// few seconds. It listens only on 127.0.0.1. All its files are in one temporary folder, which is deleted at the end.
 #[derive(Debug, Parser)]
 #[command(after_help = EXAMPLES, after_long_help = ENVIRONMENT)]
@@ -34,14 +34,15 @@ const ENVIRONMENT: &str = "Examples:
   controlplane run -- cargo test     one control plane for all test programs
   controlplane up                    one to play with; Ctrl-C stops it
   controlplane up --keep             one that stays; `controlplane down DIR` stops it
-  controlplane build                 build the programs now, not at first use
+  controlplane build                 get the programs now, not at first use
   $(controlplane path kubectl) get leases -A
 
 Environment:
-  LEASEWARDEN_KUBERNETES=1.36  another Kubernetes version than the default, 1.37
+  LEASEWARDEN_KUBERNETES=1.37  1.18, 1.32 and the default 1.34 are prebuilt; Go builds
+                               1.36 and 1.37, which is the default without conda
   LEASEWARDEN_CACHE=DIR        keep programs there, not in ~/.cache/leasewarden
   KUBEBUILDER_ASSETS=DIR       take etcd, kube-apiserver, kubectl from there (and
-                               kube-controller-manager, if there); build nothing
+                               kube-controller-manager and helm, if there)
   TEST_ASSET_ETCD=FILE, TEST_ASSET_KUBE_APISERVER, TEST_ASSET_KUBECTL,
   TEST_ASSET_KUBE_CONTROLLER_MANAGER
                                one program each
@@ -70,7 +71,7 @@ enum Subcommands {
         /// The folder that `up --keep` printed
         folder: PathBuf,
     },
-    /// Build programs into the cache. Without names, build those of a control plane
+    /// Install or build programs into the cache. Without names, get those of a control plane
     ///
     /// You can interrupt this, and programs that are finished are kept. If another build is running, this waits for it.
     Build {
@@ -78,7 +79,7 @@ enum Subcommands {
         /// clientgo-elector, helm, helm-docs, kube-router, promtool
         programs: Vec<String>,
     },
-    /// Print the path of a program, and build it if necessary
+    /// Print the path of a program, and install or build it if necessary
     Path {
         /// For example, kubectl
         program: String,
@@ -99,8 +100,8 @@ impl Cli {
                 }
             }
             Subcommands::Build { programs } => {
-                for folder in build_programs(&programs)? {
-                    println!("{}", folder.display());
+                for file in build_programs(&programs)? {
+                    println!("{}", file.display());
                 }
             }
             Subcommands::Path { program } => println!("{}", locate(&program)?.display()),
