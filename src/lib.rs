@@ -40,6 +40,7 @@
 //! |---|---|
 //! | lead a stream | [`LeaderElector`] and [`Leadership`] |
 //! | lead many streams, and shut down cleanly | [`LeaderElectionCoordinator`](election::LeaderElectionCoordinator) |
+//! | follow a MongoDB change stream | [`change_stream`] |
 //! | protect your data from a former leader | [`FencingToken`] |
 //! | test your program without a cluster | [`InMemoryLockService`](lock::InMemoryLockService) |
 //! | choose the cluster, the namespace or the names of the Leases | [`LeaseLockService::builder`] |
@@ -57,7 +58,7 @@
 //! |---|---|
 //! | `ring` (default) | the provider for TLS |
 //! | `aws-lc-rs` | another provider for TLS. Use it with `default-features = false` |
-//! | `mongodb`, `redis`, `sqlite` | the lock services in [`stores`] |
+//! | `mongodb`, `redis`, `sqlite` | the lock services in [`stores`]. `mongodb` also adds [`change_stream`] |
 //! | `testkit` | [`testkit`] |
 //! | `crd` | [`crd`] |
 //! | `cli` | the program `leasewarden`. A library does not need it |
@@ -76,6 +77,9 @@
     allow(rustdoc::broken_intra_doc_links)
 )]
 
+mod backoff;
+#[cfg(feature = "mongodb")]
+pub mod change_stream;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
@@ -92,17 +96,23 @@ mod mutex;
 mod operator;
 #[cfg(feature = "cli")]
 mod pages;
+mod retry_after;
 mod runtime;
 #[cfg(all(feature = "cli", unix))]
 mod serve;
 #[cfg(any(feature = "mongodb", feature = "redis", feature = "sqlite"))]
 pub mod stores;
+#[cfg(feature = "cli")]
+mod streams;
 mod telemetry;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 
 /// The version of kube whose `Config` [`LeaseLockService::builder`] takes.
 pub use kube;
+/// The version of the MongoDB driver whose types [`change_stream`] takes.
+#[cfg(feature = "mongodb")]
+pub use mongodb;
 
 #[doc(inline)]
 pub use election::{LeaderElector, Leadership};

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request, Response, StatusCode, header::AUTHORIZATION};
+use http::{
+    HeaderValue, Request, Response, StatusCode,
+    header::{AUTHORIZATION, USER_AGENT},
+};
 use hyper::body::Incoming;
 use hyper_util::{
     client::legacy::Client as HttpClient,
@@ -27,8 +30,9 @@ use tower_http::timeout::TimeoutBody;
 
 use super::{
     ClusterError,
-    credentials::{Credentials, Current, credentials},
-    kubeconfig::causes,
+    credentials::{Current, credentials},
+    error::causes,
+    identity::{Credentials, PRODUCT},
     route::{Connector, connector},
 };
 use crate::{emit::emit, mutex::lock, telemetry::LEASE};
@@ -61,11 +65,8 @@ pub(crate) fn clients<const N: usize>(config: &Config) -> Result<[Client; N], Cl
     let mut config = config.clone();
     let user = &mut config.auth_info;
     let current = credentials(user)?;
-    // The rest never changes. kube would read these again, or run the plugin.
-    user.exec = None;
-    if user.token_file.take().is_some() {
-        user.token = None;
-    }
+    // kube would read these again, run the plugin, or panic at a line break in the token.
+    (user.exec, user.auth_provider, user.token, user.token_file) = (None, None, None, None);
     let invalid =
         |error: kube::Error| ClusterError(format!("cannot use the credentials: {}", causes(&error)));
     let service = ServiceBuilder::new()
@@ -169,6 +170,7 @@ impl Service<Request<Body>> for Connections {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        request.headers_mut().entry(USER_AGENT).or_insert(PRODUCT);
         let mut state = lock(&self.state);
         state.update();
         if let Some(authorization) = &state.credentials.authorization {

@@ -1,4 +1,4 @@
-//! Credentials that change while the program runs: from files, and from credential plugins.
+//! Credentials that change while the program runs: from files, from credential plugins, and from OIDC providers.
 //!
 //! They are replaced in the background, before they expire. Until then, requests use the old ones, so that a slow plugin delays no
 //! renewal. If the API server refuses them, they are replaced at once.
@@ -9,15 +9,15 @@ use std::{
     time::Duration,
 };
 
-use http::HeaderValue;
 use kube::config::{AuthInfo, ExecConfig};
+use secrecy::ExposeSecret;
 use tokio::{
     sync::{Notify, OnceCell, watch},
     task::spawn_blocking,
     time::{sleep, timeout},
 };
 
-use super::{ClusterError, plugin};
+use super::{ClusterError, identity::Credentials, oidc::Oidc, plugin};
 use crate::{
     emit::emit,
     last_logged::{LOG_AGAIN, LastLogged},
@@ -33,30 +33,6 @@ const BEFORE_EXPIRY: Duration = Duration::from_secs(300);
 /// The shortest time between two attempts to replace them.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The credentials that a client sends to the API server.
-#[derive(Clone, Default, PartialEq)]
-pub(super) struct Credentials {
-    pub(super) authorization: Option<HeaderValue>,
-    /// A certificate and its key, in PEM.
-    pub(super) certificate: Option<(String, String)>,
-}
-
-impl Credentials {
-    pub(super) fn new(token: Option<&str>, certificate: Option<(String, String)>) -> Result<Self, String> {
-        let header = |token: &str| HeaderValue::try_from(format!("Bearer {}", token.trim()));
-        let authorization = token.map(header).transpose();
-        let mut authorization =
-            authorization.map_err(|_| "the token for the API server has invalid characters".to_owned())?;
-        if let Some(header) = &mut authorization {
-            header.set_sensitive(true);
-        }
-        Ok(Self {
-            authorization,
-            certificate,
-        })
-    }
-}
-
 /// Credentials that may change, and a way to say that the API server has refused them.
 #[derive(Clone)]
 pub(super) struct Current {
@@ -64,16 +40,7 @@ pub(super) struct Current {
     pub(super) refused: Arc<Notify>,
 }
 
-impl Default for Current {
-    fn default() -> Self {
-        Self {
-            now: watch::channel(Credentials::default()).1,
-            refused: Arc::default(),
-        }
-    }
-}
-
-/// Gets the credentials of a user of a kubeconfig, if they may change. Otherwise, the result is empty, and kube handles them.
+/// Gets the token of a user of a kubeconfig, and the certificate if it may change.
 ///
 /// If they come from a plugin, this runs it and blocks until it answers. All clients of the process share the result.
 pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
@@ -81,7 +48,11 @@ pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
     static KNOWN: LazyLock<Mutex<Known>> = LazyLock::new(Mutex::default);
 
     let Some(source) = Source::of(user)? else {
-        return Ok(Current::default());
+        let token = user.token.as_ref().map(ExposeSecret::expose_secret);
+        return Ok(Current {
+            now: watch::channel(Credentials::new(token, None).map_err(ClusterError)?).1,
+            refused: Arc::default(),
+        });
     };
     // The cluster is part of the input of a plugin.
     let cluster = user.exec.as_ref().and_then(|plugin| plugin.cluster.as_ref());
@@ -100,10 +71,13 @@ pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
 enum Source {
     Files {
         token: Option<String>,
+        /// The token of the kubeconfig itself. That of a file takes precedence.
+        fixed_token: Option<String>,
         /// A client certificate and its key.
         certificate: Option<(String, String)>,
     },
     Plugin(Box<ExecConfig>),
+    Oidc(Oidc),
 }
 
 impl Source {
@@ -119,12 +93,16 @@ impl Source {
                 provider.name
             )));
         }
+        if let Some(provider) = user.auth_provider.as_ref().filter(|_| user.token_file.is_none()) {
+            return Ok(Some(Self::Oidc(Oidc::new(provider.config.clone()))));
+        }
         let certificate = user.client_certificate.clone().zip(user.client_key.clone());
         let has_data = user.client_certificate_data.is_some();
         let certificate = certificate.filter(|_| !has_data && user.client_key_data.is_none());
         if user.token_file.is_some() || certificate.is_some() {
             return Ok(Some(Self::Files {
                 token: user.token_file.clone(),
+                fixed_token: user.token.as_ref().map(|token| token.expose_secret().to_owned()),
                 certificate,
             }));
         }
@@ -134,15 +112,22 @@ impl Source {
     }
 
     /// Gets the credentials, and how long to wait before getting them again.
-    async fn get(&self) -> Result<(Credentials, Option<Duration>), String> {
+    async fn get(&mut self) -> Result<(Credentials, Option<Duration>), String> {
         match self {
             Self::Plugin(plugin) => {
                 let (credentials, valid) = plugin::run(plugin).await?;
                 Ok((credentials, valid.map(replace_after)))
             }
-            Self::Files { token, certificate } => {
-                let (token, certificate) = (token.clone(), certificate.clone());
-                let read = spawn_blocking(move || read_files(token.as_deref(), certificate.as_ref()));
+            Self::Oidc(oidc) => oidc.credentials().await,
+            Self::Files {
+                token,
+                fixed_token,
+                certificate,
+            } => {
+                let (token, fixed_token, certificate) =
+                    (token.clone(), fixed_token.clone(), certificate.clone());
+                let read =
+                    spawn_blocking(move || read_files(token.as_deref(), fixed_token, certificate.as_ref()));
                 let credentials = read.await.map_err(|error| error.to_string())??;
                 Ok((credentials, Some(READ_AGAIN)))
             }
@@ -162,7 +147,7 @@ fn replace_after(valid: Duration) -> Duration {
     }
 }
 
-async fn follow(source: Source) -> Result<Current, String> {
+async fn follow(mut source: Source) -> Result<Current, String> {
     let (first, again) = source.get().await?;
     let (sender, now) = watch::channel(first);
     let refused = Arc::new(Notify::new());
@@ -172,7 +157,7 @@ async fn follow(source: Source) -> Result<Current, String> {
 
 /// Replaces credentials for as long as the process runs.
 async fn replace(
-    source: Source,
+    mut source: Source,
     mut again: Option<Duration>,
     sender: watch::Sender<Credentials>,
     refused: Arc<Notify>,
@@ -209,7 +194,11 @@ async fn replace(
     }
 }
 
-fn read_files(token: Option<&str>, certificate: Option<&(String, String)>) -> Result<Credentials, String> {
+fn read_files(
+    token: Option<&str>,
+    fixed_token: Option<String>,
+    certificate: Option<&(String, String)>,
+) -> Result<Credentials, String> {
     let read = |file: &str| match std::fs::read_to_string(file) {
         Ok(text) if text.trim().is_empty() => {
             Err(format!("the file {file} should have credentials, but is empty"))
@@ -217,7 +206,7 @@ fn read_files(token: Option<&str>, certificate: Option<&(String, String)>) -> Re
         Ok(text) => Ok(text),
         Err(error) => Err(format!("cannot read the credentials in {file}: {error}")),
     };
-    let token = token.map(read).transpose()?;
+    let token = token.map(read).transpose()?.or(fixed_token);
     let certificate = match certificate {
         Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
         None => None,

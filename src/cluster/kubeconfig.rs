@@ -10,12 +10,18 @@ use std::{
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
 
-use super::{ClusterError, credentials::credentials};
-use crate::{lock::chain_of, runtime::runtime};
+use super::{
+    ClusterError,
+    credentials::credentials,
+    error::{causes, first_line},
+    oidc,
+};
+use crate::runtime::runtime;
 
 /// Finds the cluster that kubectl would use: in the files of `$KUBECONFIG`, in `~/.kube/config`, or with the Pod's service account.
 ///
-/// If the kubeconfig gets its credentials from a plugin, this runs the plugin. It sends no request to the API server.
+/// If the kubeconfig gets its credentials from a plugin, this runs the plugin. If it has an expired OIDC token, this refreshes it, and
+/// saves a new refresh token in the kubeconfig, as kubectl does. It sends no request to the API server.
 ///
 /// See [`LeaseLockService::builder`](crate::LeaseLockService::builder) for an example.
 ///
@@ -98,7 +104,7 @@ fn files(file: Option<PathBuf>) -> (Vec<PathBuf>, String) {
 fn read_all(files: &[PathBuf]) -> Result<Kubeconfig, String> {
     let mut all = Kubeconfig::default();
     for file in files {
-        let text = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+        let bytes = std::fs::read(file).map_err(|error| format!("{}: {error}", file.display()))?;
         let invalid = |error: &dyn Error| {
             format!(
                 "failed to parse kubeconfig {}: {}",
@@ -106,9 +112,12 @@ fn read_all(files: &[PathBuf]) -> Result<Kubeconfig, String> {
                 first_line(error)
             )
         };
-        let documents: Vec<Value> = serde_saphyr::from_multiple(&text).map_err(|error| invalid(&error))?;
-        for mut document in documents.into_iter().filter(|document| !document.is_null()) {
-            tidy(&mut document, file.parent().unwrap_or(Path::new("")));
+        for mut document in super::login::documents(&bytes).map_err(|error| invalid(&error))? {
+            if document.is_null() {
+                continue;
+            }
+            normalize(&mut document);
+            tidy(&mut document, file);
             let next = serde_json::from_value(document).map_err(|error| invalid(&error))?;
             all = all.merge(next).map_err(|error| causes(&error))?;
         }
@@ -116,17 +125,37 @@ fn read_all(files: &[PathBuf]) -> Result<Kubeconfig, String> {
     Ok(all)
 }
 
-/// Makes paths absolute, and removes empty texts. kubectl ignores empty texts, but kube would use an empty token, for example.
-fn tidy(document: &mut Value, folder: &Path) {
+/// Removes what kubectl ignores: null, empty texts, and line breaks in base64. kube would use an empty token, for example.
+fn normalize(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.retain(|key, value| {
+            match value {
+                // It belongs to another program.
+                _ if key == "extension" => return true,
+                Value::String(text) if key.ends_with("-data") => text.retain(|c| !c.is_ascii_whitespace()),
+                _ => normalize(value),
+            }
+            !value.is_null() && value != ""
+        }),
+        Value::Array(items) => items.retain_mut(|item| {
+            normalize(item);
+            if let Value::Object(named) = item {
+                named.entry("name").or_insert_with(|| "".into());
+            }
+            !item.is_null()
+        }),
+        _ => {}
+    }
+}
+
+/// Makes paths absolute, and completes the entries.
+fn tidy(document: &mut Value, file: &Path) {
+    let folder = file.parent().unwrap_or(Path::new(""));
     let absolute = |path: &mut Value| {
         if let Value::String(path) = path {
             *path = folder.join(&path).display().to_string();
         }
     };
-    let is_set = |value: &Value| !value.is_null() && value != "";
-    if let Some(document) = document.as_object_mut() {
-        document.retain(|_, value| is_set(value));
-    }
     for (list, kind, paths) in [
         ("clusters", "cluster", &["certificate-authority"][..]),
         ("contexts", "context", &[]),
@@ -138,10 +167,17 @@ fn tidy(document: &mut Value, folder: &Path) {
     ] {
         let entries = document.get_mut(list).and_then(Value::as_array_mut);
         for entry in entries.into_iter().flatten() {
+            let name = entry["name"].clone();
             let Some(entry) = entry.get_mut(kind).and_then(Value::as_object_mut) else {
                 continue;
             };
-            entry.retain(|_, value| is_set(value));
+            if let Some(Value::Object(settings)) = entry
+                .get_mut("auth-provider")
+                .and_then(|provider| provider.get_mut("config"))
+            {
+                settings.insert(oidc::USER.to_owned(), name);
+                settings.insert(oidc::KUBECONFIG.to_owned(), file.to_string_lossy().into());
+            }
             for path in paths {
                 entry.get_mut(*path).map(absolute);
             }
@@ -187,14 +223,4 @@ fn names(kubeconfig: &Kubeconfig) -> String {
 
 fn unusable(from: &str, problem: &str) -> ClusterError {
     ClusterError(format!("cannot connect to a cluster with {from}: {problem}"))
-}
-
-/// The first line of the error, and of each of its causes.
-pub(super) fn causes(error: &dyn Error) -> String {
-    chain_of(error, first_line)
-}
-
-/// After the first line, a parser's error shows a part of the file, and a kubeconfig has secrets.
-fn first_line(error: &dyn Error) -> String {
-    error.to_string().lines().next().unwrap_or_default().to_owned()
 }

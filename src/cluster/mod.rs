@@ -5,7 +5,8 @@
 // | file | what it does |
 // |---|---|
 // | `kubeconfig` | chooses the cluster: `config` |
-// | `credentials`, `plugin` | get credentials, and replace them before they expire |
+// | `credentials`, `plugin`, `oidc` | get credentials, and replace them before they expire |
+// | `identity` | turns them into a header and a client certificate |
 // | `route` | connects to the API server, through a proxy if there is one |
 // | `client` | sends requests |
 //
@@ -13,20 +14,20 @@
 
 mod client;
 mod credentials;
+mod error;
+mod identity;
 mod kubeconfig;
+mod login;
+mod oidc;
 mod plugin;
 mod route;
 
 #[cfg(feature = "cli")]
 pub(crate) use client::client;
 pub(crate) use client::clients;
+pub use error::ClusterError;
 pub use kubeconfig::config;
 #[cfg(feature = "cli")]
 pub(crate) use kubeconfig::find;
 #[cfg(feature = "redis")]
 pub(crate) use route::choose_tls_provider;
-
-/// Why the cluster cannot be reached with this kubeconfig and environment. The text says what to do.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct ClusterError(String);

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::{process::Command, time::timeout};
 
-use super::credentials::Credentials;
+use super::identity::Credentials;
 
 /// How long a plugin may take.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -57,7 +57,12 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
     let mut command = Command::new(name);
     command
         .args(plugin.args.iter().flatten())
-        .envs(environment.filter_map(|variable| variable.get("name").zip(variable.get("value"))))
+        .envs(environment.filter_map(|variable| {
+            Some((
+                variable.get("name")?,
+                variable.get("value").map_or("", String::as_str),
+            ))
+        }))
         .env("KUBERNETES_EXEC_INFO", input.to_string())
         .stdin(if interactive {
             Stdio::inherit()
@@ -74,7 +79,7 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
         let hint = hint.filter(|_| error.kind() == ErrorKind::NotFound);
         problem(&format!(
             "cannot be started: {error}. {}",
-            hint.unwrap_or("Is it installed?")
+            hint.unwrap_or("Is it installed?").trim().replace('\n', " ")
         ))
     })?;
     let limit = if interactive { LOGIN } else { LIMIT };
@@ -89,12 +94,20 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
     // The output has secrets, so no error shows a part of it.
     let ExecCredential { status } = serde_saphyr::from_slice(&output.stdout)
         .map_err(|_| problem("did not print an ExecCredential with a status"))?;
-    let certificate = status.client_certificate_data.zip(status.client_key_data);
-    if status.token.is_none() && certificate.is_none() {
+    // For a missing value, programs in Go print an empty text, or the year 1.
+    let [token, certificate, key] = [
+        status.token,
+        status.client_certificate_data,
+        status.client_key_data,
+    ]
+    .map(|text| text.filter(|text| !text.is_empty()));
+    let expires = status.expiration_timestamp.filter(|time| time.as_second() >= 0);
+    let certificate = certificate.zip(key);
+    if token.is_none() && certificate.is_none() {
         return Err(problem("returned neither a token nor a certificate with its key"));
     }
-    let credentials = Credentials::new(status.token.as_deref(), certificate)?;
-    let valid = status.expiration_timestamp.map(|expires| {
+    let credentials = Credentials::new(token.as_deref(), certificate)?;
+    let valid = expires.map(|expires| {
         let valid = expires.duration_since(jiff::Timestamp::now());
         // Negative if they have expired.
         Duration::try_from(valid).unwrap_or_default()

@@ -1,9 +1,8 @@
 //! Connects to the API server, through a proxy if there is one.
 
-use std::{env, net::IpAddr, time::Duration};
+use std::{env, net::IpAddr, sync::Arc, time::Duration};
 
-use data_encoding::BASE64;
-use http::Uri;
+use http::{Uri, uri::Authority};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::{
     client::{
@@ -16,10 +15,11 @@ use hyper_util::{
     rt::TokioIo,
 };
 use kube::{Config, client::ConfigExt};
+use rustls::{ClientConfig, sign::SingleCertAndKey};
 use tokio::net::TcpStream;
 use tower::{BoxError, ServiceExt, timeout::Timeout, util::BoxCloneSyncService};
 
-use super::{ClusterError, credentials::Credentials, kubeconfig::causes};
+use super::{ClusterError, error::causes, identity::Credentials};
 
 /// Makes a connection that is ready for requests.
 pub(super) type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<Stream>, BoxError>;
@@ -30,10 +30,7 @@ type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
 
 pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Connector, ClusterError> {
     let mut config = config.clone();
-    if let Some((certificate, key)) = &credentials.certificate {
-        config.auth_info.client_certificate_data = Some(BASE64.encode(certificate.as_bytes()));
-        config.auth_info.client_key_data = Some(BASE64.encode(key.as_bytes()).into());
-    }
+    let user = std::mem::take(&mut config.auth_info);
     let is_unverified = config.accept_invalid_certs || config.cluster_url.scheme_str() == Some("http");
     if is_unverified && config.root_cert.is_none() {
         // Otherwise kube loads the system's CAs, and fails if there are none.
@@ -41,7 +38,7 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
     }
     let needs_system = config.root_cert.is_none();
     choose_tls_provider();
-    let tls = config.rustls_client_config().map_err(|error| {
+    let mut tls = config.rustls_client_config().map_err(|error| {
         let advice = if needs_system {
             ". The kubeconfig names no CA, so this machine needs CA certificates: install the package ca-certificates"
         } else {
@@ -49,6 +46,13 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
         };
         ClusterError(format!("cannot set up TLS for the API server: {}{advice}", causes(&error)))
     })?;
+    let key = credentials.certified_key(&user, tls.crypto_provider());
+    if let Some(key) =
+        key.map_err(|problem| ClusterError(format!("cannot use the client certificate: {problem}")))?
+    {
+        tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(key));
+    }
+    let route = route(&config, tls.clone())?;
     let mut builder = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = &config.tls_server_name {
         let resolved = name.clone().try_into();
@@ -59,9 +63,23 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
     let https = builder
         .enable_http1()
         .enable_http2()
-        .wrap_connector(route(&config)?);
+        .wrap_connector(route)
+        .map_err(explain_distrust);
     let limit = config.connect_timeout.unwrap_or(Duration::MAX);
     Ok(BoxCloneSyncService::new(Timeout::new(https, limit)))
+}
+
+/// kubectl trusts a server whose own certificate is given as the CA. rustls does not, and reports only the name of an error.
+fn explain_distrust(error: BoxError) -> BoxError {
+    let text = causes(&*error);
+    let advice = if text.contains("UnknownIssuer") {
+        "The kubeconfig must have the CA that signed the server's certificate. The server's own certificate is not enough"
+    } else if text.contains("CaUsedAsEndEntity") {
+        "The server's own certificate is that of a CA. Give the server a certificate that this CA has signed"
+    } else {
+        return error;
+    };
+    format!("{text}. {advice}").into()
 }
 
 /// Another dependency of the program may bring a second TLS provider. Then rustls panics unless one of them is chosen.
@@ -76,7 +94,7 @@ pub(crate) fn choose_tls_provider() {
     }
 }
 
-fn route(config: &Config) -> Result<Route, ClusterError> {
+fn route(config: &Config, tls: ClientConfig) -> Result<Route, ClusterError> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     // Nagle's algorithm would delay the first request on a new connection by 40 ms.
@@ -94,10 +112,8 @@ fn route(config: &Config) -> Result<Route, ClusterError> {
         }
         return Ok(BoxCloneSyncService::new(socks.map_err(BoxError::from)));
     }
-    let mut config = config.clone();
-    config.tls_server_name = None;
-    let to_proxy = config.rustls_https_connector_with_connector(tcp);
-    let mut tunnel = Tunnel::new(address, to_proxy.map_err(|error| ClusterError(causes(&error)))?);
+    let to_proxy = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    let mut tunnel = Tunnel::new(address, to_proxy.enable_http1().wrap_connector(tcp));
     if let Some(password) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(password.clone());
     }
@@ -118,7 +134,7 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
     };
     let (url, from) = match config.proxy_url.as_ref().filter(|url| !is_variable(url)) {
         Some(url) => (url.to_string(), "the proxy-url of the kubeconfig"),
-        None if variable(name).is_empty() || is_direct(server) => return Ok(None),
+        None if variable(name).is_empty() || is_direct(server, &variable("NO_PROXY")) => return Ok(None),
         None => (variable(name), name),
     };
     let proxy = Matcher::builder().all(url).build().intercept(server);
@@ -132,13 +148,29 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
 }
 
 /// Whether the environment says to use no proxy for the API server.
-fn is_direct(server: &Uri) -> bool {
+fn is_direct(server: &Uri, no_proxy: &str) -> bool {
     let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    let listed = variable("NO_PROXY");
-    // The matcher does not apply `*` to IP addresses.
-    let all = listed.split(',').any(|entry| entry.trim() == "*");
-    let matcher = Matcher::builder().all("http://proxy").no(listed).build();
+    let default_port = if server.scheme_str() == Some("http") {
+        80
+    } else {
+        443
+    };
+    let port = server.port_u16().unwrap_or(default_port);
+    // The matcher knows neither ports nor `*.example.com`, and does not apply `*` to IP addresses.
+    let plain = |entry: &str| {
+        let entry = entry.trim().replace("*.", ".");
+        match entry.parse::<Authority>() {
+            Ok(entry) if entry.port_u16() == Some(port) => entry.host().replace(['[', ']'], ""),
+            _ => entry,
+        }
+    };
+    let listed: Vec<_> = no_proxy.split(',').map(plain).collect();
+    let all = listed.iter().any(|entry| entry == "*");
+    let matcher = Matcher::builder()
+        .all("http://proxy")
+        .no(listed.join(","))
+        .build();
     is_here || all || matcher.intercept(server).is_none()
 }
 
@@ -151,4 +183,24 @@ fn variable(name: &str) -> String {
 
 fn scheme(proxy: &Intercept) -> &str {
     proxy.uri().scheme_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_proxy_may_have_ports_and_wildcards() {
+        for (server, no_proxy, is_direct) in [
+            ("https://api.example.com", "example.com:443", true),
+            ("https://api.example.com", "example.com:6443", false),
+            ("https://api.example.com", "other, *.example.com", true),
+            ("https://[2001:db8::1]:6443", "[2001:db8::1]:6443", true),
+            ("https://192.0.2.1", "192.0.2.0/24", true),
+        ] {
+            assert_eq!(
+                super::is_direct(&server.parse().unwrap(), no_proxy),
+                is_direct,
+                "{no_proxy}"
+            );
+        }
+    }
 }

@@ -4,24 +4,18 @@ use std::{
     collections::BTreeMap,
     fmt,
     future::Future,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering::Relaxed},
     time::{Duration, SystemTime},
 };
 
-use tokio::{
-    runtime::Handle,
-    sync::watch,
-    time::{Instant, timeout, timeout_at},
-};
-use tokio_util::sync::CancellationToken;
+use tokio::{runtime::Handle, sync::watch, time::timeout};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     elector::LeaderElector,
     leadership::Leadership,
-    stream::{DeploymentMode, Role, Stream, StreamStatus},
+    shutdown::{Shutdown, Working},
+    stream::{DeploymentMode, Role, Stream, StreamStatus, WORK_OF},
 };
 use crate::{
     lock::{InvalidInput, LockError, LockState, StreamName},
@@ -36,6 +30,8 @@ use crate::{
 /// When you stop a stream, its work is asked to end ([`Leadership::stop_requested`]) and is dropped after the
 /// [drain timeout](Self::drain_timeout). When leadership is lost, the work is dropped at once. If you drop the coordinator, it stops all
 /// streams, but does not wait for them.
+///
+/// Work may stop its own stream. Such a call does not wait for that stream, whose lock is released when the work has ended.
 ///
 /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/shutdown.md) helps you to choose the times.
 ///
@@ -55,15 +51,16 @@ use crate::{
 /// ```
 pub struct LeaderElectionCoordinator {
     elector: Arc<LeaderElector>,
-    drain_timeout: Duration,
+    drain_timeout: Option<Duration>,
     streams: Mutex<Streams>,
+    /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
+    leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
 }
 
 #[derive(Default)]
 struct Streams {
     entries: BTreeMap<StreamName, Entry>,
-    /// All streams share this, and do not compete again once it is true.
-    shut_down: Arc<AtomicBool>,
+    shutdown: Arc<Shutdown>,
 }
 
 struct Entry {
@@ -82,11 +79,6 @@ struct Run {
 impl Run {
     fn is_active(&self) -> bool {
         !self.stop.is_cancelled() && !self.stopped.is_cancelled()
-    }
-
-    async fn stop(self) {
-        self.stop.cancel();
-        self.stopped.cancelled().await;
     }
 }
 
@@ -131,27 +123,32 @@ fn list(streams: &[StreamName]) -> String {
 
 impl LeaderElectionCoordinator {
     /// Creates a coordinator without streams. All its streams use the locks, the TTL and the name of `elector`.
-    pub fn new(elector: LeaderElector) -> Self {
+    pub fn new(mut elector: LeaderElector) -> Self {
+        // Only the releases of these streams pace a shutdown. `wait` completes whenever a closed tracker is empty.
+        elector.releases = TaskTracker::new();
+        elector.releases.close();
         Self {
-            drain_timeout: elector.ttl.as_duration(),
+            drain_timeout: None,
             elector: Arc::new(elector),
             streams: Mutex::default(),
+            leaving: Arc::default(),
         }
     }
 
     /// Sets how long work may take to finish after it was asked to stop. The lock is renewed in the meantime. Default: the TTL.
     ///
-    /// This applies to streams that you register afterwards.
+    /// This applies to streams that you register afterwards. The limit of a [`shutdown`](Self::shutdown) caps it.
     #[must_use]
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
-        self.drain_timeout = timeout;
+        self.drain_timeout = Some(timeout);
         self
     }
 
     /// Adds a stream, but does not [start](Self::start) it yet.
     ///
     /// `work` runs each time this process becomes the leader. If it returns or panics, the lock is released, and this process competes
-    /// again after a pause. The pause is a 15th of the TTL at first, and doubles each time, up to four TTLs.
+    /// again after a pause. The pause is at most a 15th of the TTL at first, and doubles each time, up to four TTLs. It is short
+    /// again once the work has run for a TTL.
     ///
     /// # Errors
     /// [`CoordinatorError::Duplicate`] or [`CoordinatorError::Invalid`] if the name cannot be used.
@@ -183,10 +180,36 @@ impl LeaderElectionCoordinator {
             work: Box::new(move |leadership| Box::pin(work(leadership))),
             elector: Arc::clone(&self.elector),
             drain_timeout: self.drain_timeout,
-            shut_down: Arc::clone(&streams.shut_down),
+            shutdown: Arc::clone(&streams.shutdown),
             status: watch::Sender::new(status),
         });
-        streams.entries.insert(name, Entry { stream, run: None });
+        let run = lock(&self.leaving).remove(&name);
+        streams.entries.insert(name, Entry { stream, run });
+        Ok(())
+    }
+
+    /// Stops a stream and removes it. Completes when its lock is released. You can [register](Self::register) its name again.
+    ///
+    /// # Errors
+    /// [`CoordinatorError::Unknown`] if it is not registered.
+    ///
+    /// # Cancellation
+    /// If you drop the future, the stream still stops and is removed.
+    pub async fn unregister(&self, stream: impl AsRef<str>) -> Result<(), CoordinatorError> {
+        let name = StreamName::new(stream)?;
+        let entry = {
+            let (mut streams, mut leaving) = (self.streams(), lock(&self.leaving));
+            let entry = streams
+                .entries
+                .remove(&name)
+                .ok_or_else(|| CoordinatorError::Unknown(name.to_string()))?;
+            if let Some(run) = entry.run.clone().filter(|run| !run.stopped.is_cancelled()) {
+                run.stop.cancel();
+                leaving.insert(name.clone(), run);
+            }
+            entry
+        };
+        self.stop_run(name.as_str(), entry.run).await;
         Ok(())
     }
 
@@ -199,7 +222,7 @@ impl LeaderElectionCoordinator {
     pub fn start(&self, stream: impl AsRef<str>) -> Result<(), CoordinatorError> {
         let mut streams = self.streams();
         let runtime = streams.runtime()?;
-        start(streams.entry(stream.as_ref())?, &runtime);
+        self.start_run(streams.entry(stream.as_ref())?, &runtime);
         Ok(())
     }
 
@@ -211,7 +234,7 @@ impl LeaderElectionCoordinator {
         let mut streams = self.streams();
         let runtime = streams.runtime()?;
         for entry in streams.entries.values_mut() {
-            start(entry, &runtime);
+            self.start_run(entry, &runtime);
         }
         Ok(())
     }
@@ -225,9 +248,7 @@ impl LeaderElectionCoordinator {
     /// If you drop the future, the stream still stops.
     pub async fn stop(&self, stream: impl AsRef<str>) -> Result<(), CoordinatorError> {
         let run = self.streams().entry(stream.as_ref())?.run.clone();
-        if let Some(run) = run {
-            run.stop().await;
-        }
+        self.stop_run(stream.as_ref(), run).await;
         Ok(())
     }
 
@@ -247,21 +268,23 @@ impl LeaderElectionCoordinator {
             if let Some(run) = &run {
                 run.stop.cancel();
             }
-            // Do this before the wait. The caller may be the work that is stopped here, and is then dropped.
-            start(entry, &runtime);
+            // Do this before the wait, during which the caller may drop the future.
+            self.start_run(entry, &runtime);
             run
         };
-        if let Some(run) = run {
-            run.stop().await;
-        }
+        self.stop_run(stream.as_ref(), run).await;
         Ok(())
     }
 
     /// Stops all streams for good, and completes when their locks are released. Call it before your program exits.
     ///
     /// The streams that this process leads stop one after another, and each keeps working until its turn comes. So each is without a
-    /// leader only for a moment, even if there are hundreds. A stream that is slow to stop does not hold up the others for long: all
-    /// are asked to stop within a tenth of `limit` or of the TTL, whichever is shorter.
+    /// leader only for a moment, even if there are hundreds. The next turn comes when the store has answered the releases so far, or
+    /// earlier if `limit` requires it. Work that is slow to stop delays the others by a tenth of the TTL at most. Work that still runs
+    /// after nine tenths of `limit` is dropped, so that its lock can be released.
+    ///
+    /// A standby whose acquisition has no answer waits for 2 s, or for an eighth of the TTL if that is longer. If that acquisition was
+    /// applied and your program exits, the lock stays held until it expires.
     ///
     /// # Errors
     /// [`Unfinished`] if some streams did not stop within `limit`.
@@ -270,31 +293,35 @@ impl LeaderElectionCoordinator {
     /// If you drop the future, the streams still stop.
     pub async fn shutdown(&self, limit: Duration) -> Result<(), Unfinished> {
         let (mut runs, mut working) = (Vec::new(), Vec::new());
-        {
+        let mut stop_of_caller = None;
+        let shutdown = {
             let streams = self.streams();
-            streams.shut_down.store(true, Relaxed);
-            for (name, entry) in &streams.entries {
-                let Some(run) = entry.run.clone() else { continue };
+            streams.shutdown.has_begun.store(true, Relaxed);
+            for (name, Entry { stream, run }) in &streams.entries {
+                let Some(run) = run.clone() else { continue };
                 // The run is asked to stop when this is dropped: at once for a standby, and below if its work runs.
                 let stop = run.stop.clone().drop_guard();
-                if matches!(
-                    entry.stream.status.borrow().role,
-                    Role::Leader | Role::AllInstances
-                ) {
-                    working.push((stop, run.stopped.clone()));
+                if self.is_called_by(name.as_str()) {
+                    stop_of_caller = Some(stop);
+                } else if matches!(stream.status.borrow().role, Role::Leader | Role::AllInstances) {
+                    working.push(Working {
+                        stop,
+                        stopped: run.stopped.clone(),
+                        drain_timeout: stream.drain_timeout,
+                    });
                 }
                 runs.push((name.clone(), run));
             }
-        }
-        let all_asked = limit.min(self.elector.ttl.as_duration()) / 10;
-        let turn = all_asked / u32::try_from(working.len()).unwrap_or(u32::MAX).max(1);
+            runs.extend(lock(&self.leaving).clone());
+            Arc::clone(&streams.shutdown)
+        };
+        runs.retain(|(name, _)| !self.is_called_by(name.as_str()));
         let all = async {
-            let mut end_of_turn = Instant::now();
-            for (stop, stopped) in working {
-                drop(stop);
-                end_of_turn += turn;
-                let _ = timeout_at(end_of_turn, stopped.cancelled()).await;
-            }
+            let ttl = self.elector.ttl.as_duration();
+            shutdown
+                .stop_in_turn(working, &self.elector.releases, ttl, limit)
+                .await;
+            drop(stop_of_caller);
             for (_, run) in &runs {
                 run.stopped.cancelled().await;
             }
@@ -361,7 +388,51 @@ impl LeaderElectionCoordinator {
     /// For a readiness probe: true until the coordinator is shut down. A standby is ready too. Otherwise a rolling update would
     /// wait forever.
     pub fn is_ready(&self) -> bool {
-        !self.streams().shut_down.load(Relaxed)
+        !self.streams().shutdown.has_begun.load(Relaxed)
+    }
+
+    fn start_run(&self, entry: &mut Entry, runtime: &Handle) {
+        if entry.run.as_ref().is_some_and(Run::is_active) {
+            return;
+        }
+        let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
+        let run = Run {
+            stop: stop.clone(),
+            stopped: stopped.clone(),
+        };
+        let stopped = stopped.drop_guard();
+        let before = entry.run.replace(run).map(|before| before.stopped);
+        let (stream, leaving) = (Arc::clone(&entry.stream), Arc::clone(&self.leaving));
+        runtime.spawn(async move {
+            if let Some(before) = before {
+                before.cancelled().await;
+            }
+            stream.run(&stop).await;
+            drop(stopped);
+            let mut leaving = lock(&leaving);
+            if leaving
+                .get(&stream.name)
+                .is_some_and(|run| run.stopped.is_cancelled())
+            {
+                leaving.remove(&stream.name);
+            }
+        });
+    }
+
+    /// Asks `run` to stop, and waits for that, unless the caller would wait for itself.
+    async fn stop_run(&self, stream: &str, run: Option<Run>) {
+        let Some(run) = run else { return };
+        run.stop.cancel();
+        if !self.is_called_by(stream) {
+            run.stopped.cancelled().await;
+        }
+    }
+
+    fn is_called_by(&self, stream: &str) -> bool {
+        let is_it = |caller: &Arc<Stream>| {
+            Arc::ptr_eq(&caller.elector, &self.elector) && caller.name.as_str() == stream
+        };
+        WORK_OF.try_with(is_it).unwrap_or(false)
     }
 
     fn streams(&self) -> MutexGuard<'_, Streams> {
@@ -372,7 +443,7 @@ impl LeaderElectionCoordinator {
 impl Streams {
     /// The runtime to start streams on.
     fn runtime(&self) -> Result<Handle, CoordinatorError> {
-        if self.shut_down.load(Relaxed) {
+        if self.shutdown.has_begun.load(Relaxed) {
             return Err(CoordinatorError::ShutDown);
         }
         Handle::try_current().map_err(|_| CoordinatorError::NoRuntime)
@@ -384,26 +455,6 @@ impl Streams {
             .get_mut(&name)
             .ok_or_else(|| CoordinatorError::Unknown(stream.to_owned()))
     }
-}
-
-fn start(entry: &mut Entry, runtime: &Handle) {
-    if entry.run.as_ref().is_some_and(Run::is_active) {
-        return;
-    }
-    let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
-    let run = Run {
-        stop: stop.clone(),
-        stopped: stopped.clone(),
-    };
-    let stopped = stopped.drop_guard();
-    let (before, stream) = (entry.run.replace(run), Arc::clone(&entry.stream));
-    runtime.spawn(async move {
-        if let Some(before) = before {
-            before.stop().await;
-        }
-        stream.run(&stop).await;
-        drop(stopped);
-    });
 }
 
 impl Drop for LeaderElectionCoordinator {
@@ -426,5 +477,9 @@ impl fmt::Debug for LeaderElectionCoordinator {
     }
 }
 
+#[cfg(test)]
+mod lifecycle_tests;
+#[cfg(test)]
+mod random_tests;
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
+use tokio_util::task::TaskTracker;
 
 use super::{
     events::{ElectionEvent, Listener},
@@ -33,8 +34,15 @@ pub struct LeaderElector {
     name: String,
     pub(super) ttl: Ttl,
     min_hold: Duration,
+    grace_period: Duration,
     waits: bool,
+    crash_takeover: bool,
     listener: Listener,
+    /// The releases that are under way.
+    pub(super) releases: TaskTracker,
+    /// Whether instances run on the caller's runtime, whose time a test can pause.
+    #[cfg(test)]
+    pub(super) is_simulated: bool,
 }
 
 impl LeaderElector {
@@ -45,8 +53,13 @@ impl LeaderElector {
             name: default_name(),
             ttl: Ttl::DEFAULT,
             min_hold: Duration::ZERO,
+            grace_period: Duration::ZERO,
             waits: true,
+            crash_takeover: false,
             listener: Listener::default(),
+            releases: TaskTracker::new(),
+            #[cfg(test)]
+            is_simulated: false,
         }
     }
 
@@ -84,6 +97,19 @@ impl LeaderElector {
     #[must_use]
     pub fn min_hold(mut self, min_hold: Duration) -> Self {
         self.min_hold = min_hold;
+        self
+    }
+
+    /// Lets a standby take over as soon as this process is known to have crashed, without waiting for the TTL. Turn it on only if your
+    /// work ends with this process. It has no effect together with [`min_hold`](Self::min_hold). Default: off.
+    ///
+    /// On Kubernetes, the leader writes a line to its container's termination log, and the operator releases the lock when the Pod's
+    /// status shows that line. [Set up the
+    /// operator](https://github.com/leasewarden/leasewarden/blob/main/docs/choose-a-ttl.md#take-over-at-once-after-a-crash) for that.
+    /// SQLite uses a file lock. With other stores, or if anything is missing, the lock expires after its TTL.
+    #[must_use]
+    pub fn crash_takeover(mut self, enabled: bool) -> Self {
+        self.crash_takeover = enabled;
         self
     }
 
@@ -146,13 +172,20 @@ impl LeaderElector {
         self.clone().without_waiting().lead(stream).await
     }
 
+    /// For work that is stopped this long before its grant ends. Renewals are earlier by as much, so it survives the same outages.
+    #[cfg(any(test, all(feature = "cli", target_os = "linux")))]
+    pub(crate) fn grace_period(mut self, grace_period: Duration) -> Self {
+        self.grace_period = grace_period;
+        self
+    }
+
     pub(crate) fn without_waiting(mut self) -> Self {
         self.waits = false;
         self
     }
 
     /// Like [`lead`](Self::lead), but returns `None` after `stop` has completed. By then, a lock that this call acquired is
-    /// released.
+    /// released, unless the store does not answer.
     pub(crate) async fn lead_unless(
         &self,
         stream: &StreamName,
@@ -168,7 +201,9 @@ impl LeaderElector {
             leadership = outcome(elected) => return Some(leadership),
             () = stop => {}
         }
-        released.cancelled().await;
+        // An acquisition without an answer has probably failed, so it is not worth a whole TTL. Its release goes on in the background.
+        let patience = (self.ttl.as_duration() / 8).max(Duration::from_secs(2));
+        let _ = timeout(patience, released.cancelled()).await;
         None
     }
 
@@ -179,8 +214,14 @@ impl LeaderElector {
             stream: StreamName::new(stream)?,
             ttl: self.ttl,
             min_hold: self.min_hold,
+            grace_period: self.grace_period,
             waits: self.waits,
+            // A minimum hold must outlast the process.
+            crash_takeover: self.crash_takeover && self.min_hold.is_zero(),
             listener: self.listener.clone(),
+            releases: self.releases.clone(),
+            #[cfg(test)]
+            is_simulated: self.is_simulated,
         })
     }
 }

@@ -9,18 +9,20 @@ use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     events::{ElectionEvent, Listener},
     leadership::{Leadership, LeadershipState},
+    schedule::{bounded, first_try, last_try, retry_after},
 };
 use crate::{
+    backoff::backoff,
     emit::{emit, flush},
     last_logged::{LOG_AGAIN, LastLogged},
     lock::{
-        FencingToken, Grant, InstanceId, LockError, LockService, Moment, NotHeld, Operation, StreamName, Ttl,
-        random_below,
+        FencingToken, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, Moment, NotHeld, Operation,
+        StreamName, Ttl,
     },
     runtime::runtime,
     telemetry::ELECTION,
@@ -38,9 +40,16 @@ pub(super) struct Instance {
     pub(super) ttl: Ttl,
     /// How long the lock stays held after it was acquired, even if the leadership ends earlier.
     pub(super) min_hold: Duration,
+    /// How long before the end of a grant the work is stopped.
+    pub(super) grace_period: Duration,
     /// Whether to wait while another instance holds the lock.
     pub(super) waits: bool,
+    /// Whether the lock may be freed as soon as this process has ended.
+    pub(super) crash_takeover: bool,
     pub(super) listener: Listener,
+    pub(super) releases: TaskTracker,
+    #[cfg(test)]
+    pub(super) is_simulated: bool,
 }
 
 impl Instance {
@@ -49,55 +58,90 @@ impl Instance {
     pub(super) fn start(self, elected: oneshot::Sender<Answer>) -> CancellationToken {
         let released = CancellationToken::new();
         let when_released = released.clone();
-        // `run` borrows `self`, because the task would keep room for it twice otherwise.
-        runtime().spawn(async move { self.run(elected, when_released).await });
+        let guard = released.clone().drop_guard();
+        #[cfg(test)]
+        if self.is_simulated {
+            // Paused time would jump while `flush` waits for another thread.
+            tokio::spawn(async move {
+                self.run(elected, when_released).await;
+                drop(guard);
+            });
+            return released;
+        }
+        runtime().spawn(async move {
+            // `run` borrows `self`, because the task would keep room for it twice otherwise.
+            self.run(elected, when_released).await;
+            // The program may exit as soon as it learns of the release. Its last log lines must be out by then.
+            flush().await;
+            drop(guard);
+        });
         released
     }
 
-    async fn run(&self, mut elected: oneshot::Sender<Answer>, released: CancellationToken) {
-        let _released = released.clone().drop_guard();
-        let answer = tokio::select! {
-            answer = self.acquire() => Some(answer),
-            () = elected.closed() => None,
+    async fn run(&self, elected: oneshot::Sender<Answer>, released: CancellationToken) {
+        let Some((state, mut accepted)) = self.compete(elected, released).await else {
+            return;
         };
-        let stays_held = match answer {
-            Some(Ok(grant)) => {
-                let held_until = grant.sent + self.min_hold;
-                let (leadership, state) = self.begin(grant, released);
-                let (accept, mut accepted) = oneshot::channel();
-                // If the receiver is gone, this drops the Leadership, and the renewals end.
-                let _ = elected.send(Ok((leadership, accept)));
-                match self.renew_until_end(state).await {
-                    Some(valid_until) if accepted.try_recv().is_ok() => {
-                        self.extend_to(held_until, valid_until).await
-                    }
-                    _ => false,
-                }
-            }
-            Some(Err(error)) => {
-                let _ = elected.send(Err(error));
-                false
-            }
-            None => false,
+        let held_until = state.borrow().grant.sent + self.min_hold;
+        let stays_held = match self.renew_until_end(state).await {
+            Some(valid_until) if accepted.try_recv().is_ok() => self.extend_to(held_until, valid_until).await,
+            _ => false,
         };
-        // Release even if no request has succeeded, because one may still be applied.
         if !stays_held {
             self.release().await;
         }
-        // The program may exit as soon as it learns of the release. Its last log lines must be out by then.
-        flush().await;
     }
 
-    /// Waits for the lock. Fails only if a person must solve a problem.
-    async fn acquire(&self) -> Result<Grant, LockError> {
+    /// Answers the call of `lead`. Returns the state of the leadership and the caller's confirmation, or `None` after giving up.
+    async fn compete(
+        &self,
+        mut elected: oneshot::Sender<Answer>,
+        released: CancellationToken,
+    ) -> Option<(watch::Sender<LeadershipState>, oneshot::Receiver<()>)> {
+        let mut was_refused = false;
+        tokio::select! {
+            biased;
+            () = elected.closed() => {}
+            answer = self.acquire(&mut was_refused) => match answer {
+                Ok(grant) => {
+                    let (leadership, state) = self.begin(grant, released);
+                    let (accept, accepted) = oneshot::channel();
+                    // If the receiver is gone, this drops the Leadership, and the renewals end.
+                    let _ = elected.send(Ok((leadership, accept)));
+                    return Some((state, accepted));
+                }
+                Err(error) => drop(elected.send(Err(error))),
+            },
+        }
+        // No request has succeeded, but one without an answer may still be applied.
+        if !was_refused && self.locks.may_hold(&self.stream, &self.id).await {
+            self.release().await;
+        }
+        None
+    }
+
+    /// Waits for the lock. Fails only if a person must solve a problem. Whenever this ends or is dropped, `was_refused` says whether
+    /// the latest request has shown that this instance does not hold the lock.
+    async fn acquire(&self, was_refused: &mut bool) -> Result<Grant, LockError> {
         let mut last_logged = LastLogged::default();
         let mut action_required_since = None;
         let mut failures = 0;
         loop {
             let asked = Instant::now();
-            let answer = self.locks.try_acquire(&self.stream, &self.id, self.ttl).await;
-            self.tell_request(Operation::Acquire, asked, answer.as_ref().err());
-            let Err(error) = answer else { return answer };
+            *was_refused = false;
+            let error = {
+                let call = if self.crash_takeover {
+                    self.locks
+                        .try_acquire_with_crash_takeover(&self.stream, &self.id, self.ttl)
+                } else {
+                    self.locks.try_acquire(&self.stream, &self.id, self.ttl)
+                };
+                let answer = call.await;
+                self.tell_request(Operation::Acquire, asked, answer.as_ref().err());
+                let Err(error) = answer else { return answer };
+                error
+            };
+            *was_refused = error.is_definite();
             if error.is_definite() && !self.waits {
                 return Err(error);
             }
@@ -116,7 +160,7 @@ impl Instance {
                 action_required_since = None;
             }
             failures += 1;
-            sleep(retry_after(self.ttl, failures)).await;
+            sleep(self.pause(failures)).await;
         }
     }
 
@@ -141,17 +185,20 @@ impl Instance {
     /// Renews the lock until the leadership is lost, or until the last clone of the [`Leadership`] is dropped, which closes `state`.
     /// Returns the end of the last grant, or `None` if the leadership was lost.
     async fn renew_until_end(&self, state: watch::Sender<LeadershipState>) -> Option<Moment> {
-        let clock = self.locks.clock();
+        let now = || self.locks.clock().now();
         let mut failures = 0;
+        let mut is_last_try = false;
         let lost = loop {
             let last = state.borrow().grant.clone();
             let answer = tokio::select! {
                 biased;
                 // All clones are dropped. If the grant had already ended, the leadership was lost, and not released.
-                () = state.closed() => break !state.borrow().is_valid(clock.now()),
+                () = state.closed() => break !state.borrow().is_valid(now()),
                 answer = async {
-                    self.wait_for_next_renewal(&last, failures).await;
-                    self.renew(&last).await
+                    self.wait_for_next_renewal(&last, failures, is_last_try).await;
+                    is_last_try = now() >= last_try(&last, self.ttl, self.grace_period);
+                    // Boxed, so that the task keeps no room for it between renewals.
+                    Box::pin(self.renew(&last, is_last_try)).await
                 } => answer,
             };
             let Some(answer) = answer else { break true };
@@ -166,7 +213,7 @@ impl Instance {
                 Ok(grant) => {
                     // A leadership that has ended never resumes.
                     state.send_if_modified(|state| {
-                        let valid = state.is_valid(clock.now());
+                        let valid = state.is_valid(now());
                         if valid {
                             *state = LeadershipState::new(grant);
                         }
@@ -215,7 +262,7 @@ impl Instance {
                 // expires by itself.
                 Ok(_) | Err(LockError::NotHeld(NotHeld::Expired)) => return true,
                 Err(error) if error.is_definite() => break,
-                Err(_) => sleep(retry_after(self.ttl, failures)).await,
+                Err(_) => sleep(self.pause(failures)).await,
             }
         }
         false
@@ -230,14 +277,32 @@ impl Instance {
         });
     }
 
-    /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since.
-    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32) {
+    /// The pause before another try of a request other than a renewal.
+    fn pause(&self, failures: u32) -> Duration {
+        let ttl = self.ttl.as_duration();
+        backoff(bounded(ttl / 24), bounded(ttl / 6), failures)
+    }
+
+    /// When a renewal, and the pause after it, must end: for the last try, or after that with the `last` grant.
+    fn end_of_try(&self, last: &Grant, is_last_try: bool) -> Moment {
+        if is_last_try {
+            last.valid_until
+        } else {
+            last_try(last, self.ttl, self.grace_period)
+        }
+    }
+
+    /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since,
+    /// and `is_last_try` is about the latest of them.
+    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool) {
         let clock = self.locks.clock();
         if failures > 0 {
             let due = clock.now() + retry_after(self.ttl, failures);
-            return clock.sleep_until(due.min(last.valid_until)).await;
+            return clock
+                .sleep_until(due.min(self.end_of_try(last, is_last_try)))
+                .await;
         }
-        let due = last.sent + renewal_after(self.ttl.as_duration());
+        let due = first_try(last, self.ttl, self.grace_period);
         tokio::select! {
             () = clock.sleep_until(due.min(last.valid_until)) => {}
             // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
@@ -250,12 +315,18 @@ impl Instance {
     }
 
     /// Returns `None` if the `last` grant ends before there is an answer.
-    async fn renew(&self, last: &Grant) -> Option<Result<Grant, LockError>> {
+    async fn renew(&self, last: &Grant, is_last_try: bool) -> Option<Result<Grant, LockError>> {
         let began = Instant::now();
         let answer = tokio::select! {
             biased;
-            () = self.locks.clock().sleep_until(last.valid_until) => return None,
-            answer = self.locks.renew(&self.stream, &self.id, self.ttl) => answer,
+            () = self.locks.clock().sleep_until(self.end_of_try(last, is_last_try)) => {
+                if self.locks.clock().now() >= last.valid_until {
+                    return None;
+                }
+                // A request that was sent during an outage may never get a reply.
+                Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
+            }
+            answer = GRACE_PERIOD.scope(self.grace_period, self.locks.renew(&self.stream, &self.id, self.ttl)) => answer,
         };
         self.tell_request(Operation::Renew, began, answer.as_ref().err());
         Some(answer)
@@ -263,6 +334,7 @@ impl Instance {
 
     /// Releases the lock. Tries again until the lock would have expired anyway.
     async fn release(&self) {
+        let _under_way = self.releases.token();
         let clock = self.locks.clock();
         let expired = clock.now() + self.ttl.as_duration();
         for failures in 1.. {
@@ -279,7 +351,7 @@ impl Instance {
                     emit(move || {
                         tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, trying again");
                     });
-                    sleep(retry_after(self.ttl, failures)).await;
+                    sleep(self.pause(failures)).await;
                 }
                 _ => return,
             }
@@ -304,21 +376,6 @@ impl Instance {
             }
         }
     }
-}
-
-/// How long to wait after this many failures in a row: a 30th of the TTL at first, then twice and four times as long. If all leaders
-/// repeated their requests quickly, a busy API server would not recover.
-///
-/// At most 5 s, because with a TTL of an hour, a free lock would otherwise stay free for minutes. At least 10 ms, so that a tiny TTL
-/// causes no flood of requests.
-fn retry_after(ttl: Ttl, failures: u32) -> Duration {
-    let pause = ttl.as_duration() / 30 * (1 << (failures.clamp(1, 3) - 1));
-    pause.clamp(Duration::from_millis(10), Duration::from_secs(5))
-}
-
-/// A third of the TTL on average. The random part spreads the renewals of streams that started together.
-fn renewal_after(ttl: Duration) -> Duration {
-    ttl * 3 / 10 + random_below(ttl / 15)
 }
 
 /// Logs why a standby does not lead: once for each holder, and every 30 s for a problem that lasts. `last` has the holder, or `None`

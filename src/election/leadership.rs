@@ -1,19 +1,33 @@
 //! [`Leadership`]: tells a leader whether it still leads.
 
 use std::{
-    future::{Future, poll_fn},
+    future::{Future, pending, poll_fn},
     pin::pin,
-    sync::Arc,
+    sync::{Arc, Mutex, Weak},
     task::Poll,
     time::Duration,
 };
 
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
+use tokio::{sync::watch, time::sleep};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use crate::lock::{
-    FencingToken, Grant, LockError, LockService, Moment, NoopLockService, NotHeld, StreamName,
+use crate::{
+    emit::emit,
+    lock::{
+        Clock, FencingToken, Grant, LockError, LockService, Moment, NoopLockService, NotHeld, StreamName,
+    },
+    mutex::lock,
+    runtime::runtime,
+    telemetry::ELECTION,
 };
+
+/// A release that waits longer than this for a clone logs a warning.
+const CLONE_PATIENCE: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    /// The leaderships inside whose [`Leadership::run`] the caller is.
+    static RUNNING: Box<[Leadership]>;
+}
 
 /// Says that this process leads a stream, until it [loses](Self::lost) its leadership. [`LeaderElector::lead`](super::LeaderElector::lead)
 /// returns it.
@@ -190,7 +204,11 @@ impl Leadership {
     /// # Cancellation
     /// If you drop the future, `work` is dropped too. This process still leads.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, LeadershipLost> {
-        let (mut work, mut lost) = (pin!(work), pin!(self.lost()));
+        let work = pin!(work);
+        let (mut work, mut lost) = (
+            pin!(RUNNING.scope(self.with_outer_runs(), work)),
+            pin!(self.lost()),
+        );
         poll_fn(|context| {
             // Timers can be late, for example after SIGCONT. So check the clock before each step of the work.
             if !self.is_valid() {
@@ -202,6 +220,27 @@ impl Leadership {
             work.as_mut().poll(context).map(Ok)
         })
         .await
+    }
+
+    fn with_outer_runs(&self) -> Box<[Self]> {
+        let outer = RUNNING.try_with(Clone::clone).unwrap_or_default();
+        outer.into_iter().chain([self.clone()]).collect()
+    }
+
+    /// Like [`run`](Self::run), for a future that a library spawns and aborts for you, such as a reconciler of a kube-rs `Controller`.
+    /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/shutdown.md#a-kube-rs-controller) has an example.
+    ///
+    /// The future owns a clone of this leadership, and has the output of `work`. If leadership is lost, it drops both and **never
+    /// completes**. So wait for it only inside `run`, or inside the work of a coordinator.
+    pub fn guard<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        let leadership = self.clone();
+        async move {
+            if let Ok(output) = leadership.run(work).await {
+                return output;
+            }
+            drop(leadership);
+            pending().await
+        }
     }
 
     /// Completes when this process no longer leads. Cancellation safe.
@@ -219,7 +258,7 @@ impl Leadership {
             tokio::select! {
                 // If the sender is gone, nobody renews, and the leadership lasts until `valid_until`.
                 Ok(()) = state.changed() => {}
-                () = self.0.locks.clock().sleep_until(valid_until) => {}
+                () = sync_sleep(self.0.locks.clock(), valid_until) => {}
             }
         }
     }
@@ -250,12 +289,13 @@ impl Leadership {
         match renewed.map(|state| state.grant.valid_until) {
             Ok(valid_until) => valid_until,
             // Nobody renews any more.
-            Err(_) => std::future::pending().await,
+            Err(_) => pending().await,
         }
     }
 
-    pub(super) fn request_stop(&self) {
-        self.0.stop.cancel();
+    /// Cancelled when the work is asked to end, but not when leadership is lost.
+    pub(super) fn stop(&self) -> &CancellationToken {
+        &self.0.stop
     }
 
     /// Releases the lock, so that another process can lead at once. Call it before your program exits. A drop only begins the
@@ -264,14 +304,47 @@ impl Leadership {
     /// This asks the other clones to [stop](Self::stop_requested), waits until they are dropped, and then releases the lock. If the API
     /// server does not answer, it gives up after a TTL, when the lock has expired anyway.
     ///
+    /// Inside [`run`](Self::run) or the work of a [coordinator](super::LeaderElectionCoordinator), this only asks to stop, and returns at
+    /// once. The lock is never released before that work has ended.
+    ///
     /// # Cancellation
     /// If you drop the future, the lock is still released.
     pub async fn release(self) {
-        self.request_stop();
-        let released = self.0.released.clone();
+        self.stop().cancel();
+        let is_this = |running: &Self| Arc::ptr_eq(&running.0, &self.0);
+        if RUNNING
+            .try_with(|running| running.iter().any(is_this))
+            .unwrap_or(false)
+        {
+            return;
+        }
+        let (released, stream) = (self.0.released.clone(), self.0.stream.clone());
+        let clones = Arc::downgrade(&self.0);
         drop(self);
+        // On our runtime, because the caller may have no timers.
+        let _warning = (clones.strong_count() > 0)
+            .then(|| AbortOnDropHandle::new(runtime().spawn(warn_of(clones, stream))));
         released.cancelled().await;
     }
+}
+
+async fn warn_of(clones: Weak<Shared>, stream: StreamName) {
+    sleep(CLONE_PATIENCE).await;
+    let clones = clones.strong_count();
+    if clones > 0 {
+        emit(move || {
+            tracing::warn!(
+                target: ELECTION, %stream,
+                "the release of {stream} still waits for a clone of the Leadership. Drop each clone when its work has ended"
+            );
+        });
+    }
+}
+
+/// The future of a [`Clock`] is not `Sync`, but kube's `graceful_shutdown_on`, for example, needs one that is.
+fn sync_sleep(clock: &dyn Clock, until: Moment) -> impl Future<Output = ()> + Sync {
+    let sleep = Mutex::new(clock.sleep_until(until));
+    poll_fn(move |context| lock(&sleep).as_mut().poll(context))
 }
 
 impl std::fmt::Debug for Leadership {

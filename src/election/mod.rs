@@ -14,6 +14,10 @@ mod events;
 mod fencing;
 mod instance;
 mod leadership;
+mod schedule;
+mod shutdown;
+#[cfg(test)]
+pub(crate) mod simulation;
 mod stream;
 
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};

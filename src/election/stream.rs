@@ -3,21 +3,23 @@
 use std::{
     future::Future,
     pin::{Pin, pin},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, SystemTime},
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     elector::LeaderElector,
     leadership::{Leadership, LeadershipLost},
+    shutdown::Shutdown,
 };
 use crate::{
+    backoff::backoff,
     emit::emit,
     lock::{FencingToken, LockError, StreamName},
     telemetry::ELECTION,
@@ -85,7 +87,7 @@ pub struct StreamStatus {
 pub enum WorkEnd {
     /// Leadership was lost.
     Lost(LeadershipLost),
-    /// The work returned by itself.
+    /// The work returned by itself, or its leadership was released.
     Returned,
     /// The work panicked, with this message.
     Panicked(String),
@@ -101,17 +103,22 @@ pub(super) struct Stream {
     pub(super) mode: DeploymentMode,
     pub(super) work: Work,
     pub(super) elector: Arc<LeaderElector>,
-    pub(super) drain_timeout: Duration,
-    /// Whether the coordinator was shut down.
-    pub(super) shut_down: Arc<AtomicBool>,
+    /// `None` stands for the TTL.
+    pub(super) drain_timeout: Option<Duration>,
+    pub(super) shutdown: Arc<Shutdown>,
     pub(super) status: watch::Sender<StreamStatus>,
+}
+
+tokio::task_local! {
+    /// The stream inside whose work the caller is.
+    pub(super) static WORK_OF: Arc<Stream>;
 }
 
 impl Stream {
     /// Runs until `stop` is cancelled and the lock is released.
     pub(super) async fn run(self: &Arc<Self>, stop: &CancellationToken) {
-        let ttl = self.elector.ttl.as_duration();
-        let mut pause = ttl / 15;
+        let ttl = || self.elector.ttl.as_duration();
+        let mut failures = 0_u32;
         loop {
             // Waits are boxed, so that the task does not keep room for them while it leads.
             let Some(leadership) = Box::pin(self.wait_to_lead(stop)).await else {
@@ -122,8 +129,12 @@ impl Stream {
                 DeploymentMode::AllInstances => Role::AllInstances,
             };
             self.set_role(role, leadership.token());
+            let began = Instant::now();
             let end = self.work(&leadership, stop).await;
             let ended_by_itself = matches!(end, WorkEnd::Returned | WorkEnd::Panicked(_));
+            if !ended_by_itself || began.elapsed() >= ttl() {
+                failures = 0;
+            }
             let is_lost = matches!(end, WorkEnd::Lost(_));
             self.status.send_modify(|status| status.last_end = Some(end));
             if is_lost {
@@ -133,10 +144,8 @@ impl Stream {
             leadership.release().await;
             if ended_by_itself {
                 self.set_role(Role::Standby, None);
-                Box::pin(stop.run_until_cancelled(sleep(pause))).await;
-                pause = (pause * 2).min(ttl * 4);
-            } else {
-                pause = ttl / 15;
+                failures = failures.saturating_add(1);
+                Box::pin(stop.run_until_cancelled(sleep(backoff(ttl() / 15, ttl() * 4, failures)))).await;
             }
         }
         self.set_role(Role::Stopped, None);
@@ -144,7 +153,7 @@ impl Stream {
 
     /// Returns `None` once the stream is stopped, or if the coordinator was shut down.
     async fn wait_to_lead(&self, stop: &CancellationToken) -> Option<Leadership> {
-        while !stop.is_cancelled() && !self.shut_down.load(Relaxed) {
+        while !stop.is_cancelled() && !self.shutdown.has_begun.load(Relaxed) {
             match self.compete(stop).await? {
                 Ok(leadership) => return Some(leadership),
                 Err(problem) => self.status.send_modify(|status| status.problem = Some(problem)),
@@ -174,17 +183,25 @@ impl Stream {
         leading.await
     }
 
-    /// Runs the work until it ends or leadership is lost. If the stream is stopped, the work may finish within the drain timeout.
+    /// Runs the work until it ends or leadership is lost. If the stream is stopped or the leadership is released, the work may finish
+    /// within the drain timeout.
     async fn work(self: &Arc<Self>, leadership: &Leadership, stop: &CancellationToken) -> WorkEnd {
         let (guard, stream) = (leadership.clone(), Arc::clone(self));
         // `run` checks before each step of the work that this process still leads. Call the closure inside the task, because it
         // may panic too.
-        let work = async move { guard.run(async { (stream.work)(guard.clone()).await }).await };
-        let mut work = AbortOnDropHandle::new(tokio::spawn(work));
+        let work = async move {
+            // Pinned, because `run` would keep room for it twice otherwise.
+            let work = pin!(async { (stream.work)(guard.clone()).await });
+            guard.run(work).await
+        };
+        let mut work = AbortOnDropHandle::new(tokio::spawn(WORK_OF.scope(Arc::clone(self), work)));
         let stopped = async {
-            stop.cancelled().await;
-            leadership.request_stop();
-            sleep(self.drain_timeout).await;
+            tokio::select! {
+                () = stop.cancelled() => leadership.stop().cancel(),
+                () = leadership.stop().cancelled() => {}
+            }
+            let drain_timeout = self.drain_timeout.unwrap_or(self.elector.ttl.as_duration());
+            let _ = Box::pin(timeout(drain_timeout, self.shutdown.cut_off.cancelled())).await;
         };
         tokio::select! {
             biased;
@@ -198,7 +215,11 @@ impl Stream {
         }
         work.abort();
         let _ = work.await;
-        WorkEnd::Stopped
+        if stop.is_cancelled() {
+            WorkEnd::Stopped
+        } else {
+            WorkEnd::Returned
+        }
     }
 
     fn panicked(&self, error: tokio::task::JoinError) -> WorkEnd {

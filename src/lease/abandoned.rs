@@ -1,9 +1,9 @@
-//! Frees a lock whose holder has stopped renewing it, for `leasewarden release`.
+//! Frees the lock of a holder that is gone.
 //!
-//! A holder that has stopped renewing may still act, and only a person can check that. So this is never done automatically. The release
-//! applies only to the version of the Lease that was watched, so it fails if the holder renews the lock after all.
+//! A holder that has stopped renewing may still act, and only a person can check that. So [`Abandoned`] is only for
+//! `leasewarden release`. The operator calls [`release_crashed`], with proof. Each release applies only to the version that was judged.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, time::Duration};
 
 use kube::Client;
 
@@ -11,6 +11,7 @@ use super::{
     api::Api,
     evidence,
     known::{InstanceState, Known, Step},
+    write::release_after_crash,
 };
 use crate::lock::{Clock, InstanceId, LockError, Moment, Operation, StreamName, SystemClock};
 
@@ -19,14 +20,14 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// A lock whose holder has not renewed it for half of its TTL. Leaders renew after a third.
 pub(crate) struct Abandoned {
-    api: Arc<Api>,
+    api: Api,
     known: Known,
     holder: String,
 }
 
 impl Abandoned {
     /// Watches a lock until it is certain that its holder has stopped renewing it. About every second, this calls `wait` with the
-    /// holder and the time that is left. Returns `None` if nobody holds the lock.
+    /// holder and the time that is left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
     ///
     /// # Errors
     /// If the holder renews the lock, or if there is no usable answer.
@@ -35,11 +36,11 @@ impl Abandoned {
         namespace: &str,
         lease_name: &str,
         stream: &StreamName,
-        mut wait: impl FnMut(&str, Duration),
+        mut wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
     ) -> Result<Option<Self>, LockError> {
         // One connection is enough, because a person waits for the answer and can try again.
         let clients = std::array::from_fn(|_| client.clone());
-        let api = Arc::new(Api::new(clients, namespace));
+        let api = Api::new(clients, namespace);
         let mut known = Known::new(stream.clone());
         let mut first = None;
         loop {
@@ -58,18 +59,21 @@ impl Abandoned {
             let due = (since + silence).min(proven.unwrap_or(Moment::NEVER));
             let (first_seen, due) = *first.get_or_insert((since, due));
             if since != first_seen {
-                return Err(LockError::ActionRequired(format!(
-                    "{holder} still renews the lock, so it was not released. To end its leadership, stop that instance"
-                )));
+                return Err(Self::still_renews(holder));
             }
-            let holder = holder.to_owned();
-            if due <= now {
+            let (holder, left) = (holder.to_owned(), due.since(now));
+            if due <= now || wait(&holder, left).is_break() {
                 return Ok(Some(Self { api, known, holder }));
             }
-            let left = due.since(now);
-            wait(&holder, left);
             SystemClock.sleep_until(now + left.min(LOOK_AGAIN)).await;
         }
+    }
+
+    /// The error for a lock that is not abandoned.
+    pub(crate) fn still_renews(holder: &str) -> LockError {
+        LockError::ActionRequired(format!(
+            "{holder} still renews the lock, so it was not released. To end its leadership, stop that instance"
+        ))
     }
 
     /// The instance that held the lock.
@@ -105,4 +109,35 @@ impl Abandoned {
             "the Lease has changed in the meantime, so the lock was not released. `leasewarden status` shows who leads".to_owned(),
         ))
     }
+}
+
+/// Frees the lock if its holder ran in `container`, which has ended for `reason`. Returns whether it did.
+///
+/// # Errors
+/// If there is no usable answer.
+pub(crate) async fn release_crashed(
+    client: &Client,
+    namespace: &str,
+    lease_name: &str,
+    container: &str,
+    reason: &str,
+) -> Result<bool, LockError> {
+    let api = Api::new(std::array::from_fn(|_| client.clone()), namespace);
+    let mut sent = None;
+    // A conflict may come from the dead holder's last write, from the next leader, or from a copy of our own write.
+    for _ in 0..3 {
+        let Some(lease) = api.get(lease_name, REPLY_LIMIT).await? else {
+            return Ok(false);
+        };
+        let Some(release) = release_after_crash(&lease, container, reason, SystemClock.wall()) else {
+            return Ok(sent == Some(lease.spec));
+        };
+        if api.update(&release, REPLY_LIMIT).await?.is_some() {
+            return Ok(true);
+        }
+        sent = Some(release.spec);
+    }
+    Err(LockError::Unknown(
+        "the Lease changed each time before it could be released".to_owned(),
+    ))
 }

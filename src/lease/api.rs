@@ -1,7 +1,8 @@
 //! Requests to the API server, and what their replies prove.
 //!
 //! If a request gets no reply for a while, it is not cancelled. A copy is sent on another connection, and the first reply counts.
-//! Each write names a resourceVersion, so the server applies at most one copy.
+//! Each write names a resourceVersion, so the server applies at most one copy. Copies help if a connection is dead, and do harm if
+//! the server is busy, so they have a budget.
 
 use std::{
     collections::VecDeque,
@@ -22,12 +23,16 @@ use kube::{
     core::{Status, request::Error as RequestError},
 };
 use serde::Deserialize;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep},
+};
 
-use super::{slow::warn_if_slow, wire::Lease};
+use super::{window::return_after, wire::Lease};
 use crate::{
     last_logged::LastLogged,
     lock::{LockError, chain},
+    retry_after::Pauses,
 };
 
 /// The longest body that is read. etcd stores no object beyond 1.5 MiB, so a longer body does not come from an API server.
@@ -35,6 +40,9 @@ const BODY_MAX: usize = 16 << 20;
 
 /// How many copies of one request may be sent.
 const COPIES: usize = 3;
+
+/// How many requests may have copies at once. If the copies did not help, their request counts for a while longer.
+const COPY_BUDGET: usize = 8;
 
 /// Another copy is sent after this time at the latest.
 const AGAIN_MAX: Duration = Duration::from_secs(10);
@@ -54,8 +62,11 @@ pub(super) struct Api {
     /// The last warning about slow writes.
     pub(super) warned: Mutex<LastLogged>,
     /// The client for the first copy of a request. After a failure it is another one, whose connection may lead to another API
-    /// server.
+    /// server. If a copy was quicker than the first one, it is the client of that copy.
     first: AtomicUsize,
+    copy_budget: Arc<Semaphore>,
+    /// By the names of Leases.
+    pub(super) pauses: Pauses,
 }
 
 /// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed. An error
@@ -69,6 +80,8 @@ impl Api {
             namespace: namespace.to_owned(),
             warned: Mutex::default(),
             first: AtomicUsize::default(),
+            copy_budget: Arc::new(Semaphore::new(COPY_BUDGET)),
+            pauses: Pauses::default(),
         }
     }
 
@@ -82,15 +95,14 @@ impl Api {
         self.send(&lease.metadata.name, request, limit).await
     }
 
-    pub(super) async fn update(self: &Arc<Self>, lease: &Lease, limit: Duration) -> Reply {
+    pub(super) async fn update(&self, lease: &Lease, limit: Duration) -> Reply {
         let name = &lease.metadata.name;
         let request = leases(&self.namespace).replace(name, &params(), body(lease));
-        // Pin the future here. If it were passed by value, it would take up its memory twice.
-        let reply = pin!(self.send(name, request, limit));
-        warn_if_slow(self, name, reply).await
+        self.send(name, request, limit).await
     }
 
-    /// Waits for a reply, but not longer than `limit`. After each quarter of that time, it sends another copy.
+    /// Waits for a reply, but not longer than `limit`. After each quarter of that time, it sends another copy, if the budget
+    /// allows it.
     async fn send(
         &self,
         name: &str,
@@ -113,10 +125,27 @@ impl Api {
         let mut idle: VecDeque<usize> = (1..COPIES).map(|n| (first + n) % COPIES).collect();
         let mut next = pin!(sleep(again));
         let mut end = pin!(sleep(limit));
+        let mut budget = pin!(async {
+            sleep(again).await;
+            Arc::clone(&self.copy_budget).acquire_owned().await
+        });
+        let mut charge = Charge {
+            permit: None,
+            time: limit.min(AGAIN_MAX),
+        };
         loop {
             tokio::select! {
-                () = &mut next, if !idle.is_empty() => {
-                    copies.extend(idle.pop_front().map(send));
+                // The semaphore is never closed.
+                permit = &mut budget, if charge.permit.is_none() => {
+                    charge.permit = permit.ok();
+                    // Another request may have found a connection that works.
+                    let best = self.first.load(Relaxed);
+                    idle.make_contiguous().sort_by_key(|copy| *copy != best);
+                }
+                () = &mut next, if charge.permit.is_some() && !idle.is_empty() => {
+                    if self.pauses.end(name).is_none() {
+                        copies.extend(idle.pop_front().map(send));
+                    }
                     next.as_mut().reset(Instant::now() + again);
                 }
                 Some((copy, reply)) = copies.next() => match reply {
@@ -126,6 +155,9 @@ impl Api {
                     reply => {
                         if reply.is_err() {
                             self.first.store((copy + 1) % COPIES, Relaxed);
+                        } else if copy != first {
+                            self.first.store(copy, Relaxed);
+                            charge.permit = None;
                         }
                         return reply;
                     }
@@ -144,6 +176,7 @@ impl Api {
             Ok(reply) => reply,
             Err(error) => return unknown(format!("the request to the API server failed: {}", chain(&error))),
         };
+        self.pauses.note(name, &reply);
         let (head, body) = reply.into_parts();
         let body = match Limited::new(body, BODY_MAX).collect().await {
             Ok(body) => body.to_bytes(),
@@ -208,6 +241,20 @@ impl Api {
              kubectl create role leasewarden --verb=get,list,watch,create,update --resource=leases.coordination.k8s.io \
              --namespace={namespace}, and bind it to this program's service account ({message})"
         )
+    }
+}
+
+/// A request's part of the [`COPY_BUDGET`]. It stays spent for `time` after the request has ended, even if the caller dropped it.
+struct Charge {
+    permit: Option<OwnedSemaphorePermit>,
+    time: Duration,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        if let Some(permit) = self.permit.take() {
+            return_after(permit, self.time);
+        }
     }
 }
 

@@ -6,7 +6,9 @@ use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    admission::Admission,
     api::Api,
+    by_name::NamedWatches,
     name::{Prefix, is_namespace},
     service::{ACQUISITIONS, LeaseLockService},
     watch::watch,
@@ -99,23 +101,27 @@ impl LeaseLockServiceBuilder {
             return Err(ConnectError::Namespace(namespace));
         }
         let prefix = self.prefix.as_deref().map(Prefix::new).transpose()?;
-        let clients = {
+        let [clients @ .., for_named_watches] = {
             // Connections belong to the runtime in which they are created.
             let _entered = runtime().enter();
-            clients(&self.config)?
+            clients::<4>(&self.config)?
         };
         let client = clients[0].clone();
         let mut service = LeaseLockService {
             api: Api::new(clients, &namespace).into(),
             prefix,
+            admission: Admission::new().into(),
+            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&self.clock)).into(),
             clock: self.clock,
             streams: Arc::default(),
             acquisitions: Arc::new(Semaphore::new(ACQUISITIONS)),
-            polls: Arc::default(),
+            is_watch_forbidden: Arc::default(),
             watch: None,
         };
         let watcher = service.clone();
-        let watching = runtime().spawn(watch(client, namespace, move |update| watcher.apply(update)));
+        let watching = runtime().spawn(watch(client, namespace, None, move |update| {
+            watcher.apply(update);
+        }));
         service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));
         Ok(service)
     }

@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use super::{
     evidence,
+    mark::MarkHash,
     wire::Lease,
     write::{self, Write},
 };
@@ -37,6 +38,8 @@ pub(crate) struct InstanceState {
     pub(crate) id: InstanceId,
     /// Stored with each write. It tells two processes apart if they use the same instance id.
     pub(crate) writer: String,
+    /// Stored with each write, if the instance has asked for crash takeover.
+    pub(crate) container: Option<MarkHash>,
     /// The TTL of the last call.
     pub(crate) ttl: Ttl,
     pub(crate) grant: Option<Grant>,
@@ -49,6 +52,7 @@ impl InstanceState {
         Self {
             id,
             writer,
+            container: None,
             ttl: Ttl::DEFAULT,
             grant: None,
             unconfirmed: None,
@@ -377,7 +381,9 @@ impl Known {
             (Operation::Release, _) => Step::Done(Ok(None)),
             _ => Step::Done(Err(match holder {
                 None => LockError::NotHeld(NotHeld::Released),
-                Some(_) if mine && own.has_written(lease) => LockError::NotHeld(NotHeld::Expired),
+                Some(_) if mine && (expired || own.has_written(lease)) => {
+                    LockError::NotHeld(NotHeld::Expired)
+                }
                 Some(holder) => LockError::Held {
                     holder: holder.to_owned(),
                     acquired_at: lease.acquire_time(),

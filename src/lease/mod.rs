@@ -16,14 +16,20 @@
 // | `evidence` | decides whether clocks prove an expiry |
 // | `name`, `time` | names and times as Kubernetes stores them |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
-// | `abandoned` | frees a lock for `leasewarden release` |
+// | `by_name` | watches single Leases, if a Role permits no more |
+// | `admission`, `window` | decide when a call may begin, so that a busy API server gets no more load |
+// | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
+// | `mark` | marks the container, so that its Pod's status can prove a crash |
 
 #[cfg(feature = "cli")]
 mod abandoned;
+mod admission;
 mod api;
 mod builder;
+mod by_name;
 mod evidence;
 mod known;
+pub(crate) mod mark;
 #[cfg(test)]
 mod model;
 mod name;
@@ -33,11 +39,12 @@ mod slow;
 mod stream;
 pub(crate) mod time;
 mod watch;
+mod window;
 pub(crate) mod wire;
 mod write;
 
 #[cfg(feature = "cli")]
-pub(crate) use abandoned::Abandoned;
+pub(crate) use abandoned::{Abandoned, release_crashed};
 #[cfg(feature = "cli")]
 pub(crate) use api::{is_admission_error, is_terminating, server_time};
 pub use builder::{ConnectError, LeaseLockServiceBuilder};

@@ -91,6 +91,12 @@ impl Lease {
         }
     }
 
+    /// The hash of the holder's [mark](super::mark), if it has asked for crash takeover.
+    #[cfg(any(test, feature = "cli"))]
+    pub(crate) fn container(&self) -> Option<&str> {
+        self.term().filter(|term| !term.released)?.container.as_deref()
+    }
+
     /// How long a contender must see this Lease unchanged before it may take the lock. If somebody shortened
     /// `leaseDurationSeconds`, the TTL that the holder wrote to `ttl-ms` still counts.
     pub(crate) fn contender_ttl(&self) -> Duration {

@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     fmt,
+    pin::pin,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -11,23 +12,31 @@ use std::{
 };
 
 use async_trait::async_trait;
-use tokio::{sync::Semaphore, time::sleep};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    admission::{Admission, Call, wait_out},
     api::Api,
     builder::LeaseLockServiceBuilder,
-    known::{Known, Step},
+    by_name::NamedWatches,
+    known::{InstanceState, Known, Step},
+    mark::{self, MarkHash},
     name::{Prefix, prefixed_lease_name},
+    slow::warn_if_slow,
     stream::StreamState,
     watch::Update,
+    window::{Slot, return_after},
     wire::Lease,
     write,
 };
 use crate::{
     lock::{
-        Clock, Grant, InstanceId, LockError, LockService, LockState, Moment, Operation, StreamName, Ttl,
-        random_below,
+        Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, Operation,
+        StreamName, Ttl, random_below,
     },
     mutex::lock,
     runtime::runtime,
@@ -48,13 +57,17 @@ const CALL_MAX: Duration = Duration::from_secs(60);
 /// does not limit renewals.
 pub(super) const ACQUISITIONS: usize = 32;
 
+/// How long a call keeps its slot after the API server has asked for a pause. So refusals slow down the other streams too.
+const REFUSED: Duration = Duration::from_secs(1);
+
 /// How often a standby asks if it has no permission to watch.
 const POLL: Duration = Duration::from_secs(1);
 
 /// Locks on Kubernetes: one `coordination.k8s.io/v1` Lease for each stream.
 ///
 /// Cheap to clone: clones share their connections. It needs the permissions `get`, `create`, `update`, `list` and `watch` on leases in
-/// its namespace. Without `list` and `watch` it works too, but each standby then sends a request every second.
+/// its namespace. Without `list` and `watch` it works too, but each standby then sends a request every second. If the Role
+/// lists Leases in `resourceNames`, standbys watch them by name.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -72,8 +85,10 @@ pub struct LeaseLockService {
     /// By the names of their Leases.
     pub(super) streams: Arc<Mutex<HashMap<Arc<str>, Arc<StreamState>>>>,
     pub(super) acquisitions: Arc<Semaphore>,
-    /// True while this process has no permission to watch.
-    pub(super) polls: Arc<AtomicBool>,
+    pub(super) admission: Arc<Admission>,
+    /// True while this process has no permission to watch all Leases.
+    pub(super) is_watch_forbidden: Arc<AtomicBool>,
+    pub(super) named_watches: Arc<NamedWatches>,
     /// The task that watches. It ends when the last clone is dropped. Its own clone has `None`, because otherwise it would keep itself
     /// alive.
     pub(super) watch: Option<Arc<AbortOnDropHandle<()>>>,
@@ -122,9 +137,15 @@ impl LeaseLockService {
         id: &InstanceId,
         operation: Operation,
         ttl: Ttl,
+        container: Option<MarkHash>,
     ) -> Result<Grant, LockError> {
         let (service, stream, id) = (self.clone(), self.stream(stream), id.clone());
-        let call = async move { service.ask(&stream, &id, operation, Some(ttl)).await };
+        let grace_period = GRACE_PERIOD.try_with(|period| *period).unwrap_or_default();
+        let call = async move {
+            service
+                .ask(&stream, &id, operation, Some(ttl), grace_period, container)
+                .await
+        };
         let grant = on_our_runtime(call).await?;
         // Only a release is done without a grant, so this does not happen.
         grant.ok_or_else(|| LockError::Unknown("nothing was granted".to_owned()))
@@ -142,21 +163,44 @@ impl LockService for LeaseLockService {
         // Wait here, before the call needs memory, because thousands of streams may start at once. The semaphore is never
         // closed.
         let _turn = self.acquisitions.acquire().await;
-        self.grant(stream, instance, Operation::Acquire, ttl).await
+        self.grant(stream, instance, Operation::Acquire, ttl, None).await
+    }
+
+    async fn try_acquire_with_crash_takeover(
+        &self,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        let _turn = self.acquisitions.acquire().await;
+        let container = on_our_runtime(async { Ok(mark::of_this_container().await) }).await?;
+        self.grant(stream, instance, Operation::Acquire, ttl, container)
+            .await
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        self.grant(stream, instance, Operation::Renew, ttl).await
+        self.grant(stream, instance, Operation::Renew, ttl, None).await
     }
 
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
         let (service, stream, id) = (self.clone(), self.stream(stream), instance.clone());
         let call = async move {
-            service.ask(&stream, &id, Operation::Release, None).await?;
+            service
+                .ask(&stream, &id, Operation::Release, None, Duration::ZERO, None)
+                .await?;
             service.forget(stream, &id);
             Ok(())
         };
         on_our_runtime(call).await
+    }
+
+    async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        let stream = self.stream(stream);
+        let own = stream.instance(instance, self.clock.now());
+        let own = own.lock().await; // a call that was just dropped may not have ended yet
+        let known = stream.known();
+        let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
+        holder == Some(instance.as_str()) || !own.is_forgettable(self.clock.now(), known.version())
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
@@ -178,7 +222,10 @@ impl LockService for LeaseLockService {
                 let known = stream.known();
                 (known.may_change(instance, held), known.is_watched())
             };
-            if !held && (self.polls.load(Relaxed) || !is_watched) {
+            let by_name = !held && self.is_watch_forbidden.load(Relaxed);
+            let named_watch = by_name.then(|| self.named_watches.ensure(&stream)).flatten();
+            let has_watch = !by_name || named_watch.is_some() && stream.is_watched_by_name.load(Relaxed);
+            if !(held || is_watched && has_watch) {
                 due = due.min(poll);
             }
             if due == Moment::NEVER {
@@ -213,6 +260,9 @@ impl LeaseLockService {
         if streams.len() == streams.capacity() {
             let now = self.clock.now();
             streams.retain(|_, stream| !is_forgettable(stream, now));
+            // Otherwise a sweep that frees little is repeated at once.
+            let kept = streams.len();
+            streams.reserve(kept);
         }
         let lease = Arc::<str>::from(lease);
         let stream = Arc::new(StreamState::new(Arc::clone(&lease), Known::new(name.clone())));
@@ -220,22 +270,62 @@ impl LeaseLockService {
         stream
     }
 
-    /// Makes one call: sends requests until [`Known::decide`] has an answer, a request fails, or the time is up.
+    /// Makes one call, as soon as it is admitted.
     async fn ask(
         &self,
         stream: &StreamState,
         id: &InstanceId,
         operation: Operation,
         ttl: Option<Ttl>,
+        grace_period: Duration,
+        container: Option<MarkHash>,
     ) -> Result<Option<Grant>, LockError> {
         let own = stream.instance(id, self.clock.now());
         let mut own = own.lock().await; // one call of an instance at a time
-        own.begin(operation, ttl);
         let started = self.clock.now();
-        let deadline = match (operation, &own.grant) {
-            (Operation::Renew, Some(grant)) if started < grant.valid_until => grant.valid_until,
-            _ => started + own.ttl.holder_share().min(CALL_MAX),
+        let held_until = own
+            .grant
+            .as_ref()
+            .map(|grant| grant.valid_until)
+            .filter(|end| started < *end);
+        own.begin(operation, ttl);
+        if operation == Operation::Acquire {
+            own.container = container;
+        }
+        let limit = own.ttl.holder_share().min(CALL_MAX);
+        let (call, left) = match (operation, held_until) {
+            (Operation::Release, Some(_)) => (Call::Handover, limit),
+            (Operation::Release, None) => (Call::Cleanup, limit),
+            (_, Some(end)) => (
+                Call::Renewal(own.ttl),
+                end.since(started).saturating_sub(grace_period),
+            ),
+            (_, None) => (Call::Acquisition, limit),
         };
+        let pause = || self.api.pauses.end(&stream.lease);
+        let mut slot = self.admission.admit(call, pause(), left).await?;
+        let deadline = match (operation, held_until) {
+            (Operation::Renew, Some(end)) => end,
+            _ => self.clock.now() + limit,
+        };
+        let answer = self
+            .run_steps(stream, &mut own, operation, deadline, &mut slot)
+            .await;
+        if let Some(slot) = slot.filter(|_| pause().is_some()) {
+            return_after(slot, REFUSED);
+        }
+        answer
+    }
+
+    /// Sends requests until [`Known::decide`] has an answer, a request fails, or the time is up.
+    async fn run_steps(
+        &self,
+        stream: &StreamState,
+        own: &mut InstanceState,
+        operation: Operation,
+        deadline: Moment,
+        slot: &mut Slot,
+    ) -> Result<Option<Grant>, LockError> {
         let mut is_fresh = false;
         // A renewal takes two rounds. The first one sends the write, and the reply has the new Lease. In the second one, `decide` finds
         // the write in that Lease, and returns the grant.
@@ -244,10 +334,7 @@ impl LeaseLockService {
             let limit = deadline.since(now);
             let (step, version) = {
                 let known = stream.known();
-                (
-                    known.decide(now, wall, &own, operation, is_fresh),
-                    known.version(),
-                )
+                (known.decide(now, wall, own, operation, is_fresh), known.version())
             };
             let is_read = matches!(step, Step::Read);
             let reply = match step {
@@ -263,7 +350,17 @@ impl LeaseLockService {
                     let lease = write::free(&stream.lease, self.namespace(), stream.known().stream());
                     self.api.create(&lease, limit).await?
                 }
-                Step::Write(write) => self.api.update(own.sending(write), limit).await?,
+                Step::Write(write) => {
+                    let sent = Instant::now();
+                    // Pin the future here. If it were passed by value, it would take up its memory twice.
+                    let reply = pin!(self.api.update(own.sending(write), limit));
+                    let reply = warn_if_slow(&self.api, &self.admission.window, &stream.lease, reply).await?;
+                    // Releases do not go through the window.
+                    if reply.is_some() && operation != Operation::Release {
+                        self.admission.window.written(slot, sent.elapsed());
+                    }
+                    reply
+                }
             };
             is_fresh = match reply {
                 Some(lease) => {
@@ -289,6 +386,7 @@ impl LeaseLockService {
     }
 
     async fn read(&self, stream: &StreamState) -> Result<Option<LockState>, LockError> {
+        wait_out(self.api.pauses.end(&stream.lease), READ_MAX).await?;
         let version = stream.known().version();
         let Some(lease) = self.api.get(&stream.lease, READ_MAX).await? else {
             self.learn_missing(stream, version);
@@ -351,7 +449,7 @@ impl LeaseLockService {
                 }
             }
             Update::List(leases) => {
-                self.polls.store(false, Relaxed);
+                self.is_watch_forbidden.store(false, Relaxed);
                 let mut unlisted = lock(&self.streams).clone();
                 for lease in leases {
                     unlisted.remove(lease.metadata.name.as_str());
@@ -361,9 +459,9 @@ impl LeaseLockService {
                     stream.mark_stale();
                 }
             }
-            Update::Forbidden => {
-                self.polls.store(true, Relaxed);
-                // Wakes all standbys, because they must poll from now on.
+            Update::Forbidden(_) => {
+                self.is_watch_forbidden.store(true, Relaxed);
+                // Wakes all standbys, because they must watch by name or poll from now on.
                 lock(&self.streams)
                     .values()
                     .for_each(|stream| stream.changes.notify_waiters());

@@ -8,7 +8,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::api::Api;
+use super::{api::Api, window::Window};
 use crate::{emit::emit, mutex::lock, telemetry::LEASE};
 
 /// A write that takes longer than this is slow.
@@ -17,7 +17,12 @@ const SLOW: Duration = Duration::from_secs(2);
 const EVERY: Duration = Duration::from_secs(300);
 
 /// Waits for the reply to a write. If it is slow, this logs a warning, and how long a read takes.
-pub(super) async fn warn_if_slow<T>(api: &Arc<Api>, lease: &str, reply: impl Future<Output = T>) -> T {
+pub(super) async fn warn_if_slow<T>(
+    api: &Arc<Api>,
+    window: &Window,
+    lease: &str,
+    reply: impl Future<Output = T>,
+) -> T {
     let begin = Instant::now();
     let mut reply = pin!(reply);
     tokio::select! {
@@ -25,7 +30,8 @@ pub(super) async fn warn_if_slow<T>(api: &Arc<Api>, lease: &str, reply: impl Fut
         reply = &mut reply => return reply,
         () = sleep(SLOW) => {}
     }
-    if lock(&api.warned).is_due((), EVERY) {
+    // An overload has a warning of its own.
+    if !window.is_overloaded(EVERY) && lock(&api.warned).is_due((), EVERY) {
         tokio::spawn(compare(Arc::clone(api), lease.to_owned(), begin));
     }
     reply.await

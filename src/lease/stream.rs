@@ -4,12 +4,13 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use tokio::sync::{Mutex as AsyncMutex, Notify};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::known::{InstanceState, Known};
 use crate::{
@@ -31,6 +32,10 @@ pub(super) struct StreamState {
     instances: Mutex<HashMap<InstanceId, Arc<AsyncMutex<InstanceState>>>>,
     /// The range of the random wait before the next acquisition, in microseconds. Zero until a race was lost.
     backoff: AtomicU32,
+    /// The task that watches only this Lease, if this process may not watch all. Each waiting standby has a reference.
+    pub(super) named_watch: Mutex<Option<Arc<AbortOnDropHandle<()>>>>,
+    /// Whether the API server has permitted that watch.
+    pub(super) is_watched_by_name: AtomicBool,
 }
 
 impl StreamState {
@@ -41,6 +46,8 @@ impl StreamState {
             changes: Notify::new(),
             instances: Mutex::default(),
             backoff: AtomicU32::new(0),
+            named_watch: Mutex::default(),
+            is_watched_by_name: AtomicBool::new(false),
         }
     }
 

@@ -1,8 +1,7 @@
-//! One watch for the Leases of all streams.
+//! One watch for the Leases of all streams, or a watch for one Lease.
 //!
-//! The watch only makes standbys quicker. While it fails, they notice a release only when the lock would have expired. If this program has no
-//! permission to watch, they send a request every second. The watch selects Leases by label, because other programs may keep Leases in
-//! the same namespace.
+//! The watch only makes standbys quicker. While it fails, they notice a release only when the lock would have expired. The watch selects
+//! Leases by label, because other programs may keep Leases in the same namespace.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -18,16 +17,23 @@ use super::{
     api,
     wire::{LABEL_SELECTOR, Lease},
 };
-use crate::{emit::emit, last_logged::LastLogged, lock::chain, telemetry::LEASE};
+use crate::{
+    backoff::backoff,
+    emit::emit,
+    last_logged::{LOG_AGAIN, LastLogged},
+    lock::chain,
+    retry_after::obeying_retry_after,
+    telemetry::LEASE,
+};
 
 pub(super) enum Update {
     Lease(Box<Lease>),
     /// This Lease was deleted, or somebody removed its labels.
     Gone(String),
-    /// All Leases that have our labels.
+    /// All Leases that the watch selects.
     List(Vec<Lease>),
-    /// This process has no permission to list or watch Leases.
-    Forbidden,
+    /// This process has no permission to list or watch them. The text is the API server's.
+    Forbidden(String),
 }
 
 /// The server ends a watch after this long.
@@ -40,67 +46,85 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// count.
 const STABLE: Duration = Duration::from_secs(40);
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(60);
-const FORBIDDEN_LOG_AGAIN: Duration = Duration::from_secs(3600);
 
-/// Watches until it is dropped.
-pub(super) async fn watch(client: Client, namespace: String, tell: impl Fn(Update) + Send + Sync) {
+/// Watches until it is dropped: all Leases, or only the one with this `name`.
+pub(super) async fn watch(
+    client: Client,
+    namespace: String,
+    name: Option<&str>,
+    tell: impl Fn(Update) + Send + Sync,
+) {
+    let client = obeying_retry_after(client);
+    let fields = name.map(|name| format!("metadata.name={name}"));
+    let mut version = None;
     let leases = api::leases(&namespace);
     let mut failures = 0;
     let mut last_logged = LastLogged::default();
     loop {
         let began = Instant::now();
-        let Err(error) = list_and_watch(&client, &leases, &tell).await;
+        let Err(error) = list_and_watch(&client, &leases, fields.clone(), &mut version, &tell).await;
+        let code = match &error {
+            kube::Error::Api(status) => Some(status.code),
+            _ => None,
+        };
+        // A list is expensive, so spare a busy server. After any other error, the version may be the cause.
+        if code != Some(429) {
+            version = None;
+        }
         // Do not reset this after a successful list, because each watch after it may fail at once.
         failures = if began.elapsed() > STABLE { 1 } else { failures + 1 };
         let namespace = namespace.clone();
         match error {
             kube::Error::Api(status) if status.code == 403 => {
-                tell(Update::Forbidden);
-                if last_logged.is_due((), FORBIDDEN_LOG_AGAIN) {
-                    emit(move || {
-                        tracing::warn!(
-                            target: LEASE, namespace, error = status.message,
-                            "missing permission: list and watch leases.coordination.k8s.io. Until you grant it, each standby sends a request every second"
-                        );
-                    });
-                }
+                tell(Update::Forbidden(status.message));
                 sleep(FORBIDDEN_PAUSE).await;
             }
             error => {
                 let error = chain(&error);
-                // The API server may just be restarting, so warn only after a few failures.
-                emit(move || match failures {
-                    5 => tracing::warn!(
-                        target: LEASE, namespace, error,
-                        "cannot watch leases. Until this works, a standby notices a release only when the lock would have expired"
-                    ),
-                    _ => {
+                // The API server may just be restarting, so warn only after a few failures, or if it reports an error of its own.
+                let warns = (failures == 5 || (failures == 1 && code == Some(500)))
+                    && last_logged.is_due((), LOG_AGAIN);
+                emit(move || {
+                    if warns {
+                        tracing::warn!(
+                            target: LEASE, namespace, error,
+                            "cannot watch leases. Until this works, a standby notices a release only when the lock would have expired"
+                        );
+                    } else {
                         tracing::debug!(target: LEASE, namespace, error, "watching leases failed, trying again");
                     }
                 });
-                sleep((PAUSE * failures).min(PAUSE_MAX)).await;
+                sleep(backoff(PAUSE, PAUSE_MAX, failures)).await;
             }
         }
     }
 }
 
-/// Returns the error that ended the watch.
+/// Lists first, unless there is a `version` to continue from. Returns the error that ended the watch.
 async fn list_and_watch(
     client: &Client,
     leases: &Request,
+    field_selector: Option<String>,
+    version: &mut Option<String>,
     tell: &(impl Fn(Update) + Sync),
 ) -> kube::Result<Infallible> {
-    let params = ListParams::default().labels(LABEL_SELECTOR);
-    let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
-    let list: ObjectList<Lease> = in_time(client.request(request)).await?;
-    let mut version = list.metadata.resource_version.unwrap_or_default();
-    tell(Update::List(list.items));
-    let params = WatchParams::default()
-        .labels(LABEL_SELECTOR)
-        .timeout(WATCH_SECONDS);
+    if version.is_none() {
+        let mut params = ListParams::default().labels(LABEL_SELECTOR);
+        params.field_selector.clone_from(&field_selector);
+        let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
+        let list: ObjectList<Lease> = in_time(client.request(request)).await?;
+        *version = list.metadata.resource_version;
+        tell(Update::List(list.items));
+    }
+    let params = WatchParams {
+        field_selector,
+        ..WatchParams::default()
+    }
+    .labels(LABEL_SELECTOR)
+    .timeout(WATCH_SECONDS);
     loop {
         let request = leases
-            .watch(&params, &version)
+            .watch(&params, version.as_deref().unwrap_or_default())
             .map_err(kube::Error::BuildRequest)?;
         let events = in_time(client.request_events::<Lease>(request)).await?;
         let mut events = std::pin::pin!(events);
@@ -109,14 +133,14 @@ async fn list_and_watch(
         while let Some(event) = timeout(silence, events.try_next()).await.unwrap_or(Ok(None))? {
             match event {
                 WatchEvent::Added(lease) | WatchEvent::Modified(lease) => {
-                    version = lease.metadata.resource_version.clone().unwrap_or(version);
+                    *version = lease.metadata.resource_version.clone().or(version.take());
                     tell(Update::Lease(Box::new(lease)));
                 }
                 WatchEvent::Deleted(lease) => {
-                    version = lease.metadata.resource_version.unwrap_or(version);
+                    *version = lease.metadata.resource_version.or(version.take());
                     tell(Update::Gone(lease.metadata.name));
                 }
-                WatchEvent::Bookmark(bookmark) => version = bookmark.metadata.resource_version,
+                WatchEvent::Bookmark(bookmark) => *version = Some(bookmark.metadata.resource_version),
                 // This is usually 410: the version is too old, and a new list is needed.
                 WatchEvent::Error(status) => return Err(kube::Error::Api(status)),
             }

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value};
 
-use super::time;
+use super::{mark::MarkHash, time};
 
 /// The labels of all our Leases. Watches select by them. Otherwise they would also receive the Leases of other programs, and the
 /// operator even the heartbeat of every node.
@@ -111,6 +111,13 @@ pub(crate) struct Term {
     pub(crate) transitions: i64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) released: bool,
+    /// The holder's container, if the lock may be released when that has ended. This is no annotation of its own, because an older
+    /// version would keep that when it takes over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) container: Option<MarkHash>,
+    /// Why that container ended, if the operator released the lock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) crash: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -84,6 +84,22 @@ pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> W
     }
 }
 
+/// Frees the Lease as its holder would, if that ran in `container`, which has ended for `reason`. The holder's name proves nothing,
+/// because a restarted container may use it again.
+#[cfg(any(test, feature = "cli"))]
+pub(crate) fn release_after_crash(
+    lease: &Lease,
+    container: &str,
+    reason: &str,
+    wall: SystemTime,
+) -> Option<Lease> {
+    let term = lease.term().filter(|_| lease.container() == Some(container))?;
+    let holder = InstanceState::new(crate::InstanceId::new(&term.holder).ok()?, term.writer.clone());
+    let mut body = release(lease, wall, &holder).body;
+    body.metadata.annotations.term.as_mut()?.crash = Some(reason.into());
+    Some(body)
+}
+
 fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant) -> Write {
     body.spec.holder_identity = Some(own.id.to_string());
     body.spec.lease_duration_seconds = Some(i64::from(own.ttl.lease_duration_seconds()));
@@ -123,6 +139,8 @@ fn set_term(body: &mut Lease, own: &InstanceState, released: bool) {
         holder: own.id.to_string(),
         transitions: body.transitions(),
         released,
+        container: own.container.clone().filter(|_| !released),
+        crash: None,
     });
 }
 

@@ -189,7 +189,7 @@ impl Clock for ManualClock {
 
 /// A random duration below `range`, so that many processes or streams do not act at the same time.
 pub(crate) fn random_below(range: Duration) -> Duration {
-    let random = f64::from(uuid::Uuid::new_v4().as_fields().0) / f64::from(u32::MAX);
+    let random = fastrand::f64();
     range.mul_f64(random)
 }
 

@@ -23,5 +23,6 @@ pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
+pub(crate) use service::GRACE_PERIOD;
 pub use service::{Grant, LockService, LockState, Operation};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};

@@ -13,6 +13,12 @@ use super::{
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
 
+tokio::task_local! {
+    /// During a call of [`LockService::renew`]: how long before the end of the grant its caller stops working. A service that holds
+    /// back a renewal must send it before then.
+    pub(crate) static GRACE_PERIOD: Duration;
+}
+
 /// One lock for each stream. At most one instance holds it at a time.
 ///
 /// Most programs need not call it: [`LeaderElector::lead`](crate::LeaderElector::lead) acquires, renews and releases the lock for
@@ -65,6 +71,23 @@ pub trait LockService: Send + Sync {
         ttl: Ttl,
     ) -> Result<Grant, LockError>;
 
+    /// Like [`try_acquire`](Self::try_acquire), for an `instance` whose work ends with this process. The service may free the lock before
+    /// its TTL ends, as soon as it has proof that the process has ended. By default, it does not.
+    ///
+    /// An elector with [`crash_takeover`](crate::LeaderElector::crash_takeover) calls this. If your service wraps another one, pass the
+    /// call on. Never use `instance` in another process.
+    ///
+    /// # Errors
+    /// As for [`try_acquire`](Self::try_acquire).
+    async fn try_acquire_with_crash_takeover(
+        &self,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        self.try_acquire(stream, instance, ttl).await
+    }
+
     /// Extends a lock that `instance` holds and that has not expired. Call it after a third of the TTL.
     ///
     /// If `ttl` is shorter than before, it applies from this call on, even if there is no answer. If the grant has a new token, `instance`
@@ -82,6 +105,14 @@ pub trait LockService: Send + Sync {
     /// # Errors
     /// [`LockError::Unknown`] if the lock may still be held. It then expires after its TTL.
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError>;
+
+    /// Whether a call of this process may have acquired the lock for `instance`, or may still do so. This sends no request.
+    ///
+    /// A standby that gives up after a call without an answer calls [`release`](Self::release) only if this is true, which is the default.
+    async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        let _ = (stream, instance);
+        true
+    }
 
     /// Reads the lock's record, even if it has expired. `None` if the lock was released, or never acquired.
     ///
@@ -197,12 +228,27 @@ impl<S: LockService + ?Sized> LockService for Arc<S> {
         (**self).try_acquire(stream, instance, ttl).await
     }
 
+    async fn try_acquire_with_crash_takeover(
+        &self,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        (**self)
+            .try_acquire_with_crash_takeover(stream, instance, ttl)
+            .await
+    }
+
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
         (**self).renew(stream, instance, ttl).await
     }
 
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
         (**self).release(stream, instance).await
+    }
+
+    async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        (**self).may_hold(stream, instance).await
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {

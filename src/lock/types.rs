@@ -188,6 +188,11 @@ impl Ttl {
     pub fn holder_share(self) -> Duration {
         Duration::from_micros(self.0 * 1000 / 21 * 19)
     }
+
+    /// The time that the last try of a renewal has for its reply, before the work must stop.
+    pub(crate) fn last_reply_margin(self) -> Duration {
+        self.as_duration() / 30
+    }
 }
 
 impl Default for Ttl {

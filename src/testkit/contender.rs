@@ -189,6 +189,15 @@ impl Contender {
         self.granted(&format!("renewed {what}"), self.renew(ttl).await)
     }
 
+    /// Renews its lock with the [`short`] TTL. `None` if that TTL was over before the answer came.
+    pub(super) async fn shortens(&self) -> Option<Grant> {
+        let over = self.now() + short().holder_share();
+        match self.renew(short()).await {
+            Err(LockError::NotHeld(_)) if self.now() >= over => None,
+            answer => Some(self.granted("renewed its own lock with a shorter TTL", answer)),
+        }
+    }
+
     /// Tries to acquire a lock. Fails the case if the service grants it.
     pub(super) async fn cannot_acquire(&self, what: &str) -> LockError {
         self.refused(&format!("acquired {what}"), self.acquire(long()).await)

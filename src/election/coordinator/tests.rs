@@ -23,7 +23,7 @@ fn coordinator(ttl: u64) -> LeaderElectionCoordinator {
 
 #[tokio::test]
 async fn work_that_panics_before_its_future_exists_is_started_again() {
-    let coordinator = coordinator(150);
+    let coordinator = coordinator(3000);
     let (starts, mut seen) = watch::channel(0);
     let work = move |_| {
         starts.send_modify(|times| *times += 1);

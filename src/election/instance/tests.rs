@@ -115,7 +115,7 @@ async fn a_release_without_a_reply_ends_when_the_lock_has_expired() {
 async fn a_release_does_not_wait_for_the_minimum_hold_if_no_request_succeeds() {
     let locks = InMemoryLockService::new();
     let elector = LeaderElector::new(locks.clone())
-        .ttl(Ttl::new(Duration::from_millis(200)).unwrap())
+        .ttl(Ttl::from_secs(3).unwrap())
         .min_hold(Duration::from_secs(3600));
     let leadership = elector.lead("orders").await.unwrap();
     locks.fail_requests(true);
@@ -127,7 +127,7 @@ async fn a_release_does_not_wait_for_the_minimum_hold_if_no_request_succeeds() {
 async fn a_minimum_hold_is_not_undone_if_the_reply_to_its_renewal_is_lost() {
     let (count, releases) = watch::channel(0);
     let elector = LeaderElector::new(Unreachable(InMemoryLockService::new(), count))
-        .ttl(Ttl::new(Duration::from_millis(200)).unwrap())
+        .ttl(Ttl::from_secs(3).unwrap())
         .min_hold(Duration::MAX);
     let leadership = elector.lead("orders").await.unwrap();
     let end = tokio::time::timeout(Duration::from_secs(60), leadership.release()).await;

@@ -440,3 +440,16 @@ fn a_grant_whose_caller_has_crashed_is_forgotten_after_the_lock_expired() {
     assert!(!a.is_forgettable(now(15_000), version) && !known.is_forgettable(now(15_000)));
     assert!(a.is_forgettable(now(30_000), version) && known.is_forgettable(now(30_000)));
 }
+
+#[test]
+fn an_expired_lock_is_not_held_by_the_instance_that_renews_it() {
+    let mut known = seen(&json!({}));
+    ask(&mut known, &mut own("a"), 0, Operation::Acquire).unwrap();
+    // A TTL after its grant has ended, the process forgets an instance.
+    let mut forgotten = InstanceState::new(InstanceId::new("a").unwrap(), "new".to_owned());
+    let answer = ask(&mut known, &mut forgotten, 30_000, Operation::Renew);
+    assert!(
+        matches!(answer, Err(LockError::NotHeld(NotHeld::Expired))),
+        "{answer:?}"
+    );
+}

@@ -335,7 +335,10 @@ impl World {
             .iter()
             .enumerate()
             .any(|(other, c)| other != n && c.guard.is_some());
-        self.reached.extend(others.then_some("a second leader"));
+        // A crash leaves no guard behind.
+        let follows_crash = self.bounds.crashes && n != 0;
+        self.reached
+            .extend((others || follows_crash).then_some("a second leader"));
         let raw = self.bounds.raw;
         let contender = &mut *self.contenders[n];
         contender.own.grant = Some(grant.clone());

@@ -9,6 +9,7 @@
 //! | `world` | the whole state of the simulation, and everything that can happen next |
 //! | `contender` | one call of `lead`, from its first request to its release, and the request loop of `LeaseLockService::ask` |
 //! | `edits` | edits of the Lease by other people and tools |
+//! | `crash` | a holder's crash, and the operator's release |
 //! | `rules` | the safety rules, each of which can be switched off |
 //! | `search` | tries every schedule, the shortest first |
 //! | `runs` | the situations that are searched, with all rules and without each rule |
@@ -17,6 +18,7 @@
 //! `docs/dev/proof.md` says what this proves.
 
 mod contender;
+mod crash;
 mod edits;
 mod rules;
 mod runs;

@@ -47,4 +47,8 @@ pub(super) enum Rule {
     ServerClocksMayDiffer,
     /// Processes with the same id are told apart by a random id that each one writes.
     WriterTellsProcessesApart,
+    /// After a crash, the operator finds the lock by the container's mark, not by the holder's name.
+    CrashMatchesByMark,
+    /// The operator's release names the version of the Lease that has the mark's hash.
+    CrashReleaseNamesVersion,
 }

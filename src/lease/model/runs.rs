@@ -43,6 +43,7 @@ fn renewing() -> Bounds {
         edits: 0,
         editor: &[],
         slow_reads: false,
+        crashes: false,
         off: None,
     }
 }
@@ -139,6 +140,16 @@ fn one_id() -> Bounds {
     }
 }
 
+/// No time passes, so B can lead only after the operator's release.
+fn crashing() -> Bounds {
+    Bounds {
+        name: "a leader that crashes and restarts, a contender, and the operator",
+        crashes: true,
+        end: 0,
+        ..renewing()
+    }
+}
+
 fn server_time() -> Bounds {
     let ahead = |millis| Clocks {
         server_ahead: Some(millis),
@@ -154,13 +165,6 @@ fn server_time() -> Bounds {
         end: 6000,
         ..renewing()
     }
-}
-
-fn server_time_off() -> Bounds {
-    let mut bounds = server_time();
-    bounds.name = "an expiry proven by API servers whose clocks differ by 15 s";
-    (bounds.processes[1].server_ahead, bounds.processes[1].wall_ahead) = (Some(15_000), 15_000);
-    bounds
 }
 
 fn server_clock_set() -> Bounds {
@@ -218,51 +222,66 @@ fn is_on_the_page(text: &str) {
     assert!(page.contains(text), "docs/dev/proof.md must say:\n\n{text}");
 }
 
-macro_rules! holds {
-    ($($name:ident: $bounds:ident;)*) => { $(#[test] fn $name() { check($bounds()); })* };
-}
-
-macro_rules! breaks {
-    ($($name:ident: $rule:ident, with $bounds:ident, breaks $property:ident;)*) => {
-        $(#[test] fn $name() { check_without(Rule::$rule, $bounds(), $property); })*
+/// Each situation is searched with all rules, and then without each rule that is listed under it. The searches differ in nothing
+/// else. So if the model never reads a rule, one of the two tests fails.
+macro_rules! situations {
+    ($($holds:ident: $bounds:ident { $($breaks:ident: $rule:ident breaks $property:ident;)* })*) => {
+        $(
+            #[test] fn $holds() { check($bounds()); }
+            $(#[test] fn $breaks() { check_without(Rule::$rule, $bounds(), $property); })*
+        )*
+        // This does not compile if a rule has no test.
+        const _: fn(Rule) = |rule| match rule { $($(Rule::$rule => (),)*)* };
     };
 }
 
-holds! {
-    a_leader_that_renews_is_alone: renewing;
-    contenders_that_give_up_leave_nothing_behind: releasing;
-    a_watch_does_no_harm: watching;
-    a_lease_is_created_and_acquired_once: starting;
-    contenders_of_one_process_are_two: neighbours;
-    edits_make_no_second_leader: editing;
-    programs_may_call_the_lock_service_themselves: calling;
-    an_id_may_be_used_again_after_its_release: calling_again;
-    processes_with_one_id_never_share_a_token: one_id;
-    server_time_proves_no_expiry_too_early: server_time;
-    a_wall_clock_that_is_ahead_steals_nothing: node_clock;
-    setting_an_api_servers_clock_steals_nothing: server_clock_set;
-}
-
-breaks! {
-    without_id_per_lead: IdPerLead, with one_id, breaks ONE_LEADER;
-    without_drop_releases: DropReleases, with releasing, breaks FREE;
-    without_release_after_work: ReleaseAfterWork, with releasing, breaks ONE_LEADER;
-    without_release_writes_over_unanswered: ReleaseWritesOverUnanswered, with releasing, breaks FREE;
-    without_grant_ends_before_release: GrantEndsBeforeRelease, with calling_again, breaks NO_REVIVAL;
-    without_conflict_causes_read: ConflictCausesRead, with renewing, breaks PROOF;
-    without_deadline_from_first_send: DeadlineFromFirstSend, with renewing, breaks ONE_LEADER;
-    without_confirmed_by_renew_time: ConfirmedByRenewTime, with renewing, breaks ONE_LEADER;
-    without_own_renew_time: OwnRenewTime, with watching, breaks ONE_LEADER;
-    without_late_renewal_grants_nothing: LateRenewalGrantsNothing, with calling, breaks NO_REVIVAL;
-    without_shorter_ttl_counts_at_once: ShorterTtlCountsAtOnce, with calling, breaks ONE_LEADER;
-    without_holder_stops_early: HolderStopsEarly, with renewing, breaks ONE_LEADER;
-    without_write_names_version: WriteNamesVersion, with starting, breaks TOKENS;
-    without_write_names_uid: WriteNamesUid, with editing, breaks TOKENS;
-    without_late_not_found_is_ignored: LateNotFoundIsIgnored, with starting, breaks PROOF;
-    without_wiped_holder_counts: WipedHolderCounts, with editing, breaks PROOF;
-    without_deleted_holder_counts: DeletedHolderCounts, with editing, breaks ONE_LEADER;
-    without_node_clocks_prove_nothing: NodeClocksProveNothing, with node_clock, breaks ONE_LEADER;
-    without_server_clock_proves_nothing: ServerClockProvesNothing, with server_clock_set, breaks ONE_LEADER;
-    without_server_clocks_may_differ: ServerClocksMayDiffer, with server_time_off, breaks ONE_LEADER;
-    without_writer_tells_processes_apart: WriterTellsProcessesApart, with one_id, breaks TOKENS;
+situations! {
+    a_leader_that_renews_is_alone: renewing {
+        without_conflict_causes_read: ConflictCausesRead breaks PROOF;
+        without_deadline_from_first_send: DeadlineFromFirstSend breaks ONE_LEADER;
+        without_confirmed_by_renew_time: ConfirmedByRenewTime breaks ONE_LEADER;
+        without_holder_stops_early: HolderStopsEarly breaks ONE_LEADER;
+    }
+    contenders_that_give_up_leave_nothing_behind: releasing {
+        without_drop_releases: DropReleases breaks FREE;
+        without_release_after_work: ReleaseAfterWork breaks ONE_LEADER;
+        without_release_writes_over_unanswered: ReleaseWritesOverUnanswered breaks FREE;
+    }
+    a_watch_does_no_harm: watching {
+        without_own_renew_time: OwnRenewTime breaks ONE_LEADER;
+    }
+    a_lease_is_created_and_acquired_once: starting {
+        without_write_names_version: WriteNamesVersion breaks TOKENS;
+        without_late_not_found_is_ignored: LateNotFoundIsIgnored breaks PROOF;
+    }
+    contenders_of_one_process_are_two: neighbours {}
+    edits_make_no_second_leader: editing {
+        without_write_names_uid: WriteNamesUid breaks TOKENS;
+        without_wiped_holder_counts: WipedHolderCounts breaks PROOF;
+        without_deleted_holder_counts: DeletedHolderCounts breaks ONE_LEADER;
+    }
+    programs_may_call_the_lock_service_themselves: calling {
+        without_late_renewal_grants_nothing: LateRenewalGrantsNothing breaks NO_REVIVAL;
+        without_shorter_ttl_counts_at_once: ShorterTtlCountsAtOnce breaks ONE_LEADER;
+    }
+    an_id_may_be_used_again_after_its_release: calling_again {
+        without_grant_ends_before_release: GrantEndsBeforeRelease breaks NO_REVIVAL;
+    }
+    processes_with_one_id_never_share_a_token: one_id {
+        without_id_per_lead: IdPerLead breaks ONE_LEADER;
+        without_writer_tells_processes_apart: WriterTellsProcessesApart breaks TOKENS;
+    }
+    a_release_after_a_crash_makes_no_second_leader: crashing {
+        without_crash_matches_by_mark: CrashMatchesByMark breaks ONE_LEADER;
+        without_crash_release_names_version: CrashReleaseNamesVersion breaks ONE_LEADER;
+    }
+    server_time_proves_no_expiry_too_early: server_time {
+        without_server_clocks_may_differ: ServerClocksMayDiffer breaks ONE_LEADER;
+    }
+    a_wall_clock_that_is_ahead_steals_nothing: node_clock {
+        without_node_clocks_prove_nothing: NodeClocksProveNothing breaks ONE_LEADER;
+    }
+    setting_an_api_servers_clock_steals_nothing: server_clock_set {
+        without_server_clock_proves_nothing: ServerClockProvesNothing breaks ONE_LEADER;
+    }
 }

@@ -47,10 +47,11 @@ pub(super) fn digest(value: &impl Debug) -> u64 {
     struct Digest(u64);
     impl Write for Digest {
         fn write_str(&mut self, text: &str) -> fmt::Result {
-            for chunk in text.as_bytes().chunks(8) {
-                let mut word = [0; 8];
-                word[..chunk.len()].copy_from_slice(chunk);
-                self.0 = (self.0 ^ u64::from_le_bytes(word)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            // Without optimization, an iterator here takes half of the time of a search.
+            let mut bytes = text.as_bytes();
+            while let [byte, rest @ ..] = bytes {
+                bytes = rest;
+                self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
                 self.0 ^= self.0 >> 32;
             }
             Ok(())

@@ -48,6 +48,7 @@ fn bounds(seed: u64) -> Bounds {
         edits: 250,
         editor: &[],
         slow_reads: true,
+        crashes: false,
         off: None,
     }
 }

@@ -9,6 +9,7 @@ use std::{
 
 use super::{
     contender::{Contender, Wish},
+    crash::{CONTAINER, Crash},
     edits::{Edit, Hidden},
     rules::Rule,
     search::Part,
@@ -82,6 +83,8 @@ pub(super) struct Bounds {
     /// Whether reads and conflicts take time too. A complete search does not need that, because a call learns nothing while it
     /// waits for them.
     pub(super) slow_reads: bool,
+    /// Whether the first contender may crash.
+    pub(super) crashes: bool,
     pub(super) off: Option<Rule>,
 }
 
@@ -100,6 +103,8 @@ pub(super) enum Action {
     /// The watch delivers a version to a process.
     Hear(usize, usize),
     Edit(Edit),
+    /// The next step of the [`Crash`].
+    Crash,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,6 +139,7 @@ pub(super) struct World {
     pub(super) watch_events: u8,
     pub(super) edits: u8,
     pub(super) hidden: Vec<Hidden>,
+    pub(super) crash: Option<Crash>,
     /// Describes all steps so far, for people to read. `None` during a search.
     pub(super) log: Option<RefCell<Vec<String>>>,
     pub(super) reached: Vec<&'static str>,
@@ -143,7 +149,7 @@ impl fmt::Debug for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let left = (self.time, self.faults, self.watch_events, self.edits);
         let parts = (&self.server, &self.known, &self.contenders, &self.messages);
-        write!(f, "{left:?}{parts:?}{:?}", self.hidden)
+        write!(f, "{left:?}{parts:?}{:?}{:?}", self.hidden, self.crash)
     }
 }
 
@@ -169,9 +175,11 @@ impl World {
             watch_events: bounds.watch_events,
             edits: bounds.edits,
             hidden: Vec::new(),
+            crash: bounds.crashes.then_some(Crash::Ahead),
             log: None,
             reached: Vec::new(),
         };
+        world.contenders[0].own.container = bounds.crashes.then(|| CONTAINER.into());
         if bounds.led {
             world.contenders[0].writes += 1;
             world.ask(0, Wish::Acquire).unwrap();
@@ -234,6 +242,7 @@ impl World {
         if self.edits > 0 && self.server.lease.is_some() {
             actions.extend(self.bounds.editor.iter().map(|&edit| Action::Edit(edit)));
         }
+        actions.extend(self.crash.is_some().then_some(Action::Crash));
         actions
     }
 
@@ -276,6 +285,7 @@ impl World {
                 self.say(|| format!("a watch brings {} version {number}", self.names(process)));
                 self.learn(process, &version, None);
             }
+            Action::Crash => self.advance_crash(),
             Action::Edit(edit) => {
                 self.edits -= 1;
                 self.edit(edit);
@@ -401,8 +411,14 @@ impl World {
             Some(date) if self.is_off(Rule::ServerClockProvesNothing) => date,
             _ => wall,
         };
-        lease.date = date;
-        self.known[process].learn(now, wall, lease).unwrap();
+        // To take 5 s off the allowance is the same as to add them to the age of the Lease.
+        let older = Duration::from_secs(if self.is_off(Rule::ServerClocksMayDiffer) {
+            5
+        } else {
+            0
+        });
+        lease.date = date.map(|date| date + older);
+        self.known[process].learn(now, wall + older, lease).unwrap();
         self.forget_deleted(process);
     }
 

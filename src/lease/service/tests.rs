@@ -166,3 +166,18 @@ async fn after_a_backup_was_restored_a_standby_does_not_ask_without_a_pause() {
     let changed = tokio::time::timeout(Duration::from_millis(300), changed).await;
     assert!(changed.is_err(), "nothing has changed");
 }
+
+#[tokio::test]
+async fn a_watch_by_name_ends_when_no_standby_waits() {
+    let locks = numbered(|_| held(1)).await;
+    let stream = locks.stream(&StreamName::new("orders").unwrap());
+    let watch = Arc::downgrade(&locks.named_watches.ensure(&stream).unwrap());
+    let ended = async {
+        while watch.strong_count() > 0 {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), ended)
+        .await
+        .unwrap();
+}

@@ -86,7 +86,7 @@ async fn tokens_rise_after_a_deletion(a: Contender, b: Contender) {
                 last,
                 "a deletion",
             );
-            next.renews(short(), "its own lock with a shorter TTL").await;
+            next.shortens().await;
         }
     }
 }

@@ -1,0 +1,35 @@
+//! The pause before a retry. Only the renewal has a schedule of its own, because it has a deadline.
+
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+
+/// The pause after `failures` failures in a row. It is `first` after one failure, and doubles up to `longest`.
+///
+/// A random part of up to half is taken off, so that replicas that fail together do not retry together.
+pub(crate) fn backoff(first: Duration, longest: Duration, failures: u32) -> Duration {
+    // backon's jitter adds up to the whole delay, so it starts from half.
+    ExponentialBuilder::new()
+        .with_min_delay(first.min(longest) / 2)
+        .with_max_delay(longest / 2)
+        .with_jitter()
+        .with_max_times(failures.clamp(1, 32) as usize)
+        .build()
+        .last()
+        .map_or(longest, |pause| pause.min(longest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_the_longest() {
+        fastrand::seed(1);
+        for (failures, most) in [(0, 2), (1, 2), (2, 4), (3, 8), (4, 10), (u32::MAX, 10)] {
+            let most = Duration::from_secs(most);
+            let pause = backoff(Duration::from_secs(2), Duration::from_secs(10), failures);
+            assert!((most / 2..=most).contains(&pause), "{failures}: {pause:?}");
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Errors that show no secrets.
+
+use std::error::Error;
+
+use crate::lock::chain_of;
+
+/// Why the cluster cannot be reached with this kubeconfig and environment. The text says what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ClusterError(pub(super) String);
+
+/// The first line of the error, and of each of its causes.
+pub(super) fn causes(error: &dyn Error) -> String {
+    chain_of(error, first_line)
+}
+
+/// After the first line, a parser's error shows a part of the file, and a kubeconfig has secrets.
+pub(super) fn first_line(error: &dyn Error) -> String {
+    error.to_string().lines().next().unwrap_or_default().to_owned()
+}

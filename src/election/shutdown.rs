@@ -1,0 +1,86 @@
+//! When each stream of a coordinator is asked to stop during a shutdown, and when its work is dropped.
+//!
+//! A stream has no leader from the end of its work until a standby has acquired its lock. If the store is slow, the streams should
+//! therefore queue here, where they still work, and not in the store.
+
+use std::{sync::atomic::AtomicBool, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+
+/// Shared by all streams of a coordinator.
+#[derive(Default)]
+pub(super) struct Shutdown {
+    /// No stream competes again once this is true.
+    pub(super) has_begun: AtomicBool,
+    /// Cancelled when work must be dropped, so that its lock is released within the limit.
+    pub(super) cut_off: CancellationToken,
+}
+
+/// A stream whose work runs. Dropping this asks it to stop.
+pub(super) struct Working {
+    pub(super) stop: DropGuard,
+    pub(super) stopped: CancellationToken,
+    /// `None` if the program has not chosen one.
+    pub(super) drain_timeout: Option<Duration>,
+}
+
+impl Shutdown {
+    /// Asks the streams to stop, each when no more `releases` are under way. Hand-overs overlap only as far as `limit` requires.
+    pub(super) async fn stop_in_turn(
+        &self,
+        streams: Vec<Working>,
+        releases: &TaskTracker,
+        ttl: Duration,
+        limit: Duration,
+    ) {
+        let drain_limit = limit / 10 * 9;
+        let cut_off = self.cut_off.clone();
+        // A task, because the caller may drop this future.
+        tokio::spawn(async move {
+            sleep(drain_limit).await;
+            cut_off.cancel();
+        });
+
+        let count = u32::try_from(streams.len()).unwrap_or(u32::MAX).max(1);
+        // Work that ends slowly puts no load on the store, so all of it together delays the others by no more than this.
+        let all_turns = limit.min(ttl) / 10;
+        // If the limit cuts the default short anyway, the time is better spent on pacing.
+        let default = Some(ttl).filter(|ttl| *ttl < drain_limit);
+        let drain = streams
+            .iter()
+            .filter_map(|stream| stream.drain_timeout.or(default))
+            .max();
+        let all_asked = drain_limit
+            .saturating_sub(drain.unwrap_or_default().max(limit / 10))
+            .max(all_turns);
+
+        let begin = Instant::now();
+        let until = |end: Duration| end.saturating_sub(begin.elapsed());
+        let mut end_of_turn = Duration::ZERO;
+        // Nothing is hurried in the first third, so that the store can catch up after a burst of renewals.
+        let mut latest = all_asked / 3;
+        for stream in streams {
+            drop(stream.stop);
+            end_of_turn += all_turns / count;
+            latest += all_asked / 3 * 2 / count;
+            wait(until(end_of_turn.min(latest)), stream.stopped.cancelled()).await;
+            let waiting = Instant::now();
+            wait(until(latest), releases.wait()).await;
+            end_of_turn += waiting.elapsed();
+        }
+    }
+}
+
+async fn wait(limit: Duration, event: impl Future<Output = ()>) {
+    // Even a timeout of zero takes a millisecond, and there may be thousands of streams.
+    if !limit.is_zero() {
+        let _ = timeout(limit, event).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

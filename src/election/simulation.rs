@@ -1,0 +1,221 @@
+//! A store on Tokio's paused time, for tests of durations that must not depend on the machine.
+
+use std::{
+    collections::HashMap,
+    future::pending,
+    sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, SystemTime},
+};
+
+use async_trait::async_trait;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::{
+    Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
+    lock::{Clock, InMemoryLockService, Moment},
+    mutex::lock,
+};
+
+pub(crate) fn secs(seconds: f64) -> Duration {
+    Duration::from_secs_f64(seconds)
+}
+
+#[derive(Debug, Clone, Copy)]
+struct PausedClock(Instant);
+
+#[async_trait]
+impl Clock for PausedClock {
+    fn now(&self) -> Moment {
+        Moment::from_origin(self.0.elapsed())
+    }
+
+    fn wall(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + self.0.elapsed()
+    }
+
+    async fn sleep_until(&self, at: Moment) {
+        if at > self.now() {
+            sleep(at.since(self.now())).await;
+        }
+    }
+}
+
+/// The fate of a request during an outage.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Outage {
+    Fails,
+    /// It is answered when the outage ends.
+    Waits,
+    /// It is never answered.
+    Vanishes,
+}
+
+impl Outage {
+    pub(crate) const ALL: [Self; 3] = [Self::Fails, Self::Waits, Self::Vanishes];
+}
+
+pub(crate) struct Store {
+    clock: PausedClock,
+    state: Mutex<State>,
+    queue: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// How long each request takes, however many there are.
+    pub(crate) latency: Duration,
+    /// How long each request keeps all others waiting.
+    pub(crate) service_time: Duration,
+    /// An outage that begins at the worst moment, which is with the next request.
+    pub(crate) next_outage: Option<(Outage, Duration)>,
+    pub(crate) requests: u32,
+    /// The end of the latest grant.
+    pub(crate) valid_until: Option<Moment>,
+    outage: Option<(Outage, Instant)>,
+    /// When each unconfirmed renewal was first sent. As on Leases, its grant counts from then.
+    unconfirmed: HashMap<InstanceId, Moment>,
+    /// One service for each stream, because a change wakes everything that waits on a service.
+    locks: HashMap<StreamName, InMemoryLockService>,
+}
+
+impl Store {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            clock: PausedClock(Instant::now()),
+            state: Mutex::default(),
+            queue: tokio::sync::Mutex::default(),
+        })
+    }
+
+    pub(crate) fn elector(self: &Arc<Self>, ttl: u64) -> LeaderElector {
+        let mut elector = LeaderElector::new(Arc::clone(self)).ttl(Ttl::from_secs(ttl).unwrap());
+        elector.is_simulated = true;
+        elector
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    pub(crate) fn locks(&self, stream: &StreamName) -> InMemoryLockService {
+        let new = || InMemoryLockService::with_clock(self.clock);
+        self.state()
+            .locks
+            .entry(stream.clone())
+            .or_insert_with(new)
+            .clone()
+    }
+
+    async fn request(&self) -> Result<(), LockError> {
+        let (outage, latency, service_time) = {
+            let mut state = self.state();
+            state.requests += 1;
+            if let Some((outage, length)) = state.next_outage.take() {
+                state.outage = Some((outage, Instant::now() + length));
+            }
+            (state.outage, state.latency, state.service_time)
+        };
+        match outage.filter(|(_, end)| Instant::now() < *end) {
+            Some((Outage::Fails, _)) => return Err(LockError::Unknown("503".to_owned())),
+            Some((Outage::Waits, end)) => sleep_until(end).await,
+            Some((Outage::Vanishes, _)) => pending().await,
+            None => {}
+        }
+        sleep(latency).await;
+        if !service_time.is_zero() {
+            let _turn = self.queue.lock().await;
+            sleep(service_time).await;
+        }
+        Ok(())
+    }
+
+    fn granted(&self, grant: Grant) -> Grant {
+        self.state().valid_until = Some(grant.valid_until);
+        grant
+    }
+}
+
+#[async_trait]
+impl LockService for Store {
+    async fn try_acquire(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+        let sent = self.clock.now();
+        self.request().await?;
+        let token = self.locks(stream).try_acquire(stream, id, ttl).await?.token;
+        Ok(self.granted(Grant::new(sent, ttl, token)))
+    }
+
+    async fn renew(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+        let sent = *self
+            .state()
+            .unconfirmed
+            .entry(id.clone())
+            .or_insert(self.clock.now());
+        self.request().await?;
+        self.state().unconfirmed.remove(id);
+        let token = self.locks(stream).renew(stream, id, ttl).await?.token;
+        Ok(self.granted(Grant::new(sent, ttl, token)))
+    }
+
+    async fn release(&self, stream: &StreamName, id: &InstanceId) -> Result<(), LockError> {
+        self.request().await?;
+        self.locks(stream).release(stream, id).await
+    }
+
+    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        self.locks(stream).record(stream).await
+    }
+
+    async fn changed(&self, stream: &StreamName, id: &InstanceId, held: bool) {
+        self.locks(stream).changed(stream, id, held).await;
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        &self.clock
+    }
+}
+
+/// The faults that a leader must survive.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Fault {
+    Outage(Outage, Duration),
+    SlowWrites(Duration),
+}
+
+impl Fault {
+    /// The TTLs and faults that the docs list for `leader`.
+    pub(crate) fn documented(leader: &str) -> Vec<(u64, Self)> {
+        let page = include_str!("../../docs/choose-a-ttl.md");
+        let section = page
+            .split("\n## ")
+            .find(|text| text.starts_with("Outages"))
+            .unwrap();
+        let mut faults = Vec::new();
+        for row in section
+            .lines()
+            .filter(|row| row.starts_with('|') && row.contains(leader))
+        {
+            let figures: Vec<_> = row
+                .split([' ', '*'])
+                .filter_map(|word| word.parse().ok())
+                .map(secs)
+                .collect();
+            let [ttl, outage, write] = figures[..] else {
+                panic!("{row}")
+            };
+            faults.extend(Outage::ALL.map(|kind| (ttl.as_secs(), Self::Outage(kind, outage))));
+            faults.push((ttl.as_secs(), Self::SlowWrites(write)));
+        }
+        assert_eq!(faults.len(), 20, "five TTLs for {leader}");
+        faults
+    }
+
+    pub(crate) fn begin(self, store: &Store) {
+        let mut state = store.state();
+        match self {
+            Self::Outage(kind, length) => {
+                (state.next_outage, state.latency) = (Some((kind, length)), secs(0.1));
+            }
+            Self::SlowWrites(latency) => state.latency = latency,
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Watches for single Leases. A Role with `resourceNames` permits a list or a watch only if it selects one of these names.
+
+use std::{
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::sync::Semaphore;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    stream::StreamState,
+    watch::{Update, watch},
+};
+use crate::{
+    emit::emit, last_logged::LastLogged, lock::Clock, mutex::lock, runtime::runtime, telemetry::LEASE,
+};
+
+/// The watches share a connection, and an API server allows 100 requests on each.
+const WATCHES: usize = 90;
+/// A standby stops waiting whenever it sends a request, so its watch does not end at once.
+const LINGER: Duration = Duration::from_secs(5);
+const WARN_AGAIN: Duration = Duration::from_secs(3600);
+
+pub(super) struct NamedWatches {
+    /// Only for these watches, so that they never take the place of a renewal on a connection.
+    client: kube::Client,
+    clock: Arc<dyn Clock>,
+    places: Arc<Semaphore>,
+    warned: Mutex<LastLogged>,
+}
+
+impl NamedWatches {
+    pub(super) fn new(client: kube::Client, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            client,
+            clock,
+            places: Arc::new(Semaphore::new(WATCHES)),
+            warned: Mutex::default(),
+        }
+    }
+
+    /// Starts a watch for `stream`, unless it has one. It ends soon after the last result of this call is dropped.
+    pub(super) fn ensure(self: &Arc<Self>, stream: &Arc<StreamState>) -> Option<Arc<AbortOnDropHandle<()>>> {
+        let mut task = lock(&stream.named_watch);
+        if task.is_some() {
+            return task.clone();
+        }
+        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+            self.warn(format!("at most {WATCHES} Leases are watched by name"));
+            return None;
+        };
+        stream.is_watched_by_name.store(false, Relaxed);
+        // The stream owns the task, so the task must not keep the stream alive.
+        let (this, name, stream) = (
+            Arc::clone(self),
+            Arc::clone(&stream.lease),
+            Arc::downgrade(stream),
+        );
+        *task = Some(Arc::new(AbortOnDropHandle::new(runtime().spawn(async move {
+            let _place = place;
+            let namespace = this.client.default_namespace().to_owned();
+            let apply = |update| {
+                if let Some(stream) = stream.upgrade() {
+                    this.apply(&stream, update);
+                }
+            };
+            let end_when_unused = async {
+                loop {
+                    tokio::time::sleep(LINGER).await;
+                    let Some(stream) = stream.upgrade() else { break };
+                    lock(&stream.named_watch).take_if(|task| Arc::strong_count(task) == 1);
+                }
+            };
+            tokio::join!(
+                watch(this.client.clone(), namespace, Some(&name), apply),
+                end_when_unused
+            );
+        }))));
+        task.clone()
+    }
+
+    fn apply(&self, stream: &StreamState, update: Update) {
+        stream
+            .is_watched_by_name
+            .store(!matches!(update, Update::Forbidden(_)), Relaxed);
+        let learn = |lease| match lease {
+            // If the Lease cannot be used, the next call that wants to lock it returns the error.
+            Some(lease) => drop(stream.known().learn(self.clock.now(), self.clock.wall(), lease)),
+            None => stream.known().mark_stale(),
+        };
+        match update {
+            Update::Lease(lease) => learn(Some(*lease)),
+            Update::List(mut leases) => learn(leases.pop()),
+            Update::Gone(_) => learn(None),
+            Update::Forbidden(error) => self.warn(error),
+        }
+        stream.changes.notify_waiters();
+    }
+
+    fn warn(&self, error: String) {
+        if lock(&self.warned).is_due((), WARN_AGAIN) {
+            let namespace = self.client.default_namespace().to_owned();
+            emit(move || {
+                tracing::warn!(
+                    target: LEASE, namespace, error,
+                    "missing permission: list and watch leases.coordination.k8s.io. Until you grant it, each standby sends a request every second"
+                );
+            });
+        }
+    }
+}

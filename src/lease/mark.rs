@@ -1,0 +1,101 @@
+//! The mark: a random line in a container's termination log, which later proves that this container has ended.
+//!
+//! The kubelet makes a new termination log for each start of a container, and copies it into the Pod's status when the runtime reports
+//! the exit. A Lease has only the mark's hash. Whoever knows the mark can get the lock released, so it is never logged.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::Path,
+    sync::Once,
+    time::Duration,
+};
+
+use data_encoding::HEXLOWER;
+use sha2::{Digest, Sha256};
+use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
+
+use crate::{emit::emit, telemetry::LEASE};
+
+const TERMINATION_LOG: &str = "/dev/termination-log";
+const PREFIX: &str = "leasewarden-ended:";
+const DIGITS: usize = 32;
+/// The kubelet copies no more bytes than this.
+const LOG_MAX: u64 = 4096;
+/// A disk that hangs delays an acquisition by no more than this.
+const DISK_LIMIT: Duration = Duration::from_secs(10);
+
+/// The SHA-256 of a mark, in hexadecimal.
+pub(crate) type MarkHash = Box<str>;
+
+/// The hash of the first mark in a termination message. The kubelet may put the runtime's own message in front of it.
+pub(crate) fn hash_in(message: &str) -> Option<MarkHash> {
+    let mark = message[message.find(PREFIX)?..].get(..PREFIX.len() + DIGITS)?;
+    is_hex(&mark[PREFIX.len()..]).then(|| HEXLOWER.encode(&Sha256::digest(mark)).into())
+}
+
+/// The hash of this container's mark. If it cannot have one, the first call logs why.
+pub(super) async fn of_this_container() -> Option<MarkHash> {
+    // Streams that start together must not add a mark each.
+    static TURN: Mutex<()> = Mutex::const_new(());
+    static WARNING: Once = Once::new();
+    let marking = async {
+        let turn = TURN.lock().await;
+        spawn_blocking(move || {
+            let _turn = turn;
+            let mountinfo = fs::read("/proc/self/mountinfo").unwrap_or_default();
+            ensure(Path::new(TERMINATION_LOG), &String::from_utf8_lossy(&mountinfo))
+        })
+        .await?
+    };
+    let error = match timeout(DISK_LIMIT, marking).await {
+        Ok(Ok(hash)) => return Some(hash),
+        Ok(Err(error)) => error,
+        Err(elapsed) => elapsed.into(),
+    };
+    WARNING.call_once(|| {
+        emit(move || tracing::warn!(target: LEASE, %error, "crash takeover cannot use {TERMINATION_LOG}, so standbys wait for the TTL after a crash"));
+    });
+    None
+}
+
+/// Reuses the mark of the termination log, or adds one if the log is empty.
+fn ensure(log: &Path, mountinfo: &str) -> io::Result<MarkHash> {
+    if !is_from_kubelet(mountinfo) {
+        return Err(io::Error::other(
+            "no kubelet has mounted it. Run in a Pod, with the default terminationMessagePath",
+        ));
+    }
+    if fs::metadata(log)?.len() == 0 {
+        // Some bits of a UUID are fixed, but in other places of each half.
+        let random = || uuid::Uuid::new_v4().as_u128();
+        let line = format!("{PREFIX}{:0DIGITS$x}\n", random() ^ random().rotate_left(64));
+        File::options()
+            .append(true)
+            .open(log)?
+            .write_all(line.as_bytes())?;
+    }
+    // Another process of this container may have been first.
+    let mut message = Vec::new();
+    File::open(log)?.take(LOG_MAX).read_to_end(&mut message)?;
+    hash_in(&String::from_utf8_lossy(&message))
+        .ok_or_else(|| io::Error::other("it already has a message of your program"))
+}
+
+/// Whether the log's source is `…/containers/NAME/ID`. Any other file may be shared with other containers, or survive a restart.
+fn is_from_kubelet(mountinfo: &str) -> bool {
+    // The last mount hides earlier ones.
+    let source = mountinfo.lines().rev().find_map(|line| {
+        let mut fields = line.split(' ').skip(3);
+        fields.next().filter(|_| fields.next() == Some(TERMINATION_LOG))
+    });
+    let mut parts = source.unwrap_or_default().rsplit('/');
+    parts.next().is_some_and(is_hex) && parts.nth(1) == Some("containers")
+}
+
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests;

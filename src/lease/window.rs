@@ -1,0 +1,181 @@
+//! Limits how many calls are under way, so that a slow API server does not get slower. This decides only when a call begins.
+//!
+//! A grant counts from the moment when its write is sent. So if the server has too little capacity, it is better to wait here than in the
+//! server's queue: the renewals come later, but each gains a whole TTL. As TCP's congestion window does, the window grows while writes are
+//! quick, and shrinks while they are slow.
+//!
+//! A server can also be slow without being busy, because an admission webhook delays each write. Then waiting does not help. So a renewal
+//! goes ahead without a slot if no writes get through, or if it would otherwise be too late.
+
+use std::{
+    collections::VecDeque,
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout},
+};
+
+use crate::{
+    emit::emit, last_logged::LastLogged, lock::LockError, mutex::lock, runtime::runtime, telemetry::LEASE,
+};
+
+const SLOTS_MIN: usize = 16;
+const SLOTS_MAX: usize = 256;
+
+/// Kubernetes' own objective for the latency of a write. The window shrinks above it, and grows below it.
+const TARGET: Duration = Duration::from_secs(1);
+
+/// How many latencies are remembered.
+const SAMPLES: usize = 16;
+
+const WARN_AGAIN: Duration = Duration::from_secs(300);
+
+/// A call's place in the window. `None` if the call goes ahead without one.
+pub(super) type Slot = Option<OwnedSemaphorePermit>;
+
+pub(super) struct Window {
+    slots: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The number of slots beyond [`SLOTS_MIN`].
+    grown: usize,
+    /// How long the last successful writes took, the latest one first.
+    latencies: VecDeque<Duration>,
+    last_write: Option<Instant>,
+    /// When a write last met the [`TARGET`].
+    last_quick_write: Option<Instant>,
+    /// When a renewal last had to wait for long, although other writes got through.
+    last_backlog: Option<Instant>,
+    warned: LastLogged,
+}
+
+impl State {
+    /// The delay that all recent writes had. A queue delays every write, so only this part can come from our load.
+    fn least_latency(&self) -> Duration {
+        self.latencies.iter().copied().min().unwrap_or_default()
+    }
+
+    /// How much time to leave for the next write. As in TCP's retransmission timer, it is more if the latency varies.
+    fn reserve(&self) -> Duration {
+        let most = self.latencies.iter().copied().max().unwrap_or_default();
+        let spread = most.saturating_sub(self.least_latency());
+        // The window itself makes the latency vary by less than this.
+        most * 3 / 2
+            + if spread > TARGET {
+                spread * 4
+            } else {
+                Duration::ZERO
+            }
+    }
+
+    /// Whether writes have been slow for this long, although the window has shrunk.
+    fn stays_slow(&self, time: Duration) -> bool {
+        self.least_latency() > TARGET && self.last_quick_write.is_none_or(|at| at.elapsed() > time)
+    }
+}
+
+impl Window {
+    pub(super) fn new() -> Self {
+        Self {
+            slots: Arc::new(Semaphore::new(SLOTS_MIN)),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Waits until a renewal may begin, at most for half of the time that its grant has `left`.
+    pub(super) async fn admit_renewal(&self, left: Duration) -> Slot {
+        let mut slot = pin!(Arc::clone(&self.slots).acquire_owned());
+        let end = Instant::now() + left;
+        // The first steps are short, because a webhook may need nearly all of the time.
+        for (n, step) in [16, 16, 8, 8, 8].map(|part| left / part).into_iter().enumerate() {
+            let since = Instant::now();
+            if since + step + lock(&self.state).reserve() > end {
+                break;
+            }
+            if let Ok(slot) = timeout(step, &mut slot).await {
+                return slot.ok();
+            }
+            let mut state = lock(&self.state);
+            if state.last_write < Some(since) {
+                break;
+            }
+            if n == 0 {
+                continue;
+            }
+            state.last_backlog = Some(Instant::now());
+            if state.warned.is_due((), WARN_AGAIN) {
+                emit(|| {
+                    tracing::warn!(
+                        target: LEASE,
+                        "the API server cannot keep up with the renewals of this process, so locks may be lost. Raise the TTL, or use fewer streams"
+                    );
+                });
+            }
+        }
+        None
+    }
+
+    /// Waits until an acquisition may begin, at most for a tenth of its time `limit`. Renewals wait longer, so they get the slots if the
+    /// queue is long.
+    ///
+    /// # Errors
+    /// If the server is too busy for the locks that this process already holds.
+    pub(super) async fn admit_acquisition(&self, limit: Duration) -> Result<Slot, LockError> {
+        if lock(&self.state).stays_slow(limit * 4) {
+            return Ok(None);
+        }
+        if let Ok(slot) = timeout(limit / 10, Arc::clone(&self.slots).acquire_owned()).await {
+            return Ok(slot.ok());
+        }
+        if self.is_overloaded(limit) {
+            return Err(LockError::Unknown(
+                "the API server is too busy for another lock, because renewals come first".to_owned(),
+            ));
+        }
+        Ok(None)
+    }
+
+    /// Whether renewals have queued up `within` this time, and the load is the cause. If even the smallest window makes no write quick,
+    /// the cause is another one.
+    pub(super) fn is_overloaded(&self, within: Duration) -> bool {
+        let state = lock(&self.state);
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < within);
+        is_recent(state.last_backlog) && is_recent(state.last_quick_write)
+    }
+
+    /// Learns that the call with this `slot` has written a Lease.
+    pub(super) fn written(&self, slot: &mut Slot, latency: Duration) {
+        let mut state = lock(&self.state);
+        state.last_write = Some(Instant::now());
+        state.latencies.truncate(SAMPLES - 1);
+        state.latencies.push_front(latency);
+        if state.least_latency() <= TARGET {
+            state.last_quick_write = state.last_write;
+            if self.slots.available_permits() == 0 && SLOTS_MIN + state.grown < SLOTS_MAX {
+                self.slots.add_permits(1);
+                state.grown += 1;
+            }
+        } else if let Some(slot) = slot.take_if(|_| state.grown > 0) {
+            slot.forget();
+            state.grown -= 1;
+        }
+    }
+}
+
+/// Gives a permit back only after this time.
+pub(super) fn return_after(permit: OwnedSemaphorePermit, time: Duration) {
+    runtime().spawn(async move {
+        tokio::time::sleep(time).await;
+        drop(permit);
+    });
+}
+
+#[cfg(test)]
+mod tests;
