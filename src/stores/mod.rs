@@ -12,6 +12,8 @@
 // All of them create fencing tokens by the same rule: a token is the time of the acquisition in milliseconds since 1970, or one more
 // than the last token if that is higher. So tokens rise even if somebody deletes the data.
 
+#[cfg(feature = "cli")]
+mod admin;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "redis")]
@@ -22,23 +24,15 @@ mod sqlite;
 use std::time::{Duration, SystemTime};
 
 use crate::lock::Moment;
-#[cfg(feature = "cli")]
-use crate::{LockError, LockService, StreamName};
 
+#[cfg(feature = "cli")]
+pub(crate) use self::admin::{Admin, Finding};
 #[cfg(feature = "mongodb")]
 pub use self::mongodb::MongoLockService;
 #[cfg(feature = "redis")]
 pub use self::redis::RedisLockService;
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::SqliteLockService;
-
-/// A lock service that can list its streams.
-#[cfg(feature = "cli")]
-#[async_trait::async_trait]
-pub(crate) trait Listed: LockService {
-    /// The streams whose locks are held, and perhaps others.
-    async fn streams(&self) -> Result<Vec<StreamName>, LockError>;
-}
 
 /// A time that a store keeps in milliseconds since 1970.
 fn time(millis: i64) -> Option<SystemTime> {

@@ -13,7 +13,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{LIMIT, instance, mongodb::Mongo, orders, redis::Redis};
+use crate::{LIMIT, Mongo, Redis, instance, orders, require};
 
 /// The default of FlowWarden.
 const MINUTE: u64 = 60_000;
@@ -25,21 +25,11 @@ struct Java {
     answers: Lines<BufReader<ChildStdout>>,
 }
 
-/// The drivers. `None` if Java or Maven is not installed.
-async fn class_path() -> Option<&'static str> {
-    static FOUND: OnceCell<Option<String>> = OnceCell::const_new();
+/// The drivers.
+async fn class_path() -> &'static str {
+    static FOUND: OnceCell<String> = OnceCell::const_new();
     let find = || async {
-        for program in ["java", "mvn"] {
-            let is_installed = Command::new(program).arg("--version").output().await.is_ok();
-            assert!(
-                is_installed || std::env::var_os("CI").is_none(),
-                "{program} is not installed"
-            );
-            if !is_installed {
-                eprintln!("skipped, because {program} is not installed");
-                return None;
-            }
-        }
+        require("mvn");
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut maven = Command::new("mvn");
         maven
@@ -54,9 +44,9 @@ async fn class_path() -> Option<&'static str> {
             "{}",
             String::from_utf8_lossy(&output.stdout)
         );
-        Some(std::fs::read_to_string(file.path()).unwrap())
+        std::fs::read_to_string(file.path()).unwrap()
     };
-    FOUND.get_or_init(find).await.as_deref()
+    FOUND.get_or_init(find).await
 }
 
 fn folder() -> &'static Path {
@@ -107,9 +97,7 @@ fn millis(millis: u64) -> Ttl {
 }
 
 async fn share_their_locks(url: &str, locks: impl LockService + Clone + 'static) {
-    let Some(class_path) = class_path().await else {
-        return;
-    };
+    let class_path = class_path().await;
     let (ours, ttl) = (instance("ours"), millis(MINUTE));
     let mut java = Java::start(class_path, url, 0).await;
     let is_held_by_java = |answer| matches!(answer, Err(LockError::Held { holder, .. }) if holder == "java");
@@ -159,6 +147,8 @@ async fn share_their_locks(url: &str, locks: impl LockService + Clone + 'static)
             Java::start(class_path, url, fast).await,
             StreamName::new(stream).unwrap(),
         );
+        // Java may need longer to start than the TTL leaves it, so wait for its first answer.
+        assert!(!java.does(format!("release {stream} java")).await);
         locks.try_acquire(&name, &ours, ttl).await.unwrap();
         assert!(!java.acquire(stream, MINUTE).await, "{stream}");
         locks.release(&name, &ours).await.unwrap();
@@ -188,17 +178,13 @@ async fn share_their_locks(url: &str, locks: impl LockService + Clone + 'static)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_of_flowwarden_share_their_locks_in_redis() {
-    let Some(server) = Redis::start("").await else {
-        return;
-    };
+    let server = Redis::start("").await;
     let url = format!("redis://127.0.0.1:{}", server.port);
     share_their_locks(&url, RedisLockService::new(&url).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_of_flowwarden_share_their_locks_in_mongodb() {
-    let Some(server) = Mongo::start().await else {
-        return;
-    };
+    let server = Mongo::start().await;
     share_their_locks(&server.url, MongoLockService::new(&server.url).unwrap()).await;
 }

@@ -1,26 +1,34 @@
-//! Tests of the locks outside Kubernetes, on the real servers. If a server is not installed, its tests are skipped, but not in CI.
+//! Tests of the locks outside Kubernetes, on the real servers. `make test` installs them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod certificates;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod commands;
 #[cfg(all(feature = "mongodb", feature = "redis"))]
 mod flowwarden;
 #[cfg(feature = "mongodb")]
 mod mongodb;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod mongodb_in_production;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod moving;
 #[cfg(any(feature = "mongodb", feature = "redis"))]
 mod network;
 #[cfg(feature = "cli")]
 mod program;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod run;
 #[cfg(feature = "sqlite")]
 mod sqlite;
-
-use std::{net::TcpListener, time::Duration};
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod versions;
 
 use leasewarden::{InstanceId, StreamName};
-
-/// How long to wait for a condition. This is generous on purpose, because a busy machine is slow.
-const LIMIT: Duration = Duration::from_secs(60);
+use leasewarden_servers::{LIMIT, Mongo, Redis, free_port, require};
 
 fn orders() -> StreamName {
     StreamName::new("orders").unwrap()
@@ -31,12 +39,18 @@ fn instance(name: &str) -> InstanceId {
 }
 
 /// The leader renews its lock after a failover, and keeps its token.
-#[cfg(any(feature = "mongodb", feature = "redis"))]
+#[cfg(feature = "mongodb")]
 async fn stays_the_leader(locks: &impl leasewarden::LockService, leadership: leasewarden::Leadership) {
+    use std::time::{Duration, Instant};
+
     let renewed = async {
-        let mut last = Duration::MAX;
-        while leadership.remaining() <= last {
-            last = leadership.remaining();
+        // In this order, a stall between two readings never looks like a renewal.
+        let remaining = leadership.remaining();
+        let end = Instant::now() + remaining + Duration::from_millis(1);
+        while Instant::now() + leadership.remaining() <= end || !leadership.is_valid() {
+            if !leadership.is_valid() {
+                panic!("{}", leadership.lost().await);
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -48,13 +62,4 @@ async fn stays_the_leader(locks: &impl leasewarden::LockService, leadership: lea
         (leadership.instance(), leadership.token())
     );
     leadership.release().await;
-}
-
-#[cfg(any(feature = "mongodb", feature = "redis"))]
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port()
 }

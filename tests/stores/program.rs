@@ -34,7 +34,7 @@ struct Leader {
 
 impl Leader {
     fn start(home: &Path, store: &str) -> Self {
-        let run = ["run", "orders", "--ttl", "2s", "--store", store, "--"];
+        let run = ["run", "orders", "--ttl", "9s", "--store", store, "--"];
         let command = ["sh", "-c", "echo $LEASEWARDEN_TOKEN; exec sleep 1000"];
         let mut run = leasewarden(home, &[&run[..], &command].concat());
         let mut process = run.stdout(Stdio::piped()).spawn().unwrap();
@@ -92,16 +92,13 @@ async fn programs_of_one_user_share_a_file() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn programs_share_redis() {
-    if let Some(server) = crate::redis::Redis::start("").await {
-        replaces_a_killed_leader(&server.url()).await;
-    }
+    let server = crate::Redis::start("").await;
+    replaces_a_killed_leader(&server.url()).await;
 }
 
 #[tokio::test]
-async fn status_lists_the_locks_of_all_masters_of_a_cluster() {
-    let Some(masters) = crate::redis::cluster::<2>().await else {
-        return;
-    };
+async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
+    let masters = crate::redis::cluster::<2>().await;
     let store = format!("redis+cluster://127.0.0.1:{}", masters[0].port);
     let locks = RedisLockService::new(&store).unwrap();
     let names: BTreeSet<_> = (0..20).map(|number| format!("orders-{number}")).collect();
@@ -165,9 +162,13 @@ async fn what_a_store_does_not_have_is_refused_and_not_ignored() {
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(error.contains(says), "{error}");
     }
-    let mut who = leasewarden(home.path(), &["who", "orders"]);
-    let output = output(who.env("LEASEWARDEN_STORE", "local")).await;
-    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    let mut selftest = leasewarden(home.path(), &["selftest"]);
+    let output = output(selftest.env("LEASEWARDEN_STORE", "local")).await;
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("only with Leases"),
+        "{output:?}"
+    );
 }
 
 #[tokio::test]

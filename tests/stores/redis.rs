@@ -1,137 +1,50 @@
 //! Locks in Redis: a single server, Sentinel and a cluster.
 
-use std::{
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
-};
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod access;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod discovery;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod failover;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod keys;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+pub(crate) mod support;
 
-use leasewarden::{
-    LeaderElector, LockError, LockService, StreamName, Ttl, stores::RedisLockService, testkit::Contract,
-};
-use redis::FromRedisValue;
-use rustix::process::{Pid, Signal, kill_process};
+use std::time::{Duration, Instant};
+
+use leasewarden::{LockError, LockService, StreamName, Ttl, stores::RedisLockService, testkit::Contract};
+use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    LIMIT, free_port, instance,
+    LIMIT, Redis, instance,
     network::{Network, keeps_its_lock_after_a_late_release},
-    orders, stays_the_leader,
+    orders,
 };
 
-/// A server that ends when this is dropped, or when the thread that started it ends.
-pub(crate) struct Redis {
-    process: Child,
-    /// In it are its socket `redis.sock` and everything that it writes.
-    folder: tempfile::TempDir,
-    pub(crate) port: u16,
+fn locks_in(server: &Redis) -> RedisLockService {
+    RedisLockService::new(&server.url()).unwrap()
 }
 
-impl Redis {
-    /// Starts a server with this configuration. `None` if Redis is not installed.
-    pub(crate) async fn start(config: &str) -> Option<Self> {
-        let is_installed = Command::new("redis-server").arg("--version").output().is_ok();
-        assert!(
-            is_installed || std::env::var_os("CI").is_none(),
-            "redis-server is not installed"
-        );
-        if !is_installed {
-            eprintln!("skipped, because redis-server is not installed");
-            return None;
-        }
-        let begun = Instant::now();
-        loop {
-            // Another program may take the port before the server does.
-            let port = free_port();
-            let folder = tempfile::tempdir().unwrap();
-            let file = folder.path().join("redis.conf");
-            let common = format!("bind 127.0.0.1\nport {port}\nunixsocket redis.sock\nsave \"\"\n");
-            std::fs::write(&file, common + config).unwrap();
-            let process = Command::new("setpriv")
-                .args(["--pdeathsig=KILL", "redis-server", "redis.conf"])
-                .args(config.starts_with("sentinel").then_some("--sentinel"))
-                .current_dir(folder.path())
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap();
-            let mut server = Self {
-                process,
-                folder,
-                port,
-            };
-            while server.process.try_wait().unwrap().is_none() {
-                if server.try_ask::<String>(&["PING"]).await.is_ok() {
-                    return Some(server);
-                }
-                assert!(begun.elapsed() < LIMIT, "it does not start");
-                sleep(Duration::from_millis(10)).await;
-            }
-            assert!(begun.elapsed() < LIMIT, "it ends at once");
-        }
-    }
-
-    fn socket(&self) -> PathBuf {
-        self.folder.path().join("redis.sock")
-    }
-
-    pub(crate) fn url(&self) -> String {
-        format!("redis+unix://{}", self.socket().display())
-    }
-
-    fn locks(&self) -> RedisLockService {
-        RedisLockService::new(&self.url()).unwrap()
-    }
-
-    /// `scheme` may also be that of a cluster or of Sentinel.
-    fn locks_over_tcp(&self, scheme: &str, path: &str) -> RedisLockService {
-        RedisLockService::new(&format!("{scheme}://127.0.0.1:{}{path}", self.port)).unwrap()
-    }
-
-    async fn try_ask<T: FromRedisValue>(&self, words: &[&str]) -> redis::RedisResult<T> {
-        let client = redis::Client::open(self.url())?;
-        let mut connection = client.get_multiplexed_async_connection().await?;
-        redis::cmd(words[0])
-            .arg(&words[1..])
-            .query_async(&mut connection)
-            .await
-    }
-
-    async fn ask<T: FromRedisValue>(&self, words: &[&str]) -> T {
-        self.try_ask(words).await.unwrap()
-    }
-
-    async fn waits_until_info_has(&self, line: &str) {
-        let begun = Instant::now();
-        // A server closes its connections when its role changes.
-        while !self
-            .try_ask::<String>(&["INFO"])
-            .await
-            .is_ok_and(|info| info.lines().any(|found| found == line))
-        {
-            assert!(begun.elapsed() < LIMIT, "never {line}");
-            sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_raw(self.process.id().cast_signed()).unwrap(), signal).unwrap();
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+/// `scheme` may also be that of a cluster or of Sentinel.
+fn locks_over_tcp(server: &Redis, scheme: &str, path: &str) -> RedisLockService {
+    RedisLockService::new(&format!("{scheme}://127.0.0.1:{}{path}", server.port)).unwrap()
 }
 
 async fn keeps_the_contract(server: Redis, scheme: &'static str) {
-    let locks = || server.locks_over_tcp(scheme, "");
+    let locks = || locks_over_tcp(&server, scheme, "");
     let client = redis::Client::open(server.url()).unwrap();
     let delete = move |stream: StreamName| {
         let client = client.clone();
         async move {
-            let mut connection = client.get_multiplexed_async_connection().await.unwrap();
+            let config = redis::AsyncConnectionConfig::new()
+                .set_connection_timeout(Some(LIMIT))
+                .set_response_timeout(Some(LIMIT));
+            let mut connection = client
+                .get_multiplexed_async_connection_with_config(&config)
+                .await
+                .unwrap();
             let mut delete = redis::cmd("DEL");
             delete.arg(format!("fw:lock:{stream}"));
             assert_eq!(delete.query_async::<i64>(&mut connection).await.unwrap(), 1);
@@ -143,25 +56,43 @@ async fn keeps_the_contract(server: Redis, scheme: &'static str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_keeps_the_contract() {
-    if let Some(server) = Redis::start("").await {
-        keeps_the_contract(server, "redis").await;
+    let server = Redis::start("").await;
+    keeps_the_contract(server, "redis").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn valkey_keeps_the_contract() {
+    keeps_the_contract(Redis::start_program("valkey-server", "").await, "valkey").await;
+}
+
+/// A node of a cluster that has met `others`. It takes no stall for a failure.
+async fn cluster_node(program: &str, others: &[Redis]) -> Redis {
+    let config = "cluster-enabled yes\ncluster-node-timeout 600000\ncluster-replica-validity-factor 0\ncluster-allow-replica-migration no";
+    let node = Redis::start_program(program, config).await;
+    let epoch = (others.len() + 1).to_string();
+    node.ask::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch]).await;
+    for other in others {
+        let [_, bus]: [String; 2] = other.ask(&["CONFIG", "GET", "cluster-port"]).await;
+        node.ask::<()>(&["CLUSTER", "MEET", "127.0.0.1", &other.port.to_string(), &bus])
+            .await;
     }
+    node
 }
 
 /// Masters that share the slots of a cluster evenly.
-pub(crate) async fn cluster<const MASTERS: usize>() -> Option<[Redis; MASTERS]> {
+pub(crate) async fn cluster<const MASTERS: usize>() -> [Redis; MASTERS] {
+    cluster_of("redis-server").await
+}
+
+async fn cluster_of<const MASTERS: usize>(program: &str) -> [Redis; MASTERS] {
     let mut masters = Vec::new();
     for number in 0..MASTERS {
-        let bus = free_port();
-        let master = Redis::start(&format!("cluster-enabled yes\ncluster-port {bus}")).await?;
+        let master = cluster_node(program, &masters).await;
         let [first, end] = [number, number + 1].map(|number| number * 16384 / MASTERS);
         let [first, last] = [first, end - 1].map(|slot| slot.to_string());
         master
             .ask::<()>(&["CLUSTER", "ADDSLOTSRANGE", &first, &last])
             .await;
-        let [port, bus] = [master.port, bus].map(|port| port.to_string());
-        let meet = ["CLUSTER", "MEET", "127.0.0.1", &port, &bus];
-        masters.first().unwrap_or(&master).ask::<()>(&meet).await;
         masters.push(master);
     }
     let begun = Instant::now();
@@ -175,23 +106,20 @@ pub(crate) async fn cluster<const MASTERS: usize>() -> Option<[Redis; MASTERS]> 
             sleep(Duration::from_millis(20)).await;
         }
     }
-    masters.try_into().ok()
+    masters.try_into().ok().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_keeps_the_contract() {
-    if let Some([server]) = cluster().await {
-        keeps_the_contract(server, "redis+cluster").await;
-    }
+    let [server] = cluster().await;
+    keeps_the_contract(server, "redis+cluster").await;
 }
 
 #[tokio::test]
 async fn a_lock_survives_that_its_slot_moves_to_another_master() {
-    let Some(masters) = cluster::<2>().await else {
-        return;
-    };
+    let masters = cluster::<2>().await;
     let (locks, a, b) = (
-        masters[0].locks_over_tcp("redis+cluster", ""),
+        locks_over_tcp(&masters[0], "redis+cluster", ""),
         instance("a"),
         instance("b"),
     );
@@ -226,10 +154,8 @@ async fn a_lock_survives_that_its_slot_moves_to_another_master() {
 
 #[tokio::test]
 async fn an_evicted_record_does_not_free_the_lock() {
-    let Some(server) = Redis::start("").await else {
-        return;
-    };
-    let (locks, a, b) = (server.locks(), instance("a"), instance("b"));
+    let server = Redis::start("").await;
+    let (locks, a, b) = (locks_in(&server), instance("a"), instance("b"));
     let first = locks.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
     assert_eq!(server.ask::<i64>(&["DEL", "fw:lock:orders"]).await, 1);
     let refused = locks.try_acquire(&orders(), &b, Ttl::DEFAULT).await;
@@ -247,10 +173,8 @@ async fn an_evicted_record_does_not_free_the_lock() {
 
 #[tokio::test]
 async fn an_instance_of_flowwarden_may_have_the_id_of_a_former_holder() {
-    let Some(server) = Redis::start("").await else {
-        return;
-    };
-    let (locks, a, b) = (server.locks(), instance("a"), instance("b"));
+    let server = Redis::start("").await;
+    let (locks, a, b) = (locks_in(&server), instance("a"), instance("b"));
     locks
         .try_acquire(&orders(), &a, Ttl::new(Duration::from_millis(1)).unwrap())
         .await
@@ -276,9 +200,7 @@ async fn an_instance_of_flowwarden_may_have_the_id_of_a_former_holder() {
 
 #[tokio::test]
 async fn a_late_release_does_not_free_a_lock_that_was_acquired_again() {
-    let Some(server) = Redis::start("").await else {
-        return;
-    };
+    let server = Redis::start("").await;
     let network = Network::to(server.port).await;
     let url = format!("redis://127.0.0.1:{}", network.port);
     keeps_its_lock_after_a_late_release(&RedisLockService::new(&url).unwrap(), &network).await;
@@ -286,9 +208,7 @@ async fn a_late_release_does_not_free_a_lock_that_was_acquired_again() {
 
 #[tokio::test]
 async fn a_late_acquisition_does_not_lock_what_was_released() {
-    let Some(server) = Redis::start("").await else {
-        return;
-    };
+    let server = Redis::start("").await;
     let network = Network::to(server.port).await;
     let locks = RedisLockService::new(&format!("redis://127.0.0.1:{}", network.port)).unwrap();
     assert_eq!(locks.lock_state(&orders()).await, Ok(None)); // connects
@@ -306,11 +226,8 @@ async fn a_late_acquisition_does_not_lock_what_was_released() {
 
 #[tokio::test]
 async fn a_server_that_may_evict_tokens_is_refused() {
-    let Some(server) = Redis::start("maxmemory-policy allkeys-lru").await else {
-        return;
-    };
-    let refused = server
-        .locks()
+    let server = Redis::start("maxmemory-policy allkeys-lru").await;
+    let refused = locks_in(&server)
         .try_acquire(&orders(), &instance("a"), Ttl::DEFAULT)
         .await;
     assert!(matches!(refused, Err(LockError::ActionRequired(why)) if why.contains("maxmemory-policy")));
@@ -318,10 +235,8 @@ async fn a_server_that_may_evict_tokens_is_refused() {
 
 #[tokio::test]
 async fn without_a_usable_answer_nobody_knows_who_holds_the_lock() {
-    let Some(server) = Redis::start("").await else {
-        return;
-    };
-    let (locks, a) = (server.locks(), instance("a"));
+    let server = Redis::start("").await;
+    let (locks, a) = (locks_in(&server), instance("a"));
     let is_unknown = |answer| matches!(answer, Err(LockError::Unknown(_)));
     locks.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
 
@@ -341,33 +256,4 @@ async fn without_a_usable_answer_nobody_knows_who_holds_the_lock() {
     );
     server.ask::<()>(&["REPLICAOF", "NO", "ONE"]).await;
     locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
-}
-
-#[tokio::test]
-async fn a_leader_stays_the_leader_when_sentinel_replaces_the_master() {
-    let Some(master) = Redis::start("").await else {
-        return;
-    };
-    let address = format!("127.0.0.1 {}", master.port);
-    let replica = Redis::start(&format!("replicaof {address}")).await.unwrap();
-    replica.waits_until_info_has("master_link_status:up").await;
-    let config = format!("sentinel monitor shop {address} 1");
-    let sentinel = Redis::start(&config).await.unwrap();
-
-    let locks = sentinel.locks_over_tcp("redis+sentinel", "/shop");
-    let leadership = LeaderElector::new(locks.clone()).lead("orders").await.unwrap();
-    // Sentinel first has to find the replica.
-    let begun = Instant::now();
-    while sentinel
-        .try_ask::<()>(&["SENTINEL", "FAILOVER", "shop"])
-        .await
-        .is_err()
-    {
-        assert!(begun.elapsed() < LIMIT, "Sentinel never knows the replica");
-        sleep(Duration::from_millis(100)).await;
-    }
-    replica.waits_until_info_has("role:master").await;
-    drop(master);
-
-    stays_the_leader(&locks, leadership).await;
 }

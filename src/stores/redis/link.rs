@@ -1,180 +1,211 @@
-//! The connection to Redis: a single server, the master that Sentinel names, or a cluster.
+//! Sends each command to the master of its key, and follows failovers.
 
-use std::{io, sync::Arc, time::Duration};
-
-#[cfg(feature = "cli")]
-use redis::cluster_routing::{MultipleNodeRoutingInfo, RoutingInfo, SingleNodeRoutingInfo};
-use redis::{
-    AsyncConnectionConfig, Client, Cmd, ErrorKind, FromRedisValue, IntoConnectionInfo, Msg, ProtocolVersion,
-    PushInfo, RedisError, RedisResult,
-    aio::MultiplexedConnection,
-    cluster::{ClusterClient, ClusterConfig},
-    cluster_async::ClusterConnection,
-    sentinel::{SentinelClient, SentinelNodeConnectionInfo, SentinelServerType},
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
 };
+
+use redis::{Cmd, FromRedisValue, Msg};
 use tokio::{
-    sync::{Mutex, broadcast},
-    time::Instant,
+    select,
+    sync::{Mutex, Notify, broadcast, watch},
+    time::{Instant, sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
 
-use crate::{cluster::choose_tls_provider, runtime::runtime};
+use super::{
+    cached::Cached,
+    error::explain,
+    keys::pattern,
+    pool::{Pool, Settings},
+    topology::{Topology, announced_by},
+    url::{Address, Kind, Url},
+};
+use crate::{LockError, runtime::runtime};
 
-/// How long to wait for a connection, and for a reply.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The limit of a whole call: finding the master, connecting, redirections and the reply.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connects at the first request, and again after each error. So after a failover, the next request finds the new master.
+/// How often to ask the Sentinels, in case their message about a failover was lost.
+const SENTINEL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// For this long after a Sentinel has named an epoch, an older one never counts.
+const EPOCH_MEMORY: Duration = Duration::from_secs(30);
+
+/// The pause after a redirection, from the second one on. Nodes that disagree send a command back and forth.
+const REDIRECT_PAUSE: Duration = Duration::from_millis(50);
+
 pub(super) struct Link {
-    server: Server,
-    /// The channels to subscribe to.
-    patterns: [String; 2],
-    last: Mutex<Last>,
+    pub(super) url: Url,
+    /// The connections for locks.
+    pub(super) masters: Pool,
+    /// The connections for discovery. One discovery runs at a time, so that an older result never replaces a newer one.
+    peers: Mutex<Peers>,
+    pub(super) topology: watch::Sender<Topology>,
+    /// Whether `topology` was discovered after the last error.
+    discovered: Cached<()>,
     /// The keys of locks that may be free now.
     freed: broadcast::Sender<String>,
 }
 
-enum Server {
-    Single(Box<Client>),
-    Sentinel(Box<Mutex<SentinelClient>>),
-    Cluster(Box<ClusterClient>),
-}
-
-/// The last connection, or why there is none.
-enum Last {
-    Connected(Arc<Connection>),
-    Failed(Instant, RedisError),
-    None,
-}
-
-enum Connection {
-    Single(MultiplexedConnection),
-    Cluster(ClusterConnection),
+struct Peers {
+    pool: Pool,
+    /// When one of them last named the known epoch, or a newer one.
+    confirmed: Instant,
 }
 
 impl Link {
-    /// `prefix` is the start of all keys of locks.
-    pub(super) fn new(url: &str, prefix: &str) -> RedisResult<Self> {
-        // These characters are wildcards in a pattern.
-        let prefix = prefix.replace(['*', '?', '[', ']', '\\'], "?");
-        Ok(Self {
-            server: Server::new(url)?,
+    /// `prefix` is the start of all keys of locks. It connects at the first request.
+    pub(super) fn new(url: Url, prefix: &str) -> Arc<Self> {
+        let (freed, failover) = (broadcast::channel(64).0, Arc::new(Notify::new()));
+        let (tell_freed, tell_failover) = (freed.clone(), Arc::clone(&failover));
+        let is_sentinel = matches!(url.kind, Kind::Sentinel(_));
+        let masters = Settings {
+            login: url.login.clone(),
+            tls: url.tls.clone(),
+            checks_eviction: true,
+            refuses_replicas: is_sentinel,
             // We publish releases to the first channel. The second one has the server's keyspace notifications, if it sends them.
-            patterns: [format!("{prefix}*"), format!("__keyspace@*__:{prefix}*")],
-            last: Mutex::new(Last::None),
-            freed: broadcast::channel(64).0,
-        })
+            patterns: vec![pattern(prefix), format!("__keyspace@*__:{}", pattern(prefix))],
+            on_message: Arc::new(move |message| {
+                if let Some(key) = freed_key(&message) {
+                    // This fails if no standby waits, and then nobody needs the message.
+                    let _ = tell_freed.send(key.to_owned());
+                }
+            }),
+        };
+        let mut peers = Settings {
+            checks_eviction: false,
+            refuses_replicas: false,
+            patterns: Vec::new(),
+            on_message: Arc::new(move |_| tell_failover.notify_one()),
+            ..masters.clone()
+        };
+        if is_sentinel {
+            peers.login = url.sentinel_login.clone();
+            // The Sentinel that leads a failover sends the first as soon as it names the new master, and the second only at the end.
+            peers.patterns = vec!["+promoted-slave".to_owned(), "+switch-master".to_owned()];
+        }
+        let link = Arc::new(Self {
+            url,
+            masters: Pool::new(masters),
+            peers: Mutex::new(Peers {
+                pool: Pool::new(peers),
+                confirmed: Instant::now(),
+            }),
+            topology: watch::Sender::default(),
+            discovered: Cached::default(),
+            freed,
+        });
+        if is_sentinel {
+            runtime().spawn(follow_sentinels(Arc::downgrade(&link), failover));
+        }
+        link
     }
 
-    /// Returns the keys of all locks. Some may come twice.
-    #[cfg(feature = "cli")]
-    pub(super) async fn keys(self: &Arc<Self>) -> RedisResult<Vec<String>> {
-        let connection = self.connection().await?;
-        let mut keys = Vec::new();
-        for node in connection.masters().await? {
-            let mut cursor = 0_u64;
+    /// Sends a command to the master of `key`. It may arrive twice.
+    pub(super) async fn query<T: FromRedisValue>(
+        self: &Arc<Self>,
+        key: &str,
+        command: &Cmd,
+    ) -> Result<T, LockError> {
+        self.call(async {
             loop {
-                let mut scan = redis::cmd("SCAN");
-                scan.arg(cursor)
-                    .arg("MATCH")
-                    .arg(&self.patterns[0])
-                    .arg("COUNT")
-                    .arg(1000);
-                let found: Vec<String>;
-                (cursor, found) = redis::from_redis_value(connection.query_at(scan, node.clone()).await?)?;
-                keys.extend(found);
-                if cursor == 0 {
-                    break;
+                let master = self.master_of(key);
+                select! {
+                    biased;
+                    // A grant of the old master is worth nothing.
+                    () = self.master_changed(key, master.as_ref()) => {}
+                    reply = self.follow_redirects(master.clone(), command) => return reply,
                 }
             }
-        }
-        Ok(keys)
+        })
+        .await
     }
 
-    pub(super) async fn query<T: FromRedisValue>(self: &Arc<Self>, command: &Cmd) -> RedisResult<T> {
-        let connection = self.connection().await?;
-        let answer = connection.query(command).await;
-        if answer.is_err() {
-            let mut last = self.last.lock().await;
-            if matches!(&*last, Last::Connected(last) if Arc::ptr_eq(last, &connection)) {
-                *last = Last::None;
+    /// Runs `request` when the topology is known. After an error, the next call discovers it again.
+    pub(super) async fn call<T>(
+        self: &Arc<Self>,
+        request: impl Future<Output = Result<T, LockError>>,
+    ) -> Result<T, LockError> {
+        // A caller with a short TTL gives up on a silent master before the time-out, so dropping the call counts as an error.
+        let mut doubt = Doubt(Some(&self.discovered));
+        let answer = timeout(CALL_TIMEOUT, async {
+            let discovery = self.discovered.get(|| Arc::clone(self).discover(false)).await;
+            // A master that works needs no Sentinel.
+            if !self.masters.is_connected() {
+                discovery?;
             }
-        }
-        answer
+            request.await
+        });
+        let late = |_| LockError::Unknown(format!("no usable answer from Redis within {CALL_TIMEOUT:?}"));
+        let answer = answer.await.map_err(late)??;
+        doubt.0.take();
+        Ok(answer)
     }
 
-    async fn connection(self: &Arc<Self>) -> RedisResult<Arc<Connection>> {
-        let asked = Instant::now();
-        let mut last = self.last.lock().await;
-        match &*last {
-            Last::Connected(connection) => return Ok(Arc::clone(connection)),
-            // Another request has just tried. If each waiting request tried again, the last one would wait for minutes.
-            Last::Failed(at, error) if *at > asked => return Err(error.clone()),
-            _ => {}
-        }
-        // Connect on our own runtime, because a connection ends with its runtime, and the caller's may end first.
-        let link = Arc::clone(self);
-        let connecting = AbortOnDropHandle::new(runtime().spawn(async move { link.connect().await }));
-        match connecting
-            .await
-            .unwrap_or_else(|error| Err(io::Error::other(error).into()))
-        {
-            Ok(connection) => {
-                let connection = Arc::new(connection);
-                *last = Last::Connected(Arc::clone(&connection));
-                Ok(connection)
+    async fn follow_redirects<T: FromRedisValue>(
+        &self,
+        master: Option<Address>,
+        command: &Cmd,
+    ) -> Result<T, LockError> {
+        let unserved =
+            || LockError::Unknown("no master of the Redis cluster serves the slot of this lock".to_owned());
+        let (mut node, mut asking, mut is_first) = (master.ok_or_else(unserved)?, false, true);
+        loop {
+            let error = match self.masters.send(&node, command, asking).await? {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            let target = error.redirect_node().and_then(|(target, _)| {
+                let (host, port) = target.rsplit_once(':')?;
+                Some(announced_by(&node, host, port.parse().ok()?))
+            });
+            match (&self.url.kind, target) {
+                (Kind::Cluster, Some(target)) => (node, asking) = (target, error.code() == Some("ASK")),
+                // Only one of the two keys has moved yet.
+                _ if error.code() == Some("TRYAGAIN") => {}
+                _ => return Err(explain(&node, &error)),
             }
-            Err(error) => {
-                *last = Last::Failed(Instant::now(), error.clone());
-                Err(error)
+            if !asking {
+                self.discovered.forget_if(|()| true);
+            }
+            if !std::mem::take(&mut is_first) {
+                sleep(REDIRECT_PAUSE).await;
             }
         }
     }
 
-    async fn connect(&self) -> RedisResult<Connection> {
-        let freed = self.freed.clone();
-        let tell = move |push: PushInfo| {
-            if let Some(key) = freed_key(push) {
-                // This fails if no standby waits, and then nobody needs the message.
-                let _ = freed.send(key);
-            }
-            Ok::<_, RedisError>(())
-        };
-        let config = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(LIMIT))
-            .set_response_timeout(Some(LIMIT));
-        let connection = match &self.server {
-            Server::Single(client) => {
-                let config = config.set_push_sender(tell);
-                Connection::Single(
-                    client
-                        .get_multiplexed_async_connection_with_config(&config)
-                        .await?,
-                )
-            }
-            Server::Sentinel(client) => {
-                let config = config.set_push_sender(tell);
-                Connection::Single(
-                    client
-                        .lock()
-                        .await
-                        .get_async_connection_with_config(&config)
-                        .await?,
-                )
-            }
-            Server::Cluster(client) => {
-                let config = ClusterConfig::new()
-                    .set_connection_timeout(LIMIT)
-                    .set_response_timeout(LIMIT)
-                    .set_push_sender(tell);
-                Connection::Cluster(client.get_async_connection_with_config(config).await?)
-            }
-        };
-        connection.check_eviction().await?;
-        for pattern in &self.patterns {
-            // Without the permission to subscribe, standbys notice a release a little later.
-            let _ = connection.subscribe(pattern).await;
+    /// An older epoch comes from a Sentinel that lags. Only if the master fails and nobody names the known epoch any more, the Sentinels
+    /// may have been set up anew.
+    async fn discover(self: Arc<Self>, master_works: bool) -> Result<(), LockError> {
+        let mut peers = self.peers.lock().await;
+        let known = self.topology.borrow().clone();
+        let found = known.discover(&self.url, &peers.pool).await?;
+        if found.epoch < known.epoch && (master_works || peers.confirmed.elapsed() < EPOCH_MEMORY) {
+            return Ok(());
         }
-        Ok(connection)
+        peers.confirmed = Instant::now();
+        self.topology.send_if_modified(|known| {
+            let is_news = found != *known;
+            if is_news {
+                let masters = found.masters();
+                self.masters.retain(|server| masters.contains(server));
+                *known = found;
+            }
+            is_news
+        });
+        Ok(())
+    }
+
+    pub(super) fn master_of(&self, key: &str) -> Option<Address> {
+        self.topology.borrow().master_of(key).cloned()
+    }
+
+    /// Completes when the master of `key` is no longer `master`.
+    pub(super) async fn master_changed(&self, key: &str, master: Option<&Address>) {
+        let mut topology = self.topology.subscribe();
+        // This cannot fail, because `self` has the sender.
+        let _ = topology.wait_for(|now| now.master_of(key) != master).await;
     }
 
     /// Completes when this lock may be free.
@@ -185,129 +216,38 @@ impl Link {
     }
 }
 
-impl Server {
-    fn new(url: &str) -> RedisResult<Self> {
-        choose_tls_provider();
-        let (scheme, rest) = url.split_once("://").unwrap_or_default();
-        let Some((scheme, kind)) = scheme
-            .split_once('+')
-            .filter(|(scheme, _)| scheme.starts_with("redis"))
-        else {
-            return Ok(Self::Single(Box::new(Client::open(with_push(url)?)?)));
-        };
-        match kind {
-            "cluster" => {
-                let nodes = [with_push(&format!("{scheme}://{rest}"))?];
-                Ok(Self::Cluster(Box::new(ClusterClient::new(nodes)?)))
-            }
-            "sentinel" => {
-                let Some((address, master)) = rest.rsplit_once('/').filter(|(_, master)| !master.is_empty())
-                else {
-                    return Err((
-                        ErrorKind::InvalidClientConfig,
-                        "Add the name of the master: redis+sentinel://HOST:PORT/NAME",
-                    )
-                        .into());
-                };
-                let info = with_push(&format!("{scheme}://{address}"))?;
-                // The user and the password are for the master.
-                let sentinel = info
-                    .clone()
-                    .set_redis_settings(redis::RedisConnectionInfo::default());
-                let mut node = SentinelNodeConnectionInfo::default()
-                    .set_redis_connection_info(info.redis_settings().clone());
-                if scheme == "rediss" {
-                    node = node.set_tls_mode(redis::TlsMode::Secure);
-                }
-                let client =
-                    SentinelClient::build(vec![sentinel], master, Some(node), SentinelServerType::Master)?;
-                Ok(Self::Sentinel(Box::new(Mutex::new(client))))
-            }
-            // A Unix socket: redis+unix.
-            _ => Ok(Self::Single(Box::new(Client::open(with_push(url)?)?))),
+/// Forgets a discovery when it is dropped.
+struct Doubt<'a>(Option<&'a Cached<()>>);
+
+impl Drop for Doubt<'_> {
+    fn drop(&mut self) {
+        if let Some(discovered) = self.0 {
+            discovered.forget_if(|()| true);
         }
     }
 }
 
-/// With version 3 of the protocol, one connection can carry both replies and published messages.
-fn with_push(url: &str) -> RedisResult<redis::ConnectionInfo> {
-    let info = url.into_connection_info()?;
-    let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
-    Ok(info.set_redis_settings(settings))
-}
-
-impl Connection {
-    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> RedisResult<T> {
-        match self {
-            Self::Single(connection) => command.query_async(&mut connection.clone()).await,
-            Self::Cluster(connection) => command.query_async(&mut connection.clone()).await,
+/// After `SENTINEL FAILOVER`, the old master grants locks for ten more seconds, so no error tells of the new one.
+async fn follow_sentinels(link: Weak<Link>, failover: Arc<Notify>) {
+    loop {
+        let is_told = timeout(SENTINEL_INTERVAL, failover.notified()).await.is_ok();
+        let Some(link) = link.upgrade() else { return };
+        let is_in_use = !link.topology.borrow().peers.is_empty();
+        if is_told || is_in_use {
+            // A master that works needs no Sentinel.
+            let _ = link.discover(true).await;
         }
-    }
-
-    /// The servers that have a part of the keys each.
-    #[cfg(feature = "cli")]
-    async fn masters(&self) -> RedisResult<Vec<RoutingInfo>> {
-        let Self::Cluster(connection) = self else {
-            return Ok(vec![RoutingInfo::SingleNode(SingleNodeRoutingInfo::Random)]);
-        };
-        // The reply has the address of each of them.
-        let all = RoutingInfo::MultiNode((MultipleNodeRoutingInfo::AllMasters, None));
-        let replies = connection.clone().route_command(redis::cmd("PING"), all).await?;
-        let replies: Vec<(String, redis::Value)> = redis::from_redis_value(replies)?;
-        let address = |(address, _): (String, _)| {
-            let (host, port) = address.rsplit_once(':')?;
-            let (host, port) = (host.to_owned(), port.parse().ok()?);
-            Some(RoutingInfo::SingleNode(SingleNodeRoutingInfo::ByAddress {
-                host,
-                port,
-            }))
-        };
-        Ok(replies.into_iter().filter_map(address).collect())
-    }
-
-    #[cfg(feature = "cli")]
-    async fn query_at(&self, command: Cmd, node: RoutingInfo) -> RedisResult<redis::Value> {
-        match self {
-            Self::Single(connection) => command.query_async(&mut connection.clone()).await,
-            Self::Cluster(connection) => connection.clone().route_command(command, node).await,
-        }
-    }
-
-    async fn subscribe(&self, pattern: &str) -> RedisResult<()> {
-        match self {
-            Self::Single(connection) => connection.clone().psubscribe(pattern).await,
-            Self::Cluster(connection) => connection.clone().psubscribe(pattern).await,
-        }
-    }
-
-    /// Refuses a server that deletes any key when it runs out of memory. The fencing tokens must stay.
-    async fn check_eviction(&self) -> RedisResult<()> {
-        // Some users have no permission to read this setting. A cluster answers with a map.
-        let info: redis::Value = self
-            .query(redis::cmd("INFO").arg("memory"))
-            .await
-            .unwrap_or(redis::Value::Nil);
-        if format!("{info:?}").contains("maxmemory_policy:allkeys") {
-            return Err((
-                ErrorKind::InvalidClientConfig,
-                "This server may delete locks when it runs out of memory. Set its maxmemory-policy to noeviction, or to volatile-lru if no FlowWarden instance uses it",
-            )
-                .into());
-        }
-        Ok(())
     }
 }
 
 /// The key of a lock that may be free now.
-fn freed_key(push: PushInfo) -> Option<String> {
-    let message = Msg::from_push_info(push)?;
+fn freed_key(message: &Msg) -> Option<&str> {
     let channel = message.get_channel_name();
     let Some((_, key)) = channel
         .strip_prefix("__keyspace@")
         .and_then(|rest| rest.split_once("__:"))
     else {
-        return Some(channel.to_owned());
+        return Some(channel);
     };
-    let is_freed = matches!(message.get_payload_bytes(), b"del" | b"expired" | b"evicted");
-    is_freed.then(|| key.to_owned())
+    matches!(message.get_payload_bytes(), b"del" | b"expired" | b"evicted").then_some(key)
 }

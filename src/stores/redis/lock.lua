@@ -3,7 +3,7 @@
 
 local lock_key, own_key = KEYS[1], KEYS[2]
 -- `caller` is the instance in its process, because several processes may use the same id.
-local action, instance, caller, sent, valid_until, ttl = unpack(ARGV)
+local action, instance, caller, sent = unpack(ARGV)
 
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -35,7 +35,18 @@ if action ~= 'read' and own.caller == caller and tonumber(sent) < tonumber(own.s
     return redis.error_reply('LATE a later request of this instance was faster')
 end
 
+-- A day after the last token, the clock alone makes the next one higher. The fields expire, and not the key: so Redis never evicts it,
+-- and the HSET of an older replica ends the expiry. This fails before Redis 7.4.
+local function forget_a_day_after(moment)
+    redis.pcall('HPEXPIREAT', own_key, text(math.max(moment, own.token or 0) + 86400000),
+        'FIELDS', 7, 'instanceId', 'acquiredAt', 'expiresAt', 'caller', 'sent', 'validUntil', 'token')
+end
+
 if action == 'release' then
+    local seen_expiry = ARGV[5]
+    if seen_expiry and (record.instanceId ~= instance or (record.expiresAt or '0') ~= seen_expiry) then
+        return 0
+    end
     if record.instanceId == instance then
         redis.call('DEL', lock_key)
         -- This fails if the user has no permission to publish. Standbys then notice the release a little later.
@@ -48,8 +59,9 @@ if action == 'release' then
     if not own.instanceId then
         -- An earlier acquisition of this instance may still arrive. This fails if Redis is full, but the lock is free anyway.
         redis.pcall('HSET', own_key, 'caller', caller, 'sent', sent)
+        forget_a_day_after(now)
     end
-    return {}
+    return 1
 end
 
 local is_granted = false
@@ -59,6 +71,11 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
     local continues = is_same_caller and tonumber(sent) < tonumber(own.validUntil)
     is_granted = continues or action == 'acquire' or (is_held and not is_same_caller)
     if is_granted then
+        local valid_until, ttl = ARGV[5], ARGV[6]
+        -- An error undoes no write, so the lock would stay forever.
+        if redis.acl_check_cmd and not redis.acl_check_cmd('PEXPIREAT', lock_key, 0) then
+            return redis.error_reply("NOPERM this user has no permissions to run the 'pexpireat' command")
+        end
         if not continues then
             own.token = text(math.max(now, (own.token or 0) + 1))
             own.acquiredAt = text(now)
@@ -68,6 +85,7 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
         redis.call('PEXPIREAT', lock_key, own.expiresAt)
         redis.call('HSET', own_key, 'instanceId', instance, 'acquiredAt', own.acquiredAt, 'expiresAt', own.expiresAt,
             'caller', caller, 'sent', sent, 'validUntil', valid_until, 'token', own.token)
+        forget_a_day_after(now + ttl)
         record, is_ours = own, true
     end
 end

@@ -1,5 +1,10 @@
 //! Locks in a file.
 
+mod faults;
+mod many;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod run;
+
 use leasewarden::{LockError, LockService, StreamName, Ttl, stores::SqliteLockService, testkit::Contract};
 
 use crate::{instance, orders};

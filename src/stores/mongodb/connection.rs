@@ -1,0 +1,192 @@
+//! Connects at the first call, and limits the time of each call. The driver finds the primary, and connects again.
+
+use std::{sync::Once, time::Duration};
+
+use futures_util::StreamExt;
+use mongodb::{
+    Client, Collection, Database, IndexModel,
+    bson::{Document, doc},
+    error::{Error, ErrorKind},
+    event::{
+        EventHandler,
+        sdam::{SdamEvent, TopologyDescription},
+    },
+    options::{ClientOptions, ConnectionString, IndexOptions, ReadConcern, ReturnDocument, WriteConcern},
+};
+use tokio::{
+    sync::{OnceCell, broadcast, watch},
+    time::{sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    error::{DUPLICATE_KEY, code, explain, without_primary},
+    record::{LOCKS, TOKENS},
+};
+use crate::{LockError, runtime::runtime};
+
+/// How long a call may take.
+const LIMIT: Duration = Duration::from_secs(5);
+/// The driver and the server give up a little earlier, so that the caller learns why.
+const REQUEST_LIMIT: Duration = Duration::from_millis(4500);
+/// How long to wait before asking for notifications again. Only replica sets have them.
+const WATCH_AGAIN: Duration = Duration::from_secs(30);
+/// How long the last token of a stream is kept. After that, the clock alone gives a higher one.
+const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+pub(super) struct Connection {
+    pub(super) url: ConnectionString,
+    /// The streams whose locks were released.
+    pub(super) freed: broadcast::Sender<String>,
+    /// The driver's view of the servers.
+    pub(super) topology: watch::Sender<Option<TopologyDescription>>,
+    store: OnceCell<Store>,
+}
+
+pub(super) struct Store {
+    pub(super) database: Database,
+    pub(super) locks: Collection<Document>,
+    token_index: Once,
+    _watch: AbortOnDropHandle<()>,
+}
+
+impl Connection {
+    pub(super) fn new(url: ConnectionString) -> Self {
+        Self {
+            url,
+            freed: broadcast::channel(64).0,
+            topology: watch::Sender::new(None),
+            store: OnceCell::new(),
+        }
+    }
+
+    /// Sends some requests, with one time limit for all of them.
+    pub(super) async fn call<'a, T, F>(
+        &'a self,
+        requests: impl FnOnce(&'a Store) -> F,
+    ) -> Result<T, LockError>
+    where
+        F: IntoFuture<Output = Result<T, Error>>,
+    {
+        let without_primary = || self.topology.borrow().as_ref().and_then(without_primary);
+        let answer = async {
+            let store = self.store.get_or_try_init(|| self.connect()).await?;
+            requests(store).await.map_err(|error| match *error.kind {
+                ErrorKind::ServerSelection { .. } => without_primary().unwrap_or_else(|| explain(&error)),
+                _ => explain(&error),
+            })
+        };
+        timeout(LIMIT, answer).await.unwrap_or_else(|_| {
+            let silence = || LockError::Unknown(format!("MongoDB did not answer within {LIMIT:?}"));
+            Err(without_primary().unwrap_or_else(silence))
+        })
+    }
+
+    async fn connect(&self) -> Result<Store, LockError> {
+        let store = Store::connect(self.url.clone(), self.freed.clone(), self.topology.clone());
+        // Connect on our own runtime, because connections end with their runtime, and the caller's may end first.
+        let connected = AbortOnDropHandle::new(runtime().spawn(store)).await;
+        connected.map_err(|error| LockError::Unknown(error.to_string()))?
+    }
+}
+
+impl Store {
+    async fn connect(
+        url: ConnectionString,
+        freed: broadcast::Sender<String>,
+        topology: watch::Sender<Option<TopologyDescription>>,
+    ) -> Result<Self, LockError> {
+        let mut options = ClientOptions::parse(url).await.map_err(|error| explain(&error))?;
+        // A failover loses a write that only one server has.
+        let mut majority = WriteConcern::majority();
+        majority.w_timeout = Some(REQUEST_LIMIT);
+        options.write_concern = Some(majority);
+        options.read_concern = Some(ReadConcern::majority());
+        options.server_selection_timeout = Some(REQUEST_LIMIT);
+        options.sdam_event_handler = Some(EventHandler::callback(move |event| {
+            if let SdamEvent::TopologyDescriptionChanged(change) = event {
+                topology.send_replace(Some(change.new_description));
+            }
+        }));
+        let client = Client::with_options(options).map_err(|error| match &*error.kind {
+            ErrorKind::Io(error) => LockError::ActionRequired(format!(
+                "cannot use MongoDB: cannot read the file of tlsCertificateKeyFile: {error}"
+            )),
+            _ => explain(&error),
+        })?;
+        let database = client
+            .default_database()
+            .unwrap_or_else(|| client.database("test"));
+        let locks = database.collection(LOCKS);
+        Ok(Self {
+            _watch: AbortOnDropHandle::new(tokio::spawn(watch_releases(locks.clone(), freed))),
+            token_index: Once::new(),
+            database,
+            locks,
+        })
+    }
+
+    /// Creates a fencing token that is higher than all earlier ones of the stream.
+    pub(super) async fn next_token(&self, stream: &str) -> Result<Option<i64>, Error> {
+        let tokens = self.database.collection(TOKENS);
+        self.token_index
+            .call_once(|| drop(runtime().spawn(expire_tokens(tokens.clone()))));
+        // A token that somebody has set in the shell is a floating-point number.
+        let next = doc! { "$max": [{ "$add": [{ "$toLong": "$token" }, 1_i64] }, { "$toLong": "$$NOW" }] };
+        // A token that is ahead of the clock must not expire before the clock has passed it.
+        let change = doc! { "$set": { "token": &next, "time": { "$toDate": &next } } };
+        let drawn = update(&tokens, doc! { "_id": stream }, change, true).await?;
+        Ok(drawn.and_then(|drawn| drawn.get_i64("token").ok()))
+    }
+}
+
+/// Makes the server delete old tokens. Nobody waits for this, because building an index waits for all members of a replica set.
+async fn expire_tokens(tokens: Collection<Document>) {
+    let options = IndexOptions::builder().expire_after(TOKEN_RETENTION).build();
+    let index = IndexModel::builder()
+        .keys(doc! { "time": 1 })
+        .options(options)
+        .build();
+    // Locks work without the right to do this. `doctor` says if it is missing.
+    let _ = tokens.create_index(index).await;
+}
+
+/// Sends the name of each stream whose lock is released, if the server has change streams.
+async fn watch_releases(locks: Collection<Document>, freed: broadcast::Sender<String>) {
+    loop {
+        let deletions = doc! { "$match": { "operationType": "delete" } };
+        if let Ok(mut events) = locks.watch().pipeline([deletions]).await {
+            while let Some(Ok(event)) = events.next().await {
+                let stream = event
+                    .document_key
+                    .and_then(|key| Some(key.get_str("_id").ok()?.to_owned()));
+                // This fails if no standby waits, and then nobody needs the message.
+                let _ = stream.map(|stream| freed.send(stream));
+            }
+        }
+        sleep(WATCH_AGAIN).await;
+    }
+}
+
+/// Changes a record in one step, and returns it.
+pub(super) async fn update(
+    collection: &Collection<Document>,
+    record: Document,
+    change: Document,
+    creates: bool,
+) -> Result<Option<Document>, Error> {
+    loop {
+        let update = collection.find_one_and_update(record.clone(), vec![change.clone()]);
+        match update
+            // A busy server must not apply this after the caller has given up, and has released the lock.
+            .max_time(REQUEST_LIMIT)
+            .upsert(creates)
+            .return_document(ReturnDocument::After)
+            .await
+        {
+            // Another process has just created the record.
+            Err(error) if code(&error) == Some(DUPLICATE_KEY) => {}
+            answer => return answer,
+        }
+    }
+}

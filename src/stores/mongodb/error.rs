@@ -1,0 +1,115 @@
+//! Says why a call has failed, and whether waiting can help.
+
+use mongodb::{
+    ServerInfo, ServerType,
+    error::{Error, ErrorKind, WriteFailure},
+    event::sdam::TopologyDescription,
+};
+
+use super::record::RIGHTS;
+use crate::LockError;
+
+// The codes of the server's errors.
+pub(super) const DUPLICATE_KEY: i32 = 11000;
+const UNAUTHORIZED: i32 = 13;
+
+pub(super) fn code(error: &Error) -> Option<i32> {
+    match &*error.kind {
+        ErrorKind::Command(error) => Some(error.code),
+        _ => None,
+    }
+}
+
+/// After a time-out or during a failover, we cannot know whether a write was applied.
+pub(super) fn explain(error: &Error) -> LockError {
+    // The text of the error itself has the server's reply as a list of bytes.
+    match &*error.kind {
+        ErrorKind::Authentication { message, .. } => LockError::ActionRequired(format!(
+            "MongoDB refuses the login ({message}). Check the user, and the password or the certificate. If the user belongs to another \
+             database, name that in the URL, for example with authSource=admin"
+        )),
+        // Shared clusters of Atlas use another code.
+        ErrorKind::Command(refusal)
+            if refusal.code == UNAUTHORIZED || refusal.message.contains("not allowed to do action") =>
+        {
+            LockError::ActionRequired(missing_right(&refusal.message))
+        }
+        ErrorKind::Write(WriteFailure::WriteConcernError(failure)) => LockError::Unknown(format!(
+            "no majority of the MongoDB replica set has confirmed the write: {}",
+            failure.message
+        )),
+        kind @ (ErrorKind::IncompatibleServer { .. }
+        | ErrorKind::InvalidArgument { .. }
+        | ErrorKind::InvalidTlsConfig { .. }) => {
+            LockError::ActionRequired(format!("cannot use MongoDB: {kind}"))
+        }
+        kind => LockError::Unknown(format!("no usable answer from MongoDB: {kind}")),
+    }
+}
+
+/// The server does not say which right is missing, but it quotes the command, which begins with the collection.
+fn missing_right(message: &str) -> String {
+    let (refusal, command) = message.split_once(" to execute command").unwrap_or((message, ""));
+    match RIGHTS
+        .iter()
+        .find(|(collection, _)| command.split('"').nth(1) == Some(collection))
+    {
+        Some((collection, actions)) => format!(
+            "the MongoDB user is {refusal}. Locks need the rights {} on the collection {collection}",
+            actions.join(", ")
+        ),
+        None => format!("MongoDB refuses access: {refusal}. Name a user with the role readWrite in the URL"),
+    }
+}
+
+/// Why the driver has no server to write to. `None` if it has one.
+pub(super) fn without_primary(topology: &TopologyDescription) -> Option<LockError> {
+    if topology.has_writable_server() {
+        return None;
+    }
+    let servers: Vec<_> = topology.servers().into_values().collect();
+    let has = |role| servers.iter().any(|server| server.server_type() == role);
+    let mut states: Vec<_> = servers.iter().map(describe).collect();
+    states.sort();
+    let list = states.join("; ");
+    Some(if servers.is_empty() {
+        LockError::Unknown("no MongoDB server in the URL belongs to the replica set. Check the hosts, and the option replicaSet".to_owned())
+    } else if has(ServerType::RsSecondary) || has(ServerType::RsArbiter) {
+        LockError::Unknown(format!(
+            "found no primary in the MongoDB replica set. It needs a majority of its members to elect one ({list})"
+        ))
+    } else {
+        LockError::Unknown(format!("cannot connect to MongoDB: {list}{}", advice(&list)))
+    })
+}
+
+/// The address and the state of a server.
+pub(super) fn describe(server: &ServerInfo<'_>) -> String {
+    let address = server.address();
+    match (server.error(), server.server_type()) {
+        (Some(error), _) => format!("{address}: {}", error.kind),
+        (None, ServerType::Unknown) => format!("{address} does not answer"),
+        (None, ServerType::RsSecondary) => format!("{address} is a secondary"),
+        (None, ServerType::RsArbiter) => format!("{address} is an arbiter"),
+        (None, _) => format!("{address} is not ready as a member of a replica set"),
+    }
+}
+
+fn advice(problems: &str) -> &'static str {
+    let has = |texts: &[&str]| texts.iter().any(|text| problems.contains(text));
+    if has(&["UnknownIssuer", "BadSignature"]) {
+        ". Name the CA of the server's certificate with the option tlsCAFile"
+    } else if has(&[
+        "end of file",
+        "eof",
+        "close_notify",
+        "reset by peer",
+        "Broken pipe",
+        "fatal alert",
+    ]) {
+        // A server that disagrees about TLS often just closes the connection.
+        ". Check whether the server needs TLS (the option tls) and a client certificate (tlsCertificateKeyFile)"
+    } else {
+        ""
+    }
+}

@@ -1,0 +1,15 @@
+//! Locks in MongoDB.
+//!
+//! The locks are in FlowWarden's collection, `_fw_locks`, so that its instances and ours see each other's locks. We add the field
+//! `leasewarden`, which FlowWarden ignores. A release deletes the record, so we keep the last fencing token of each stream in a collection
+//! of our own, too.
+
+#[cfg(feature = "cli")]
+mod admin;
+mod connection;
+mod error;
+mod record;
+mod service;
+mod url;
+
+pub use self::service::MongoLockService;

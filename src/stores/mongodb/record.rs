@@ -1,0 +1,141 @@
+//! The record of a lock, and the rule by which a request changes it. Nothing here sends a request.
+
+use mongodb::bson::{Bson, DateTime, Document, doc};
+
+use crate::{
+    lock::{FencingToken, Grant, InstanceId, LockState, StreamName, Ttl},
+    stores::{micros, time},
+};
+
+pub(super) const LOCKS: &str = "_fw_locks";
+pub(super) const TOKENS: &str = "_leasewarden_tokens";
+
+/// The actions that locks need on each collection.
+pub(super) const RIGHTS: [(&str, &[&str]); 2] = [
+    (LOCKS, &["find", "insert", "update", "remove"]),
+    (TOKENS, &["find", "insert", "update"]),
+];
+
+/// A request of an instance for a lock.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) stream: StreamName,
+    pub(super) instance: InstanceId,
+    pub(super) process: String,
+    pub(super) ttl: Ttl,
+    /// The result for the instance if the request succeeds, except for the token.
+    pub(super) grant: Grant,
+}
+
+impl Claim {
+    /// Changes the record if this instance may have the lock. The server's clock decides.
+    pub(super) fn change(&self, only_renews: bool) -> Document {
+        let is_mine = doc! { "$eq": ["$instanceId", { "$literal": self.instance.as_str() }] };
+        let is_held = doc! { "$and": [is_mine.clone(), { "$not": [is_over()] }] };
+        let is_this_process = doc! { "$eq": ["$leasewarden.process", &self.process] };
+        // An expired grant is not extended. Its holder has already stopped, so it must acquire the lock again, and gets a new token.
+        let is_valid = doc! { "$gt": ["$leasewarden.validUntil", self.sent()] };
+        let continues = doc! { "$and": [is_held.clone(), is_this_process.clone(), is_valid.clone()] };
+        let may_have_it = if only_renews {
+            doc! { "$and": [is_held, { "$or": [is_valid, { "$not": [is_this_process.clone()] }] }] }
+        } else {
+            doc! { "$or": [is_mine.clone(), is_over()] }
+        };
+        // This request can arrive after its caller has given up and sent the next one. Then it must not change anything.
+        let is_late =
+            doc! { "$and": [is_mine, is_this_process, { "$gt": ["$leasewarden.sent", self.sent()] }] };
+        let keep = |field: &str, new: Bson| doc! { "$cond": [continues.clone(), field, new] };
+        let record = doc! {
+            "_id": "$_id",
+            "instanceId": { "$literal": self.instance.as_str() },
+            "acquiredAt": keep("$acquiredAt", "$$NOW".into()),
+            "expiresAt": { "$add": ["$$NOW", millis(self.ttl)] },
+            "leasewarden": {
+                "instanceId": { "$literal": self.instance.as_str() },
+                "process": &self.process,
+                "sent": self.sent(),
+                "validUntil": micros(self.grant.valid_until),
+                "token": keep("$leasewarden.token", Bson::Null),
+            },
+        };
+        let is_granted = doc! { "$and": [may_have_it, { "$not": [is_late] }] };
+        doc! { "$replaceWith": { "$cond": [is_granted, record, "$$ROOT"] } }
+    }
+
+    /// Whether the record was written by this request.
+    pub(super) fn is_granted(&self, lock: &Document) -> bool {
+        self.sent_last(lock) == Some(self.sent())
+    }
+
+    /// Whether the record was written by a later request of this instance.
+    pub(super) fn is_late(&self, lock: &Document) -> bool {
+        self.sent_last(lock) > Some(self.sent())
+    }
+
+    /// When this instance sent the request that wrote the record.
+    fn sent_last(&self, lock: &Document) -> Option<i64> {
+        let ours = lock.get_document("leasewarden").ok()?;
+        let is_mine = holder(lock) == self.instance.as_str()
+            && ours.get_str("process").ok() == Some(self.process.as_str());
+        ours.get_i64("sent").ok().filter(|_| is_mine)
+    }
+
+    /// Finds the record that this request wrote.
+    pub(super) fn record(&self) -> Document {
+        doc! {
+            "_id": self.stream.as_str(),
+            // FlowWarden keeps our field when it takes over.
+            "instanceId": self.instance.as_str(),
+            "leasewarden.process": &self.process,
+            "leasewarden.sent": self.sent(),
+        }
+    }
+
+    fn sent(&self) -> i64 {
+        micros(self.grant.sent)
+    }
+}
+
+fn is_over() -> Document {
+    // Some servers can compare numbers with `$$NOW`, but not dates.
+    doc! { "$lte": [{ "$toLong": "$expiresAt" }, { "$toLong": "$$NOW" }] }
+}
+
+/// The stage of a pipeline that prepares a record for [`state`].
+pub(super) fn mark_expired() -> Document {
+    doc! { "$set": { "isOver": is_over() } }
+}
+
+pub(super) fn state(lock: &Document) -> LockState {
+    LockState {
+        holder: holder(lock),
+        acquired_at: date(lock, "acquiredAt"),
+        expires_at: date(lock, "expiresAt"),
+        token: token(lock),
+        expired: lock.get_bool("isOver").unwrap_or_default(),
+    }
+}
+
+/// The fencing token of the holder. Instances of FlowWarden have none.
+pub(super) fn token(lock: &Document) -> Option<FencingToken> {
+    let ours = lock.get_document("leasewarden").ok()?;
+    let is_ours = ours.get_str("instanceId").ok() == lock.get_str("instanceId").ok();
+    FencingToken::new(ours.get_i64("token").ok().filter(|_| is_ours)?)
+}
+
+pub(super) fn holder(lock: &Document) -> String {
+    lock.get_str("instanceId").unwrap_or_default().to_owned()
+}
+
+pub(super) fn date(lock: &Document, field: &str) -> Option<std::time::SystemTime> {
+    time(
+        lock.get_datetime(field)
+            .ok()
+            .copied()
+            .map(DateTime::timestamp_millis)?,
+    )
+}
+
+fn millis(ttl: Ttl) -> i64 {
+    i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,225 @@
+//! Acquires, renews and releases locks.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt;
+use mongodb::{
+    bson::{Document, doc},
+    error::Error,
+};
+use tokio::{sync::watch, time::timeout};
+
+use super::{
+    connection::{Connection, Store, update},
+    record::{Claim, date, holder, mark_expired, state, token},
+    url,
+};
+use crate::{
+    lock::{
+        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, NotHeld, StreamName,
+        SystemClock, Ttl,
+    },
+    runtime::runtime,
+    stores::micros,
+    telemetry::LOCK,
+};
+
+/// How long a standby waits for a notification before it asks again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps locks in MongoDB, version 4.4 or later, in the same records as FlowWarden. Cheap to clone.
+///
+/// ```no_run
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use leasewarden::{LeaderElector, stores::MongoLockService};
+///
+/// let elector = LeaderElector::new(MongoLockService::new("mongodb://localhost/shop")?);
+/// let leadership = elector.lead("orders").await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct MongoLockService {
+    pub(super) connection: Arc<Connection>,
+    /// A random id of this process. It tells two processes apart if they use the same instance id.
+    process: String,
+    /// The acquisitions that are under way, even if their callers have given up.
+    acquisitions: watch::Sender<Vec<Claim>>,
+}
+
+impl MongoLockService {
+    /// Uses the server, replica set or cluster with this URL: `mongodb://USER:PASSWORD@HOST:PORT/DATABASE`. It connects at the first
+    /// request. Without a database, it uses `test`, as FlowWarden does. It logs a warning about options that have no effect.
+    ///
+    /// # Errors
+    /// [`LockError::ActionRequired`] if the URL is invalid. A wrong address causes an error only when you use the service.
+    pub fn new(url: &str) -> Result<Self, LockError> {
+        Self::with_warnings(url, |warning| tracing::warn!(target: LOCK, "{warning}"))
+    }
+
+    /// Like [`new`](Self::new), for callers that may have no log.
+    pub(crate) fn with_warnings(url: &str, warn: fn(&str)) -> Result<Self, LockError> {
+        let (url, ignored) = url::parse(url)
+            .map_err(|problem| LockError::ActionRequired(format!("cannot use MongoDB: {problem}")))?;
+        if !ignored.is_empty() {
+            let ignored = ignored.join(", ");
+            warn(&format!(
+                "these options of the MongoDB URL have no effect on locks: {ignored}"
+            ));
+        }
+        Ok(Self {
+            connection: Arc::new(Connection::new(url)),
+            process: uuid::Uuid::new_v4().simple().to_string(),
+            acquisitions: watch::Sender::new(Vec::new()),
+        })
+    }
+
+    /// The database that the URL names.
+    #[cfg(feature = "cli")]
+    pub(crate) fn database(&self) -> Option<&str> {
+        self.connection.url.default_database.as_deref()
+    }
+
+    fn claim(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Claim {
+        Claim {
+            stream: stream.clone(),
+            instance: instance.clone(),
+            process: self.process.clone(),
+            ttl,
+            grant: Grant::new(SystemClock.now(), ttl, None),
+        }
+    }
+
+    /// Acquires the lock, or only renews it.
+    async fn send(&self, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
+        let (lock, token) = self
+            .connection
+            .call(|store| write(store, claim, only_renews))
+            .await?;
+        let Some(lock) = lock else {
+            return Err(LockError::NotHeld(NotHeld::Released));
+        };
+        if token.is_some() && SystemClock.now() < claim.grant.valid_until {
+            return Ok(Grant { token, ..claim.grant });
+        }
+        Err(if claim.is_granted(&lock) || claim.is_late(&lock) {
+            LockError::Unknown("MongoDB answered too late".to_owned())
+        } else if holder(&lock) == claim.instance.as_str() {
+            LockError::NotHeld(NotHeld::Expired)
+        } else {
+            LockError::Held {
+                holder: holder(&lock),
+                acquired_at: date(&lock, "acquiredAt"),
+                expires_at: date(&lock, "expiresAt"),
+            }
+        })
+    }
+}
+
+/// Returns the record, and the token if the claim is granted.
+async fn write(
+    store: &Store,
+    claim: &Claim,
+    only_renews: bool,
+) -> Result<(Option<Document>, Option<FencingToken>), Error> {
+    let stream = claim.stream.as_str();
+    let lock = update(
+        &store.locks,
+        doc! { "_id": stream },
+        claim.change(only_renews),
+        !only_renews,
+    )
+    .await?;
+    let Some(acquired) = lock.as_ref().filter(|lock| claim.is_granted(lock)) else {
+        return Ok((lock, None));
+    };
+    if let Some(token) = token(acquired) {
+        return Ok((lock, Some(token)));
+    }
+    // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
+    // because the next holder may already have a lower one. That is why an acquisition takes three writes.
+    let drawn = store.next_token(stream).await;
+    if drawn.is_err() && !only_renews {
+        // This instance cannot lead, for example because it lacks a right. It must not block the others.
+        let _ = store.locks.delete_one(claim.record()).await;
+    }
+    let keep = doc! { "$set": { "leasewarden.token": drawn? } };
+    let kept = update(&store.locks, claim.record(), keep, false).await?;
+    Ok((lock, kept.as_ref().and_then(token)))
+}
+
+#[async_trait]
+impl LockService for MongoLockService {
+    async fn try_acquire(
+        &self,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        let (service, claim) = (self.clone(), self.claim(stream, instance, ttl));
+        self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
+        // The task goes on if this call is dropped, so that `release` can wait for its answer.
+        let acquisition = runtime().spawn(async move {
+            let answer = service.send(&claim, false).await;
+            service
+                .acquisitions
+                .send_modify(|claims| claims.retain(|other| *other != claim));
+            answer
+        });
+        acquisition
+            .await
+            .map_err(|error| LockError::Unknown(error.to_string()))?
+    }
+
+    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+        self.send(&self.claim(stream, instance, ttl), true).await
+    }
+
+    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
+        // A release leaves no record that could refuse an earlier acquisition, so it must not overtake one.
+        let now = SystemClock.now();
+        let is_earlier =
+            |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
+        let mut acquisitions = self.acquisitions.subscribe();
+        let _ = acquisitions
+            .wait_for(|claims| !claims.iter().any(is_earlier))
+            .await;
+        // If this request arrives late, the instance may have acquired the lock again.
+        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.process } };
+        let is_not_late = doc! { "leasewarden.sent": { "$lte": micros(now) } };
+        let lock = doc! {
+            "_id": stream.as_str(),
+            "instanceId": instance.as_str(),
+            "$or": [is_another_process, is_not_late],
+        };
+        self.connection.call(|store| store.locks.delete_one(lock)).await?;
+        Ok(())
+    }
+
+    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
+        let lock = self
+            .connection
+            .call(|store| async { store.locks.aggregate(read).await?.try_next().await });
+        Ok(lock.await?.as_ref().map(state))
+    }
+
+    async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
+        if held {
+            // The next renewal says whether the lock was lost.
+            std::future::pending::<()>().await;
+        }
+        let mut freed = self.connection.freed.subscribe();
+        // An error means that messages were lost. Then this lock may be free too.
+        let told = async { while freed.recv().await.is_ok_and(|freed| freed != stream.as_str()) {} };
+        let _ = timeout(POLL_INTERVAL, told).await;
+    }
+}
+
+impl fmt::Debug for MongoLockService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The URL may have a password.
+        f.debug_struct("MongoLockService").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,84 @@
+//! Names the cause of an error, and decides whether it passes by itself.
+
+use redis::{ErrorKind, RedisError};
+
+use super::url::Address;
+use crate::lock::{LockError, chain};
+
+/// Parts of the errors that only a person can solve, and how. Most of them have no code but `ERR`.
+const LASTING: [(&str, &str); 8] = [
+    ("no permissions to access", GRANT),
+    ("no permissions to run", GRANT),
+    ("user executing the script can't", GRANT),
+    (
+        "refused to switch database",
+        "Check the number of the database in the URL",
+    ),
+    (
+        "cluster support disabled",
+        "This server is in no cluster. Write redis://",
+    ),
+    (
+        "unknown command 'SENTINEL'",
+        "This server is no Sentinel. Check the port, which is usually 26379",
+    ),
+    (
+        "unknown command 'EVAL'",
+        "If this server is a Sentinel, write redis+sentinel://HOST:PORT/NAME",
+    ),
+    ("unknown command", "Locks need this command, and Redis 6 or later"),
+];
+const GRANT: &str = "Grant this right with ACL SETUSER";
+
+/// Any fault that may pass is [`LockError::Unknown`], because a standby gives up after a TTL of [`LockError::ActionRequired`].
+pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
+    let text = chain(error).replace('`', "'");
+    // Redis repeats the arguments of an unknown command, and those of HELLO include the password.
+    let text = text
+        .split(", with args")
+        .next()
+        .unwrap_or_default()
+        .trim_end_matches('.');
+    let advice = match (error.kind(), error.code()) {
+        (_, Some("NOAUTH" | "WRONGPASS")) => Some(
+            "Check USER:PASSWORD@ in the URL, or for a Sentinel the options sentinel_username and sentinel_password",
+        ),
+        (_, Some("NOPERM")) => Some(GRANT),
+        (_, Some("MOVED")) => Some("This server is in a cluster. Write redis+cluster://"),
+        (_, Some("CROSSSLOT")) => Some("In a cluster, the name of a stream must not contain }"),
+        (_, Some("WRONGTYPE")) => Some("Another program uses this key. Choose another prefix"),
+        (ErrorKind::RESP3NotSupported, _) | (_, Some("NOPROTO")) => {
+            Some("Locks need Redis 6 or later, with RESP3")
+        }
+        (ErrorKind::InvalidClientConfig, _) => Some("Check the URL, and the files that it names"),
+        // While a long script runs, the server refuses SELECT too.
+        _ if text.contains("is busy") => None,
+        _ => LASTING
+            .iter()
+            .find_map(|(part, advice)| text.contains(part).then_some(*advice)),
+    };
+    match advice {
+        Some(advice) => LockError::ActionRequired(format!("cannot use Redis at {address}: {text}. {advice}")),
+        None => LockError::Unknown(format!("no usable answer from Redis at {address}: {text}")),
+    }
+}
+
+/// For a new connection. A server that expects other settings for TLS often just closes it, or stays silent.
+pub(super) fn explain_handshake(address: &Address, error: &RedisError, uses_tls: bool) -> LockError {
+    let explained = explain(address, error);
+    if !error.is_io_error() || error.is_connection_refusal() {
+        return explained;
+    }
+    let text = explained.to_string();
+    let is_closed = error.is_connection_dropped() || text.contains("fatal alert");
+    let advice = match uses_tls {
+        true if text.contains("UnknownIssuer") => "Name the file of its CA with the option ssl_ca_certs",
+        true if is_closed => {
+            "If it wants a client certificate, check the options ssl_certfile and ssl_keyfile"
+        }
+        true if error.is_timeout() => "If it does not use TLS, write redis://",
+        false if is_closed => "If it uses TLS, write rediss://",
+        _ => return explained,
+    };
+    LockError::Unknown(format!("{text}. {advice}"))
+}

@@ -1,0 +1,251 @@
+//! The lock service: each call is one run of `lock.lua`.
+
+#[cfg(feature = "cli")]
+use std::{collections::BTreeSet, sync::Mutex};
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use redis::{FromRedisValue, ToRedisArgs};
+use tokio::time::timeout;
+
+use super::{
+    keys::{own_key, pattern},
+    link::Link,
+    url::Url,
+};
+use crate::{
+    cluster::choose_tls_provider,
+    lock::{
+        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, Moment, NotHeld,
+        StreamName, SystemClock, Ttl,
+    },
+    stores::{micros, time},
+    telemetry::LOCK,
+};
+
+/// How long a standby waits for a notification before it asks again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The default of FlowWarden.
+const KEY_PREFIX: &str = "fw:";
+
+const SCRIPT: &str = include_str!("lock.lua");
+
+/// Keeps locks in Redis or Valkey, version 6 or later, in the same records as FlowWarden. Cheap to clone.
+///
+/// If Redis crashes or fails over, it can lose its last writes, and with them a lock. Then there may be two leaders, so use the [fencing
+/// token](crate::FencingToken). [Choose a store](https://github.com/leasewarden/leasewarden/blob/main/docs/stores.md) says how to
+/// configure Redis.
+///
+/// ```no_run
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use leasewarden::{LeaderElector, stores::RedisLockService};
+///
+/// let elector = LeaderElector::new(RedisLockService::new("redis://localhost")?);
+/// let leadership = elector.lead("orders").await?;
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct RedisLockService {
+    pub(super) link: Arc<Link>,
+    pub(super) prefix: String,
+    /// A random id of this process. It tells two processes apart if they use the same instance id.
+    process: String,
+    /// The streams that the last listing found free, and that still have a key.
+    #[cfg(feature = "cli")]
+    pub(super) listed_as_free: Arc<Mutex<BTreeSet<StreamName>>>,
+}
+
+impl RedisLockService {
+    /// Uses the server with this URL. It connects at the first request.
+    ///
+    /// | URL | what it is |
+    /// |---|---|
+    /// | `redis://USER:PASSWORD@HOST:PORT/DATABASE` | a single server |
+    /// | `redis+unix:///PATH` | its socket |
+    /// | `redis+sentinel://USER:PASSWORD@HOST:PORT,HOST:PORT/NAME` | the master that these Sentinels know under `NAME` |
+    /// | `redis+cluster://USER:PASSWORD@HOST:PORT,HOST:PORT` | the cluster of these servers |
+    ///
+    /// With `rediss` instead of `redis`, connections use TLS. In a cluster, the names of streams must not contain `}`.
+    /// [Choose a store](https://github.com/leasewarden/leasewarden/blob/main/docs/stores.md#redis) lists the options and the rights.
+    ///
+    /// # Errors
+    /// [`LockError::ActionRequired`] if the URL is invalid. A wrong address causes an error only when you use the service.
+    pub fn new(url: &str) -> Result<Self, LockError> {
+        Self::with_key_prefix(url, KEY_PREFIX)
+    }
+
+    /// Like [`new`](Self::new), but all keys begin with `key_prefix` instead of `fw:`. Use the `key-prefix` of your FlowWarden instances.
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new).
+    pub fn with_key_prefix(url: &str, key_prefix: &str) -> Result<Self, LockError> {
+        Self::with_warnings(
+            url,
+            Some(key_prefix),
+            |warning| tracing::warn!(target: LOCK, "{warning}"),
+        )
+    }
+
+    /// For callers that may have no log.
+    pub(crate) fn with_warnings(
+        url: &str,
+        key_prefix: Option<&str>,
+        warn: fn(&str),
+    ) -> Result<Self, LockError> {
+        let prefix = format!("{}lock:", key_prefix.unwrap_or(KEY_PREFIX));
+        let url = Url::parse(url)
+            .map_err(|problem| LockError::ActionRequired(format!("cannot use Redis: {problem}")))?;
+        for warning in &url.warnings {
+            warn(warning);
+        }
+        choose_tls_provider();
+        Ok(Self {
+            link: Link::new(url, &prefix),
+            prefix,
+            process: uuid::Uuid::new_v4().simple().to_string(),
+            #[cfg(feature = "cli")]
+            listed_as_free: Arc::default(),
+        })
+    }
+
+    pub(super) fn key(&self, stream: &StreamName) -> String {
+        format!("{}{stream}", self.prefix)
+    }
+
+    /// Runs `lock.lua`, which says what `more` is for each action.
+    pub(super) async fn run<T: FromRedisValue>(
+        &self,
+        action: &str,
+        stream: &StreamName,
+        instance: &str,
+        sent: Moment,
+        more: impl ToRedisArgs,
+    ) -> Result<T, LockError> {
+        let caller = format!("{} {instance}", self.process);
+        self.eval(
+            SCRIPT,
+            &self.key(stream),
+            (action, instance, caller, micros(sent), more),
+        )
+        .await
+    }
+
+    /// Runs a script on both keys of a lock.
+    pub(super) async fn eval<T: FromRedisValue>(
+        &self,
+        script: &str,
+        key: &str,
+        arguments: impl ToRedisArgs,
+    ) -> Result<T, LockError> {
+        let mut command = redis::cmd("EVAL");
+        command
+            .arg(script)
+            .arg(2)
+            .arg(key)
+            .arg(own_key(key))
+            .arg(arguments);
+        self.link.query(key, &command).await.map_err(|error| match error {
+            // Redis does not say which key it refuses.
+            LockError::ActionRequired(text) if text.contains("permissions to access") => {
+                let keys = pattern(&self.prefix);
+                let own_keys = own_key(key).replacen(key, &keys, 1);
+                LockError::ActionRequired(format!("{text}. Locks need both ~{keys} and ~{own_keys}"))
+            }
+            error => error,
+        })
+    }
+
+    async fn claim(
+        &self,
+        action: &str,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        let sent = SystemClock.now();
+        let term = (micros(Grant::new(sent, ttl, None).valid_until), ttl.as_millis());
+        let answer: Answer = self.run(action, stream, instance.as_str(), sent, term).await?;
+        let (is_granted, is_held, holder, acquired_at, expires_at, token) = answer;
+        if is_granted {
+            return Ok(Grant::new(sent, ttl, FencingToken::new(token)));
+        }
+        Err(if holder == instance.as_str() {
+            LockError::NotHeld(NotHeld::Expired)
+        } else if is_held {
+            LockError::Held {
+                holder,
+                acquired_at: time(acquired_at),
+                expires_at: time(expires_at),
+            }
+        } else {
+            LockError::NotHeld(NotHeld::Released)
+        })
+    }
+}
+
+/// The reply of the script: whether it granted the lock, whether the lock was held before, and the record. The record's holder is empty if
+/// the lock is free.
+type Answer = (bool, bool, String, i64, i64, i64);
+
+#[async_trait]
+impl LockService for RedisLockService {
+    async fn try_acquire(
+        &self,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        self.claim("acquire", stream, instance, ttl).await
+    }
+
+    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+        self.claim("renew", stream, instance, ttl).await
+    }
+
+    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
+        self.run::<()>(
+            "release",
+            stream,
+            instance.as_str(),
+            SystemClock.now(),
+            None::<i64>,
+        )
+        .await
+    }
+
+    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        let (_, is_held, holder, acquired_at, expires_at, token): Answer = self
+            .run("read", stream, "", SystemClock.now(), None::<i64>)
+            .await?;
+        Ok((!holder.is_empty()).then(|| LockState {
+            holder,
+            acquired_at: time(acquired_at),
+            expires_at: time(expires_at),
+            token: FencingToken::new(token),
+            expired: !is_held,
+        }))
+    }
+
+    async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
+        let key = self.key(stream);
+        if held {
+            // A new master may lack the lock. A renewal shows that.
+            self.link
+                .master_changed(&key, self.link.master_of(&key).as_ref())
+                .await;
+        } else {
+            let _ = timeout(POLL_INTERVAL, self.link.freed(&key)).await;
+        }
+    }
+}
+
+impl fmt::Debug for RedisLockService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The URL may have a password.
+        f.debug_struct("RedisLockService")
+            .field("prefix", &self.prefix)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,105 @@
+//! Decides whether this process may acquire or renew a lock.
+
+use std::time::{Duration, Instant};
+
+use super::{
+    holders::Holders,
+    process_lock::{ProcessLock, remove_ended},
+    table::{Record, Request, Table},
+};
+use crate::{
+    emit::emit,
+    lock::{Grant, LockError, NotHeld},
+    telemetry::LOCK,
+};
+
+/// How often an acquisition also deletes old locks. That reads the whole table.
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The outer error is a fault of the file. The inner one is a refusal.
+type Decision = rusqlite::Result<Result<Grant, LockError>>;
+
+/// All that a lock service keeps between transactions.
+pub(super) struct Contender {
+    /// A random id of this process.
+    id: String,
+    /// Its id takes the place of ours in the locks that may be taken over after a crash.
+    process_lock: Option<ProcessLock>,
+    pub(super) holders: Holders,
+    next_clean_up: Instant,
+}
+
+impl Contender {
+    pub(super) fn new() -> Self {
+        Self {
+            id: uuid::Uuid::new_v4().simple().to_string(),
+            process_lock: None,
+            holders: Holders::default(),
+            next_clean_up: Instant::now(),
+        }
+    }
+
+    pub(super) fn acquire(
+        &mut self,
+        table: &mut Table<'_>,
+        request: &Request,
+        crash_takeover: bool,
+    ) -> Decision {
+        let earlier = match self.holders.current(table, &request.stream)? {
+            Some(record) if record.holder != request.instance.as_str() => return Ok(Err(record.held())),
+            // An expired grant is not extended, not even for the same holder: it gets a new token.
+            Some(_) => table
+                .read(&request.stream)?
+                .filter(|record| self.wrote(record) && record.is_before(record.valid_until)),
+            None => None,
+        };
+        if Instant::now() >= self.next_clean_up {
+            self.next_clean_up = Instant::now() + CLEAN_UP_INTERVAL;
+            table.delete_expired()?;
+        }
+        if crash_takeover && self.process_lock.is_none() {
+            self.lock_process(table);
+        }
+        let process = match &self.process_lock {
+            Some(lock) if crash_takeover => &lock.id,
+            _ => &self.id,
+        };
+        table.grant(request, process, earlier.as_ref()).map(Ok)
+    }
+
+    pub(super) fn renew(&self, table: &mut Table<'_>, request: &Request) -> Decision {
+        Ok(match table.read(&request.stream)? {
+            None => Err(LockError::NotHeld(NotHeld::Released)),
+            Some(record) if record.holder != request.instance.as_str() => Err(record.held()),
+            // Another process acquired it under the same id.
+            Some(record) if !self.wrote(&record) && record.is_before(record.expires) => {
+                Ok(table.grant(request, &self.id, None)?)
+            }
+            Some(record) if record.is_before(record.valid_until) => {
+                Ok(table.grant(request, &record.process, Some(&record))?)
+            }
+            // A standby has restored it.
+            Some(record) if record.valid_until == record.written => Err(LockError::NotHeld(NotHeld::Deleted)),
+            Some(_) => Err(LockError::NotHeld(NotHeld::Expired)),
+        })
+    }
+
+    fn wrote(&self, record: &Record) -> bool {
+        record.process == self.id
+            || self
+                .process_lock
+                .as_ref()
+                .is_some_and(|lock| record.process == lock.id)
+    }
+
+    /// Runs in a transaction, so that no other process removes the new file before it is locked.
+    fn lock_process(&mut self, table: &Table<'_>) {
+        remove_ended(table.file, |process| table.has_lock_of(process).unwrap_or(true));
+        match ProcessLock::create(table.file) {
+            Ok(lock) => self.process_lock = Some(lock),
+            Err(error) => emit(move || {
+                tracing::warn!(target: LOCK, %error, "cannot lock a new file beside the lock file, so a takeover after a crash waits for the TTL");
+            }),
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Opens the lock file, and says what is wrong with it.
+
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    sync::Mutex,
+};
+
+use rusqlite::{Connection, ErrorCode, OpenFlags};
+
+use crate::{lock::LockError, mutex::lock};
+
+/// Returns the absolute path, because the program may change to another folder later. Fails if other machines may share the file.
+pub(super) fn locate(given: &Path) -> Result<PathBuf, LockError> {
+    let unusable = |error: io::Error| {
+        LockError::ActionRequired(format!("cannot use the lock file {}: {error}", given.display()))
+    };
+    let file = std::path::absolute(given).map_err(unusable)?;
+    if is_shared(folder(&file)).map_err(unusable)? {
+        return Err(LockError::ActionRequired(format!(
+            "the lock file {} is on a file system that other machines may share, but it can lock only one machine. Choose a file on a \
+             local disk",
+            file.display()
+        )));
+    }
+    Ok(file)
+}
+
+pub(super) fn folder(file: &Path) -> &Path {
+    file.parent().unwrap_or(file)
+}
+
+/// Opens the file, and creates it if it does not exist.
+pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
+    /// Closing a file drops all POSIX locks that the process has on it. So no other thread may connect until the new file is closed.
+    static CREATING: Mutex<()> = Mutex::new(());
+    let flags =
+        OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = {
+        let _creating = lock(&CREATING);
+        if !file.exists() {
+            // SQLite would never let the group write, whatever the umask. If this fails, SQLite fails too, and reports it.
+            let _ = File::options().append(true).create(true).open(file);
+        }
+        Connection::open_with_flags(file, flags)?
+    };
+    // A power failure must not undo an acquisition, because another holder would then get the same token.
+    connection.pragma_update(None, "synchronous", "EXTRA")?;
+    Ok(connection)
+}
+
+/// Whether this user may change the file, and create its journal.
+#[cfg(unix)]
+pub(super) fn is_writable(file: &Path) -> bool {
+    let may_write = |path: &Path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
+    // The journal is beside the target of a symbolic link.
+    file.canonicalize()
+        .is_ok_and(|file| may_write(&file) && may_write(folder(&file)))
+}
+
+#[cfg(not(unix))]
+pub(super) fn is_writable(_: &Path) -> bool {
+    false
+}
+
+pub(super) fn explain(file: &Path, error: &rusqlite::Error) -> LockError {
+    let text = format!("cannot use the lock file {}: {error}", file.display());
+    let code = match error {
+        // A table with this name has other columns.
+        rusqlite::Error::SqlInputError { .. } => Some(ErrorCode::NotADatabase),
+        _ => error.sqlite_error_code(),
+    };
+    match code {
+        Some(ErrorCode::CannotOpen | ErrorCode::PermissionDenied | ErrorCode::ReadOnly) => {
+            LockError::ActionRequired(format!(
+                "{text}. This user must be able to write to the file and its folder"
+            ))
+        }
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => LockError::ActionRequired(format!(
+            "{text}. Choose another file, or delete this one while no process uses it"
+        )),
+        _ => LockError::Unknown(text),
+    }
+}
+
+/// Whether other machines may use this folder, too.
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+fn is_shared(folder: &Path) -> io::Result<bool> {
+    /// From `linux/magic.h` and the sources of those that are not in the kernel. FUSE has both kinds, and does not say which.
+    const SHARED: [u64; 16] = [
+        0x6969,      // NFS
+        0x517B,      // SMB
+        0xFF53_4D42, // CIFS
+        0xFE53_4D42, // SMB 2
+        0x0102_1997, // 9P
+        0x6573_5546, // FUSE: sshfs, GlusterFS, virtiofs
+        0x00C3_6400, // Ceph
+        0x5346_414F, // AFS
+        0x6B41_4653, // AFS in the kernel
+        0x7375_7245, // Coda
+        0x0BD0_0BD0, // Lustre
+        0x4750_4653, // GPFS
+        0x0116_1970, // GFS2
+        0x7461_636F, // OCFS2
+        0x786F_4256, // VirtualBox
+        0x1983_0326, // BeeGFS
+    ];
+    let kind = rustix::fs::statfs(folder)?.f_type;
+    Ok(SHARED
+        .iter()
+        .any(|&shared| i128::from(shared) == i128::from(kind)))
+}
+
+#[cfg(not(all(target_os = "linux", target_pointer_width = "64")))]
+#[allow(clippy::unnecessary_wraps)]
+fn is_shared(_: &Path) -> io::Result<bool> {
+    Ok(false)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    #[test]
+    fn a_local_disk_is_not_refused() {
+        assert!(!super::is_shared("/dev/shm".as_ref()).unwrap());
+    }
+}

@@ -1,0 +1,210 @@
+//! A server that needs TLS, a client certificate and a login. Its role and its clean-up are those of `docs/stores.md`.
+
+use futures_util::future::join_all;
+use leasewarden::{LockError, LockService, StreamName, stores::MongoLockService};
+use mongodb::{
+    Client, Database,
+    bson::{DateTime, Document, doc},
+};
+
+use super::support::{long, prints, succeeds, until};
+use crate::{Mongo, certificates::certificates, instance, orders};
+
+const RUN: &str = "run job --no-wait -- echo it-leads";
+
+struct Server {
+    mongo: Mongo,
+    certificates: tempfile::TempDir,
+}
+
+impl Server {
+    async fn start() -> Self {
+        let certificates = certificates();
+        let mongo = Mongo::start_with(&[
+            "--auth",
+            "--tlsMode=requireTLS",
+            &format!("--tlsCAFile={}", certificates.path().join("ca.pem").display()),
+            &format!(
+                "--tlsCertificateKeyFile={}",
+                certificates.path().join("cert-and-key.pem").display()
+            ),
+            "--setParameter=ttlMonitorSleepSecs=1",
+            // A login costs an unoptimized program much time.
+            "--setParameter=scramSHA256IterationCount=5000",
+        ])
+        .await;
+        let server = Self { mongo, certificates };
+        let user = |name: &str, role: &str| doc! { "createUser": name, "pwd": "hunter?2", "roles": [role] };
+        // The first user needs no login.
+        let nobody = Client::with_uri_str(server.url("")).await.unwrap();
+        nobody
+            .database("admin")
+            .run_command(user("root", "root"))
+            .await
+            .unwrap();
+        let shop = server.as_root().await;
+        let role = documented("createRole").next().unwrap();
+        let mut locks_only = role.clone();
+        locks_only.insert("createRole", "locks-only");
+        locks_only.get_array_mut("privileges").unwrap().pop();
+        for command in [
+            role,
+            locks_only,
+            user("least", "leasewarden"),
+            user("flowwarden", "locks-only"),
+        ] {
+            shop.run_command(command).await.unwrap();
+        }
+        let by_certificate =
+            doc! { "createUser": "CN=shop", "roles": [{ "role": "readWrite", "db": "shop" }] };
+        shop.client()
+            .database("$external")
+            .run_command(by_certificate)
+            .await
+            .unwrap();
+        server
+    }
+
+    fn url(&self, user: &str) -> String {
+        let [ca, client] = ["ca.pem", "cert-and-key.pem"]
+            .map(|name| self.certificates.path().join(name).display().to_string());
+        let url = format!("{}?tlsCAFile={ca}&tlsCertificateKeyFile={client}", self.mongo.url);
+        if user.is_empty() {
+            url
+        } else {
+            url.replace("://", &format!("://{user}:hunter%3F2@"))
+        }
+    }
+
+    async fn as_root(&self) -> Database {
+        let client = Client::with_uri_str(self.url("root") + "&authSource=admin").await;
+        client.unwrap().database("shop")
+    }
+}
+
+/// The commands with this name in the documentation.
+fn documented(name: &str) -> impl Iterator<Item = Document> {
+    let commands = include_str!("../../../docs/stores.md")
+        .split("db.runCommand(")
+        .skip(1);
+    commands
+        .map(|text| serde_json::from_str::<Document>(text.split_once(")\n").unwrap().0).unwrap())
+        .filter(move |command| command.contains_key(name))
+}
+
+#[tokio::test]
+async fn a_connection_works_or_its_error_names_the_cause() {
+    let server = Server::start().await;
+    each_login_works(&server).await;
+    each_mistake_is_named(&server).await;
+    prints("doctor", &server.url(""), 1, "requires authentication").await;
+    a_user_without_tokens_blocks_nobody(&server).await;
+}
+
+async fn each_login_works(server: &Server) {
+    let by_certificate = server.url("") + "&authMechanism=MONGODB-X509";
+    prints(RUN, &by_certificate, 0, "it-leads").await;
+    let options = "&uuidRepresentation=standard&compressors=snappy,zlib&socketTimeoutMS=1&w=0";
+    let log = prints(RUN, &(server.url("least") + options), 0, "it-leads").await;
+    assert!(
+        log.contains("no effect on locks: uuidRepresentation, socketTimeoutMS, w"),
+        "{log}"
+    );
+    assert!(!log.contains("names no database"), "{log}");
+    for url in [by_certificate, server.url("least")] {
+        let report = prints("doctor", &url, 0, "has the rights").await;
+        assert!(!report.contains("lacks"), "{report}");
+    }
+}
+
+async fn each_mistake_is_named(server: &Server) {
+    let (url, plain) = (server.url("least"), &server.mongo.url);
+    let mistakes = [
+        (plain.clone(), "needs TLS"),
+        (format!("{plain}?tls=true"), "tlsCAFile"),
+        (format!("{plain}?w=majority;tls=true;"), "tlsCAFile"),
+        (url.split_once('&').unwrap().0.to_owned(), "a client certificate"),
+        (url.replace("ca.pem", "missing.pem"), "missing.pem"),
+        (
+            url.replace("cert-and-key.pem", "missing.pem"),
+            "cannot read the file of tlsCertificateKeyFile",
+        ),
+        (url.replace("%3F2", "3"), "the password"),
+        (server.url("root"), "authSource=admin"),
+        (server.url(""), "requires authentication"),
+    ];
+    join_all(mistakes.iter().map(async |(url, cause)| {
+        prints("status", url, 1, cause).await;
+        prints(RUN, url, 69, cause).await;
+    }))
+    .await;
+}
+
+async fn a_user_without_tokens_blocks_nobody(server: &Server) {
+    let url = server.url("flowwarden");
+    let locks = MongoLockService::new(&url).unwrap();
+    let acquire = async || {
+        let error = locks
+            .try_acquire(&orders(), &instance("a"), long())
+            .await
+            .unwrap_err();
+        (error, locks.record(&orders()).await)
+    };
+    let (error, _) = until(acquire, |answer| {
+        matches!(answer, (LockError::ActionRequired(_), Ok(None)))
+    })
+    .await;
+    assert!(
+        error
+            .to_string()
+            .ends_with("find, insert, update on the collection _leasewarden_tokens"),
+        "{error}"
+    );
+    prints("doctor", &url, 1, "the right insert on shop._leasewarden_tokens").await;
+}
+
+#[tokio::test]
+async fn old_documents_expire_or_can_be_deleted_and_tokens_still_rise() {
+    let server = Server::start().await;
+    let (url, shop, a) = (server.url("least"), server.as_root().await, instance("a"));
+    let [records, tokens] =
+        ["_fw_locks", "_leasewarden_tokens"].map(|name| shop.collection::<Document>(name));
+    let (locks, held) = (
+        MongoLockService::new(&url).unwrap(),
+        StreamName::new("held").unwrap(),
+    );
+    succeeds(async || locks.try_acquire(&held, &a, long()).await).await;
+    let first = succeeds(async || locks.try_acquire(&orders(), &a, long()).await).await;
+    succeeds(async || locks.release(&orders(), &a).await).await;
+
+    let week = 7 * 24 * 3600 * 1000_i64;
+    let week_passes = vec![doc! { "$set": { "time": { "$subtract": ["$time", week] } } }];
+    tokens
+        .update_one(doc! { "_id": "orders" }, week_passes)
+        .await
+        .unwrap();
+    let kept = async || tokens.distinct("_id", doc! {}).await.unwrap();
+    until(kept, |names| *names == ["held".into()]).await;
+
+    let old = DateTime::from_millis(DateTime::now().timestamp_millis() - 2 * week);
+    tokens
+        .insert_one(doc! { "_id": "old", "token": old.timestamp_millis() })
+        .await
+        .unwrap();
+    // They fill the first pages of the list.
+    let abandoned = (0..2000)
+        .map(|number| doc! { "_id": format!("abandoned-{number}"), "instanceId": "a", "expiresAt": old });
+    records.insert_many(abandoned).await.unwrap();
+    prints("status --output name", &url, 0, "held\n").await;
+    for command in documented("delete") {
+        shop.run_command(command).await.unwrap();
+    }
+    for collection in [records, tokens] {
+        assert_eq!(
+            collection.distinct("_id", doc! {}).await.unwrap(),
+            ["held".into()]
+        );
+    }
+    let next = succeeds(async || locks.try_acquire(&orders(), &a, long()).await).await;
+    assert!(next.token > first.token);
+}

@@ -1,0 +1,238 @@
+//! URLs, passwords, TLS and rights. Each password in these tests contains `secret`.
+
+use leasewarden::{LockError, LockService, stores::RedisLockService};
+
+use super::{
+    cluster,
+    support::{Program, acquire, address, documented, open, release, send, sentinel, until},
+};
+use crate::{Redis, certificates::certificates, orders};
+
+async fn works(url: &str) {
+    let locks = open(url);
+    acquire(&locks, "orders", "a").await.expect(url);
+    release(&locks, "orders", "a").await;
+}
+
+async fn is_refused(url: &str, cause: &str) {
+    let answer = acquire(&open(url), "orders", "a").await;
+    assert!(
+        matches!(&answer, Err(LockError::ActionRequired(text)) if text.contains(cause) && !text.contains("secret")),
+        "{url}: {answer:?}"
+    );
+}
+
+async fn add_documented_user(server: &Redis, name: &str) {
+    send(
+        server,
+        &documented(&format!("ACL SETUSER {name}")).replace("PASSWORD", "secret+@"),
+    )
+    .await;
+}
+
+#[test]
+fn a_wrong_url_is_refused_with_the_right_spelling() {
+    for (url, says) in [
+        ("localhost", "redis://"),
+        ("redis+sentinel://localhost", "redis+sentinel://HOST:PORT/NAME"),
+        (
+            "redis-sentinel://:secret@localhost#shop",
+            "redis+sentinel://HOST:PORT/NAME",
+        ),
+        (
+            "redis://localhost?sentinelMasterId=shop",
+            "redis+sentinel://HOST:PORT/NAME",
+        ),
+        ("redis://localhost:1,localhost:2", "A list of addresses"),
+        ("redis+cluster://localhost:1,password=secret", "must be like"),
+        ("redis+cluster://localhost:1,", "must be like"),
+        ("redis://:secret@localhost:port", "must be like"),
+        ("redis://localhost?ssl=true", "rediss://"),
+        ("valkey+cluster://localhost?TLS=1", "rediss://"),
+        ("rediss://localhost?ssl=False", "redis:// for plain text"),
+        ("redis://localhost?ssl_ca_certs=ca.pem", "rediss://"),
+        ("redis://localhost?db=3", "redis://HOST/3"),
+        ("redis://localhost/2?database=3", "use database 2"),
+        ("redis://localhost?password=secret", "USER:PASSWORD@"),
+        ("redis+unix:///socket?password=secret", "pass=PASSWORD"),
+        ("redis://user:1?secret@localhost", "%3F"),
+        ("redis+sentinel://user:1/secret@localhost/shop", "%2F"),
+    ] {
+        let problem = RedisLockService::new(url).unwrap_err().to_string();
+        assert!(
+            problem.contains(says) && !problem.contains("secret"),
+            "{url}: {problem}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn all_spellings_of_a_database_lead_to_one_lock() {
+    let server = Redis::start("").await;
+    let sentinel = sentinel("redis-server", &server, "").await;
+    let (host, sentinel) = (address(&server), address(&sentinel));
+    acquire(&open(&format!("redis://{host}/3")), "orders", "a")
+        .await
+        .unwrap();
+    for url in [
+        format!("valkey://{host}/3/"),
+        format!("REDIS://{host}/3?db=3&ssl=false\n"),
+        format!("{}?db=3", server.url()),
+        format!("redis+sentinel://{sentinel}/shop/3"),
+        format!("redis+sentinel://{sentinel}/3/shop"),
+    ] {
+        let answer = acquire(&open(&url), "orders", "b").await;
+        assert!(matches!(answer, Err(LockError::Held { .. })), "{url}: {answer:?}");
+    }
+    for arguments in [&["status"][..], &["run", "other", "--ttl=1m", "--", "true"]] {
+        let (succeeded, output) = Program::finish(&format!("valkey://{host}/3?pool_size=5"), arguments).await;
+        assert!(succeeded && output.matches("pool_size").count() == 1, "{output}");
+    }
+    is_refused(&format!("redis://{host}/99"), "number of the database").await;
+    is_refused(&format!("redis://{sentinel}"), "redis+sentinel://").await;
+    is_refused(&format!("redis+cluster://{host}"), "in no cluster").await;
+    is_refused(&format!("redis+sentinel://{host}/shop"), "no Sentinel").await;
+    is_refused(&format!("redis+sentinel://{sentinel}/ship"), "name of the master").await;
+}
+
+#[tokio::test]
+async fn the_documented_users_suffice_and_no_password_is_logged() {
+    let (server, [node]) = (Redis::start("").await, cluster().await);
+    let sentinel = sentinel("redis-server", &server, "").await;
+    for (server, user) in [(&server, "locks"), (&node, "locks"), (&sentinel, "discovery")] {
+        add_documented_user(server, user).await;
+    }
+    send(&sentinel, "ACL SETUSER default >secret").await;
+    let in_cluster = format!("redis+cluster://locks:secret+%40@{}", address(&node));
+    let url = format!("redis+sentinel://locks:secret+@@{}/shop/1", address(&sentinel));
+    is_refused(&in_cluster.replace("%40", ""), "WRONGPASS").await;
+    is_refused(&url, "sentinel_password").await;
+    is_refused(&format!("{url}?sentinel_password=old-secret"), "WRONGPASS").await;
+    for url in [
+        in_cluster,
+        format!("{url}?sentinel_password=secret&secret"),
+        format!("{url}?sentinel_username=discovery&sentinel_password=secret+%40"),
+    ] {
+        for arguments in [
+            &["run", "orders", "--ttl=1m", "--log=trace", "--", "true"][..],
+            &["status"],
+        ] {
+            let (succeeded, output) = Program::finish(&url, arguments).await;
+            assert!(succeeded && !output.contains("secret"), "{output}");
+        }
+    }
+    // Like Redis 5, it answers with the arguments of the command.
+    let old = Redis::start("rename-command HELLO \"\"").await;
+    is_refused(&format!("redis://:secret@{}", address(&old)), "Redis 6").await;
+}
+
+async fn names_a_missing_right_and_blocks_nobody(server: Redis) {
+    let url = format!("redis://locks:secret+%40@{}", address(&server));
+    for (change, cause) in [
+        ("resetkeys ~fw:*", "~{fw:lock:*}:token"),
+        ("-eval", "'eval'"),
+        ("-time", "'time'"),
+        ("-hset", "'hset'"),
+        ("-pexpireat", "'pexpireat'"),
+    ] {
+        add_documented_user(&server, "locks").await;
+        send(&server, &format!("ACL SETUSER locks {change}")).await;
+        is_refused(&url, cause).await;
+        assert_eq!(server.ask::<usize>(&["DBSIZE"]).await, 0, "{change}");
+    }
+    send(
+        &server,
+        "ACL SETUSER locks +pexpireat resetchannels -info -hpexpireat",
+    )
+    .await;
+    works(&url).await;
+}
+
+#[tokio::test]
+async fn a_missing_right_is_named_and_blocks_nobody() {
+    names_a_missing_right_and_blocks_nobody(Redis::start("").await).await;
+}
+
+#[tokio::test]
+async fn a_missing_right_in_valkey_is_named_and_blocks_nobody() {
+    names_a_missing_right_and_blocks_nobody(Redis::start_program("valkey-server", "").await).await;
+}
+
+#[tokio::test]
+async fn doctor_checks_rights_persistence_and_eviction() {
+    let server = Redis::start("").await;
+    add_documented_user(&server, "locks").await;
+    let url = format!("redis://locks:secret+%40@{}", address(&server));
+    for (change, is_healthy, says) in [
+        ("PING", true, "has the rights"),
+        ("PING", true, "appendonly yes"),
+        ("ACL SETUSER locks resetchannels", true, "&fw:lock:*"),
+        ("CONFIG SET maxmemory 1", false, "Raise maxmemory"),
+        (
+            "CONFIG SET maxmemory 0 maxmemory-policy volatile-lru",
+            true,
+            "set noeviction",
+        ),
+        ("ACL SETUSER locks -del", false, "+del"),
+        ("ACL SETUSER locks resetkeys ~fw:*", false, "~{fw:lock:*}:token"),
+        (
+            "CONFIG SET maxmemory-policy allkeys-lru",
+            false,
+            "may delete locks",
+        ),
+    ] {
+        send(&server, change).await;
+        let (succeeded, output) = Program::finish(&url, &["doctor"]).await;
+        assert!(output.contains(says), "{change}: {output}");
+        // On a busy machine, the check of the latency may fail too.
+        assert!(is_healthy || !succeeded, "{change}: {output}");
+    }
+    assert_eq!(server.ask::<usize>(&["DBSIZE"]).await, 0);
+}
+
+#[tokio::test]
+async fn tls_works_with_a_private_ca_and_a_client_certificate() {
+    let folder = certificates();
+    let [ca, cert, key] = ["ca", "cert", "key"].map(|name| format!("{}/{name}.pem", folder.path().display()));
+    let config =
+        format!("tls-ca-cert-file {ca}\ntls-cert-file {cert}\ntls-key-file {key}\ntls-replication yes");
+    let server = Redis::start(&config).await;
+    let sentinel = sentinel("redis-server", &server, &config).await;
+    let node = Redis::start(&format!("{config}\ncluster-enabled yes\ntls-cluster yes")).await;
+    send(&node, "CLUSTER ADDSLOTSRANGE 0 16383").await;
+    until("the cluster is up", async || {
+        node.try_ask::<()>(&["GET", "key"]).await.is_ok()
+    })
+    .await;
+    for url in [
+        format!("rediss://{}", address(&server)),
+        format!("rediss+sentinel://{}/shop", address(&sentinel)),
+        format!("rediss+cluster://{}", address(&node)),
+    ] {
+        works(&format!(
+            "{url}?ssl_ca_certs={ca}&ssl_certfile={cert}&ssl_keyfile={key}"
+        ))
+        .await;
+        is_refused(
+            &format!("{url}?ssl_ca_certs={ca}.missing"),
+            "ssl_ca_certs: cannot read",
+        )
+        .await;
+        is_refused(&format!("{url}?ssl_ca_certs={key}"), "no CERTIFICATE").await;
+        is_refused(&format!("{url}?ssl_certfile={cert}"), "ssl_keyfile").await;
+        for (url, cause) in [
+            (url.clone(), "ssl_ca_certs"),
+            (format!("{url}?ssl_ca_certs={ca}"), "client certificate"),
+            (url.replace("rediss", "redis"), "write rediss://"),
+        ] {
+            let locks = open(&url);
+            // On a busy machine, a time-out may come first.
+            until(cause, async || {
+                let error = locks.record(&orders()).await.unwrap_err().to_string();
+                println!("{error}");
+                error.contains(cause)
+            })
+            .await;
+        }
+    }
+}

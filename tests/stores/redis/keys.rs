@@ -1,0 +1,125 @@
+//! What stays in Redis after a lock, and what the command line makes of it.
+
+use redis::InfoDict;
+use tokio::process::Command;
+
+use super::support::{Program, acquire, documented, open, release, send, until};
+use crate::Redis;
+
+const DAY: i64 = 86_400;
+
+/// How often the server has run a command.
+async fn calls(server: &Redis, command: &str) -> u64 {
+    let info: InfoDict = server.ask(&["INFO", "commandstats"]).await;
+    let stats = info.get::<String>(&format!("cmdstat_{command}"));
+    stats.map_or(0, |stats| {
+        stats.split(['=', ',']).nth(1).unwrap().parse().unwrap()
+    })
+}
+
+#[tokio::test]
+async fn status_shows_a_lock_without_its_first_key_and_forgets_released_ones() {
+    let server = Redis::start("").await;
+    let (url, names) = (server.url(), ["orders", "{shop}mail"]);
+    let locks = open(&url);
+    for name in names {
+        acquire(&locks, name, "a").await.unwrap();
+        send(&server, &format!("DEL fw:lock:{name}")).await;
+    }
+    let listed = Program::finish(&url, &["status", "-o", "name"]).await;
+    assert_eq!(listed, (true, "orders\n{shop}mail\n".to_owned()));
+
+    let mut watch = Program::start(&url, &["status", "--watch"]);
+    watch.says("orders").await;
+    for name in names {
+        release(&locks, name, "a").await;
+    }
+    until("it reads no released lock", async || {
+        let (reads, scans) = (calls(&server, "hgetall").await, calls(&server, "scan").await);
+        until("it lists again", async || {
+            calls(&server, "scan").await >= scans + 2
+        })
+        .await;
+        calls(&server, "hgetall").await == reads
+    })
+    .await;
+    acquire(&locks, "orders", "successor").await.unwrap();
+    watch.says("successor").await;
+}
+
+async fn forgets_a_stream_after_a_day(server: Redis) {
+    let (locks, key) = (open(&server.url()), "{fw:lock:orders}:token");
+    let expires_in = async |seconds: i64| {
+        let fields: Vec<String> = server.ask(&["HKEYS", key]).await;
+        assert!(fields.contains(&"token".to_owned()));
+        for field in fields {
+            let [left]: [i64; 1] = server.ask(&["HTTL", key, "FIELDS", "1", &field]).await;
+            assert!((left - seconds).abs() < 600, "{field}: {left}");
+        }
+        assert_eq!(
+            server.ask::<i64>(&["TTL", key]).await,
+            -1,
+            "volatile-lru must not evict it"
+        );
+    };
+    let first = acquire(&locks, "orders", "a").await.unwrap().token;
+    expires_in(3600 + DAY).await;
+    release(&locks, "orders", "a").await;
+    expires_in(DAY).await;
+    send(&server, &format!("HPEXPIRE {key} 10 FIELDS 3 token caller sent")).await;
+    until("no key is left", async || {
+        server.ask::<usize>(&["DBSIZE"]).await == 0
+    })
+    .await;
+    assert!(acquire(&locks, "orders", "b").await.unwrap().token > first);
+
+    // A token that is ahead of the clock must stay until the clock has passed it.
+    send(&server, &format!("HINCRBY {key} token {}", 1000 * DAY)).await;
+    release(&locks, "orders", "b").await;
+    expires_in(2 * DAY).await;
+    // An older replica writes like this, and its lock must not expire with our fields.
+    send(&server, &format!("HSET {key} token 1")).await;
+    assert_eq!(
+        server
+            .ask::<Vec<i64>>(&["HTTL", key, "FIELDS", "1", "token"])
+            .await,
+        [-1]
+    );
+}
+
+#[tokio::test]
+async fn a_stream_leaves_no_key_after_a_day() {
+    forgets_a_stream_after_a_day(Redis::start("").await).await;
+}
+
+#[tokio::test]
+async fn a_stream_leaves_no_key_in_valkey_after_a_day() {
+    forgets_a_stream_after_a_day(Redis::start_program("valkey-server", "").await).await;
+}
+
+#[tokio::test]
+async fn the_documented_cleanup_deletes_only_old_and_free_keys() {
+    let server = Redis::start("rename-command HPEXPIREAT \"\"").await;
+    let locks = open(&server.url());
+    for name in ["held", "recent", "old one"] {
+        acquire(&locks, name, "a").await.unwrap();
+    }
+    for name in ["recent", "old one"] {
+        release(&locks, name, "a").await;
+    }
+    for key in ["{fw:lock:held}:token", "{fw:lock:old one}:token"] {
+        server
+            .ask::<()>(&["HINCRBY", key, "token", &(-2000 * DAY).to_string()])
+            .await;
+    }
+    let script =
+        documented("redis-cli --scan").replace("redis-cli", &format!("redis-cli -p {}", server.port));
+    let output = Command::new("sh").args(["-c", &script]).output().await.unwrap();
+    let mut keys: Vec<String> = server.ask(&["KEYS", "*:token"]).await;
+    keys.sort();
+    assert_eq!(
+        keys,
+        ["{fw:lock:held}:token", "{fw:lock:recent}:token"],
+        "{output:?}"
+    );
+}

@@ -1,0 +1,33 @@
+//! `leasewarden run` on a store that refuses writes.
+
+use leasewarden::{LockService, Ttl, stores::RedisLockService};
+use tokio::{process::Command, time::timeout};
+
+use crate::{LIMIT, Redis, instance, orders};
+
+#[tokio::test]
+async fn a_full_redis_with_an_expired_holder_does_not_skip_the_job_silently() {
+    let server = Redis::start("").await;
+    let (url, ttl) = (server.url(), Ttl::from_secs(2).unwrap());
+    let locks = RedisLockService::new(&url).unwrap();
+    locks.try_acquire(&orders(), &instance("old"), ttl).await.unwrap();
+    tokio::time::sleep(ttl.as_duration()).await;
+    let mut connection = redis::Client::open(&*url).unwrap().get_connection().unwrap();
+    redis::cmd("CONFIG")
+        .arg(&["SET", "maxmemory", "1"])
+        .exec(&mut connection)
+        .unwrap();
+    for option in ["--no-wait", "--wait=0s"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
+            .args(["run", "orders", option, "-E0", "--ttl=2s", "--log=off"])
+            .args(["--store", &url, "--", "true"])
+            .kill_on_drop(true)
+            .output();
+        let output = timeout(LIMIT, output).await.unwrap().unwrap();
+        assert_eq!(output.status.code(), Some(69), "{output:?}");
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("maxmemory"),
+            "{output:?}"
+        );
+    }
+}
