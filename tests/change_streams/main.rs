@@ -1,0 +1,22 @@
+//! Tests of `leasewarden::change_stream` and of the programs in `docs/change-streams.md`, on real servers.
+
+#![cfg(all(feature = "cli", target_os = "linux"))]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
+
+mod delivery;
+mod proof;
+mod recovery;
+mod replicas;
+mod shop;
+
+#[test]
+fn the_guide_shows_the_tested_programs() {
+    let guide = include_str!("../../docs/change-streams.md");
+    for program in [
+        include_str!("../../examples/follow.rs"),
+        include_str!("../../examples/follow.py"),
+    ] {
+        let (_comment, code) = program.split_once("\n\n").unwrap();
+        assert!(guide.contains(code), "the guide does not show this:\n{code}");
+    }
+}

@@ -1,0 +1,221 @@
+//! A database to follow, and followers inside the test's process.
+
+use std::{
+    future::{pending, ready},
+    pin::pin,
+    time::Duration,
+};
+
+use futures_util::TryStreamExt;
+use leasewarden::{
+    LeaderElector, Leadership, StreamName, Ttl,
+    change_stream::{FollowError, Follower},
+    lock::InMemoryLockService,
+};
+use leasewarden_servers::Mongo;
+use mongodb::{
+    Client, Collection, Database,
+    bson::{Document, doc},
+    options::ReadConcern,
+};
+use tokio::{
+    sync::{Notify, mpsc},
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+/// The stream of the examples.
+pub(crate) const STREAM: &str = "audit";
+const LIMIT: Duration = Duration::from_secs(120);
+
+pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+    timeout(LIMIT, Box::pin(future)).await.expect(what)
+}
+
+pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    within(what, async {
+        loop {
+            if let Some(found) = look().await {
+                return found;
+            }
+            sleep(Duration::from_millis(300)).await;
+        }
+    })
+    .await
+}
+
+/// A replica set of one. Only a follower can end an open transaction before the test does.
+pub(crate) async fn replica_set(arguments: &[&str]) -> Mongo {
+    let always = [
+        "--replSet=shop",
+        "--setParameter=transactionLifetimeLimitSeconds=3600",
+    ];
+    let mongo = Mongo::start_with(&[&always, arguments].concat()).await;
+    let server = &mongo.members[0];
+    let config = doc! { "_id": "shop", "members": [{ "_id": 0, "host": server.address() }] };
+    server
+        .run_command(doc! { "replSetInitiate": config })
+        .await
+        .unwrap();
+    mongo.wait_until_healthy().await;
+    mongo
+}
+
+pub(crate) struct Shop {
+    pub(crate) url: String,
+    pub(crate) database: Database,
+    pub(crate) locks: InMemoryLockService,
+}
+
+impl Shop {
+    pub(crate) async fn new(mongo: &Mongo, name: &str) -> Self {
+        let url = mongo.url.replace("/shop", &format!("/{name}"));
+        let database = Client::with_uri_str(&url).await.unwrap().database(name);
+        Self {
+            url,
+            database,
+            locks: InMemoryLockService::new(),
+        }
+    }
+
+    pub(crate) fn collection(&self, name: &str) -> Collection<Document> {
+        self.database.collection(name)
+    }
+
+    pub(crate) fn orders(&self) -> Follower {
+        Follower::collection(&self.collection("orders"))
+    }
+
+    pub(crate) async fn insert(&self, ids: impl IntoIterator<Item = i32>) {
+        let orders = ids.into_iter().map(|id| doc! { "_id": id });
+        self.collection("orders").insert_many(orders).await.unwrap();
+    }
+
+    /// The ids in the collection `audit`.
+    pub(crate) async fn audited(&self) -> Vec<i32> {
+        let entries = self.collection("audit").find(doc! {}).await.unwrap();
+        entries
+            .map_ok(|entry| audited_id(&entry))
+            .try_collect()
+            .await
+            .unwrap()
+    }
+
+    /// Waits until the checkpoint has a position, and matches `filter`.
+    pub(crate) async fn checkpoint(&self, filter: Document) -> Document {
+        let what = format!("{} has a checkpoint with {filter}", self.database.name());
+        let filter = doc! { "_id": STREAM, "resumeToken": { "$exists": true }, "$and": [filter] };
+        let checkpoints = self.collection("_leasewarden_checkpoints");
+        let find = || {
+            checkpoints
+                .find_one(filter.clone())
+                .read_concern(ReadConcern::majority())
+        };
+        eventually(&what, async || find().await.ok()?).await
+    }
+
+    pub(crate) async fn edit_checkpoint(&self, update: Document) {
+        let checkpoints = self.collection("_leasewarden_checkpoints");
+        checkpoints
+            .update_one(doc! { "_id": STREAM }, update)
+            .await
+            .unwrap();
+    }
+
+    /// Takes the lock. A former leader does not notice, as if its clock were wrong.
+    pub(crate) async fn lead(&self) -> Leadership {
+        self.locks.delete(&StreamName::new(STREAM).unwrap());
+        let elector = LeaderElector::new(self.locks.peer()).ttl(Ttl::from_secs(3600).unwrap());
+        elector.lead(STREAM).await.unwrap()
+    }
+
+    /// Starts a new leader, and waits until it has the checkpoint.
+    pub(crate) async fn follow(&self, follower: Follower) -> Running {
+        let running = Running::start(follower, self.lead().await);
+        self.checkpoint(doc! { "token": running.leadership.token().unwrap().get() })
+            .await;
+        running
+    }
+
+    /// Leaves a checkpoint with these orders after it.
+    pub(crate) async fn backlog(&self, ids: impl IntoIterator<Item = i32>) {
+        self.follow(self.orders()).await.stop().await;
+        self.insert(ids).await;
+    }
+}
+
+/// Runs `next` while a leader hangs in the transaction for the next order.
+pub(crate) async fn with_open_transaction(shop: &Shop, next: impl Future<Output = ()>) {
+    let (follower, leadership, written) = (shop.orders(), shop.lead().await, Notify::new());
+    let mut hanging = pin!(follower.run_in_transactions(&leadership, async |event, session| {
+        let entry = doc! { "inserted": event.full_document };
+        shop.collection("audit")
+            .insert_one(entry)
+            .session(session)
+            .await?;
+        written.notify_one();
+        pending().await
+    }));
+    tokio::select! {
+        ended = &mut hanging => panic!("{ended:?}"),
+        () = written.notified() => next.await,
+    }
+}
+
+pub(crate) fn audited_id(entry: &Document) -> i32 {
+    entry.get_document("inserted").unwrap().get_i32("_id").unwrap()
+}
+
+/// A follower that reports the key of each changed document.
+pub(crate) struct Running {
+    leadership: Leadership,
+    keys: mpsc::UnboundedReceiver<Document>,
+    task: JoinHandle<Result<(), FollowError>>,
+}
+
+impl Running {
+    pub(crate) fn start(follower: Follower, leadership: Leadership) -> Self {
+        let (sender, keys) = mpsc::unbounded_channel();
+        let clone = leadership.clone();
+        let task = tokio::spawn(async move {
+            let running = follower.run(&clone, |event| {
+                if let Some(key) = event.document_key {
+                    sender.send(key).unwrap();
+                }
+                ready(Ok(()))
+            });
+            running.await
+        });
+        Self {
+            leadership,
+            keys,
+            task,
+        }
+    }
+
+    pub(crate) async fn handles(&mut self, ids: impl IntoIterator<Item = i32>) {
+        for id in ids {
+            match within("an event comes", self.keys.recv()).await {
+                Some(key) => assert_eq!(key, doc! { "_id": id }),
+                None => panic!("it has ended before {id}: {:?}", (&mut self.task).await),
+            }
+        }
+    }
+
+    pub(crate) async fn stop(mut self) {
+        within("it stops", self.leadership.release()).await;
+        self.task.await.unwrap().unwrap();
+        assert_eq!(self.keys.recv().await, None);
+    }
+
+    pub(crate) async fn kill(self) {
+        self.task.abort();
+        assert!(self.task.await.unwrap_err().is_cancelled());
+    }
+
+    /// Waits for its error. It must not handle another event.
+    pub(crate) async fn error(mut self) -> FollowError {
+        assert_eq!(within("it fails", self.keys.recv()).await, None);
+        self.task.await.unwrap().unwrap_err()
+    }
+}
