@@ -2,6 +2,10 @@
 
 use std::{error::Error, path::PathBuf, time::Duration};
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use jiff::{Span, SpanRelativeTo};
+
+use super::print::without_secrets;
 use crate::{
     LeaseLockService, Ttl,
     cluster::{ClusterError, find},
@@ -11,18 +15,20 @@ use crate::{
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Cluster {
     /// The kubeconfig to use. Default: $KUBECONFIG, then ~/.kube/config, then the Pod's service account.
-    #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
+    pub(super) kubeconfig: Option<PathBuf>,
 
     /// The kubeconfig context to use. Default: the current context.
     #[arg(long, value_name = "NAME")]
-    context: Option<String>,
+    pub(super) context: Option<String>,
 }
 
 impl Cluster {
     /// Uses the given file and context, or else the environment.
     pub(super) async fn config(self) -> Result<kube::Config, ClusterError> {
-        find(self.kubeconfig, self.context).await
+        // Scripts pass `--context "$CONTEXT"`. If that is empty, kubectl uses the default.
+        let file = self.kubeconfig.filter(|file| !file.as_os_str().is_empty());
+        find(file, self.context.filter(|name| !name.is_empty())).await
     }
 }
 
@@ -31,12 +37,12 @@ impl Cluster {
 pub(super) struct Locks {
     /// The namespace of the Leases. Default: the namespace of the kubeconfig or the service account.
     #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME")]
-    namespace: Option<String>,
+    pub(super) namespace: Option<String>,
 
     /// The prefix of the Leases' names, if your programs set one. With different prefixes, several applications in a namespace can use
     /// the same stream names. In Redis, it is the start of the keys, such as fw:.
     #[arg(long, env = "LEASEWARDEN_NAME_PREFIX", value_name = "PREFIX")]
-    name_prefix: Option<String>,
+    pub(super) name_prefix: Option<String>,
 
     #[command(flatten)]
     pub(super) cluster: Cluster,
@@ -65,6 +71,12 @@ impl Locks {
     /// Sets up the lock service. This sends no request to the API server yet.
     pub(super) async fn connect(self) -> Result<LeaseLockService, Box<dyn Error>> {
         let (config, prefix) = self.config().await?;
+        tracing::info!(
+            store = without_secrets(&config.cluster_url.to_string()),
+            namespace = config.default_namespace,
+            name_prefix = prefix,
+            "the locks are in Kubernetes"
+        );
         let mut builder = LeaseLockService::builder(config);
         if let Some(prefix) = prefix {
             builder = builder.name_prefix(prefix);
@@ -74,9 +86,16 @@ impl Locks {
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let duration: jiff::SignedDuration = text
+    // Zero needs no unit, as in kubectl.
+    let text = if text.trim() == "0" { "0s" } else { text.trim() };
+    let with_days = |_| {
+        text.parse::<Span>()?
+            .to_duration(SpanRelativeTo::days_are_24_hours())
+    };
+    let duration = text
         .parse()
-        .map_err(|_| "write a duration with its unit, such as 15s or 1m30s".to_owned())?;
+        .or_else(with_days)
+        .map_err(|_| "write a duration with its unit, such as 15s, 1m30s or 1d".to_owned())?;
     Duration::try_from(duration).map_err(|_| "it must not be negative".to_owned())
 }
 

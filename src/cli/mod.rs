@@ -12,8 +12,10 @@ mod config;
 mod crd;
 mod doctor;
 mod history;
+mod inherit;
 mod log;
 mod operator;
+mod output;
 mod print;
 mod reference;
 mod release;
@@ -24,8 +26,7 @@ mod selftest;
 mod serve;
 mod status;
 mod store;
-mod stored;
-mod streams;
+mod values;
 mod verify;
 mod wait;
 mod who;
@@ -87,7 +88,8 @@ pub fn main() -> ExitCode {
     if program == "kubectl_complete-leasewarden" {
         return exit_code(completion::for_kubectl(definition(true), args).map(done), 1);
     }
-    let matches = definition(program == "kubectl-leasewarden").try_get_matches_from(args);
+    let command = values::lenient(definition(program == "kubectl-leasewarden"));
+    let matches = inherit::parse(command, &args).inspect(values::check_stream);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => return explain(&error),
@@ -97,19 +99,6 @@ pub fn main() -> ExitCode {
         cli.command,
         Command::Who(_) | Command::Wait(_) | Command::Verify(_)
     );
-    if matches!(
-        cli.command,
-        Command::Who(_)
-            | Command::Wait(_)
-            | Command::History(_)
-            | Command::Verify(_)
-            | Command::Release(_)
-            | Command::Doctor(_)
-            | Command::Selftest(_)
-    ) && let Err(error) = store::only_kubernetes()
-    {
-        return exit_code(Err(error), if answers { 2 } else { 1 });
-    }
     let result = match cli.command {
         #[cfg(target_os = "linux")]
         Command::Run(args) => Ok(run::run(*args)),

@@ -33,7 +33,8 @@ use crate::{
 ///   events.events.k8s.io                         create, patch
 ///
 /// With --events=false, it does not need the last line. With
-/// --delete-unused-leases-after, it also needs delete on Leases.
+/// --delete-unused-leases-after, it also needs delete on Leases. In each
+/// --crash-takeover-namespace, it needs list and watch on Pods, and update on Leases.
 ///
 /// In its own namespace, it also needs this, except with --leader-election=false:
 ///
@@ -101,6 +102,19 @@ pub(super) struct Args {
         value_parser = duration
     )]
     delete_unused_leases_after: Option<Duration>,
+
+    /// In this namespace, watch Pods, and release a lock as soon as its leader's container has ended. The leader must ask for that, as
+    /// `run --crash-takeover` does. For several, repeat the option or separate them with commas. Default: none.
+    #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER_NAMESPACE", value_name = "NAME", value_parser = namespace, value_delimiter = ',')]
+    crash_takeover_namespace: Vec<String>,
+
+    /// Watch only the Pods with these labels there, such as app=orders. Default: all Pods.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_CRASH_TAKEOVER_POD_SELECTOR",
+        value_name = "SELECTOR"
+    )]
+    crash_takeover_pod_selector: Option<String>,
 
     /// Let several replicas elect the one that writes. With =false, run only one replica.
     #[arg(
@@ -216,8 +230,11 @@ fn address(text: &str) -> Result<Bind, String> {
     (!text.is_empty()).then(|| text.parse()).transpose()
 }
 
-/// Also accepts an empty text, because an environment variable may be set but empty.
+/// An entry of a list such as `shop, billing,`. It may be empty.
 fn namespace(text: &str) -> Result<String, String> {
+    let is_blank = text.trim().is_empty();
+    // Spaces alone must not stand for all namespaces.
+    let text = if is_blank { text } else { text.trim() };
     if text.is_empty() || is_namespace(text) {
         Ok(text.to_owned())
     } else {
@@ -237,6 +254,24 @@ pub(super) fn run(args: Args) -> Result<(), Box<dyn Error>> {
                     --metrics-secure, use a NetworkPolicy"
             .into());
     }
+    let mut crash_takeover_namespaces = args.crash_takeover_namespace;
+    crash_takeover_namespaces.retain(|name| !name.is_empty());
+    if !namespaces.is_empty()
+        && let Some(name) = crash_takeover_namespaces
+            .iter()
+            .find(|name| !namespaces.contains(name))
+    {
+        return Err(format!(
+            "--crash-takeover-namespace: the operator does not watch {name}. Add it to --namespace"
+        )
+        .into());
+    }
+    let pod_selector = args
+        .crash_takeover_pod_selector
+        .filter(|selector| !selector.is_empty());
+    if pod_selector.is_some() && crash_takeover_namespaces.is_empty() {
+        return Err("--crash-takeover-pod-selector needs --crash-takeover-namespace".into());
+    }
     args.log.start()?;
     // One thread is enough. Each more would cost memory, because the allocator keeps a pool for it.
     block_on(async {
@@ -254,6 +289,7 @@ pub(super) fn run(args: Args) -> Result<(), Box<dyn Error>> {
         });
         let options = Options {
             namespaces,
+            crash_takeover_namespaces,
             settings: Settings {
                 discovery: args.discovery,
                 policy: match args.status_policy {
@@ -262,6 +298,7 @@ pub(super) fn run(args: Args) -> Result<(), Box<dyn Error>> {
                 },
                 refreshes_per_second: args.status_writes_per_second,
                 delete_unused_after: args.delete_unused_leases_after,
+                pod_selector,
             },
             events: args.events,
             election,
@@ -271,7 +308,10 @@ pub(super) fn run(args: Args) -> Result<(), Box<dyn Error>> {
                 cert_dir: args.metrics_cert_dir,
             }),
             // Outside a Pod, the log and the Events still need a name.
-            name: std::env::var("POD_NAME").unwrap_or_else(|_| "leasewarden-operator".to_owned()),
+            name: std::env::var("POD_NAME")
+                .ok()
+                .filter(|name| !name.is_empty())
+                .unwrap_or_else(|| "leasewarden-operator".to_owned()),
         };
         run_operator(config, options, stop).await
     })

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+pub(super) use crate::streams::text::{needs_escape, printable};
+
 /// Shown in a table if there is no value, as in kubectl.
 pub(super) const NONE: &str = "<none>";
 
@@ -15,10 +17,20 @@ const GAP: usize = 2;
 
 /// Prints a message on standard error.
 pub(super) fn note(text: impl Display) {
-    let text = text.to_string();
-    let lines: Vec<_> = text.lines().map(printable).collect();
     // If nobody reads standard error, there is nobody to tell.
-    let _ = writeln!(io::stderr(), "leasewarden: {}", lines.join("\n"));
+    let _ = writeln!(
+        io::stderr(),
+        "leasewarden: {}",
+        printable(text.to_string().trim_end())
+    );
+}
+
+/// Prints a step of a check. The check goes on if the reader has gone, as in `doctor | head -1`, because its exit code still counts.
+pub(super) fn step(text: &str) -> io::Result<()> {
+    match writeln!(io::stdout(), "{}", printable(text)) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result,
+    }
 }
 
 /// A table whose columns stay aligned when more rows follow later.
@@ -41,7 +53,7 @@ impl Table {
         for row in rows {
             self.widths.resize(row.len(), 0);
             for (width, cell) in self.widths.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
+                *width = printable(cell).chars().count().max(*width);
             }
         }
         while self.widths.iter().map(|width| width + GAP).sum::<usize>() > self.limit
@@ -60,9 +72,37 @@ impl Table {
     }
 }
 
-/// Replaces control characters. Other tools may write any text into a Lease, and a terminal would obey it.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
+/// Like [`printable`], but keeps the lines. JSON keeps its meaning.
+pub(super) fn printable_lines(text: &str) -> String {
+    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+}
+
+/// A URL without its user, its password and its options, except the option that chooses a database.
+pub(super) fn without_secrets(url: &str) -> String {
+    let (scheme, rest) = url.split_once(':').unwrap_or((url, ""));
+    let (place, options) = rest.split_once(['?', '#']).unwrap_or((rest, ""));
+    let option_has_at = place.rsplit_once('@').is_some_and(|(before, _)| {
+        before
+            .split([',', ';', '&'])
+            .skip(1)
+            .any(|part| part.contains('='))
+    });
+    if option_has_at || options.contains('@') {
+        // Either side of it may be a password.
+        return format!("{scheme}://…");
+    }
+    let place = place
+        .rsplit_once('@')
+        .map_or(place.to_owned(), |(_, host)| format!("//{host}"));
+    // Some drivers put options into the list of hosts: HOST,password=SECRET.
+    if let Some((before, _)) = place.split_once('=') {
+        return format!("{scheme}:{before}=…");
+    }
+    let database = |option: &str| option.strip_prefix("db=")?.parse::<u32>().ok();
+    match options.split('&').find_map(database) {
+        Some(database) => format!("{scheme}:{place}?db={database}"),
+        None => format!("{scheme}:{place}"),
+    }
 }
 
 /// Shortens a text in the middle. The name of an instance begins with its program, and ends with what is unique.
@@ -87,6 +127,11 @@ pub(super) fn short(time: Duration) -> String {
     }
 }
 
+/// Like [`short`], for the time from one moment to a later one.
+pub(super) fn between(from: jiff::Timestamp, to: jiff::Timestamp) -> String {
+    short(to.duration_since(from).try_into().unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,7 +141,38 @@ mod tests {
         let holder = "orders-6c9f-b7wnq_6b398be920b2";
         assert_eq!(shorten(holder, 30), holder);
         assert_eq!(shorten(holder, 20), "orders-6c…398be920b2");
-        assert_eq!(shorten("a\u{1b}[31m", 9), "a?[31m");
+        assert_eq!(shorten("a\u{1b}[31m", 11), r"a\u001b[31m");
+    }
+
+    #[test]
+    fn a_url_is_shown_without_secrets() {
+        for (url, shown) in [
+            ("redis://me:p@ss@host:1/2", "redis://host:1/2"),
+            (
+                "redis+unix:///socket?pass=secret&db=2",
+                "redis+unix:///socket?db=2",
+            ),
+            ("redis+unix:///socket?pass=p@ss", "redis+unix://…"),
+            (
+                "valkeys+sentinel://:secret@a:1,b:2/shop?sentinel_password=secret",
+                "valkeys+sentinel://a:1,b:2/shop",
+            ),
+            ("redis+cluster://:secret@a,redis://:secret@b", "redis+cluster://b"),
+            (
+                "redis+cluster://a,password=secret",
+                "redis+cluster://a,password=…",
+            ),
+            ("redis+cluster://a,password=p@ss", "redis+cluster://…"),
+            ("rediss://:c2VjcmV0=@host", "rediss://host"),
+            ("redis://host?db=2;password=secret", "redis://host"),
+            ("mongodb://me:1?2@host/shop", "mongodb://…"),
+            (
+                "mongodb://a,b/shop?tlsCertificateKeyFilePassword=secret",
+                "mongodb://a,b/shop",
+            ),
+        ] {
+            assert_eq!(without_secrets(url), shown);
+        }
     }
 
     #[test]

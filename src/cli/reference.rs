@@ -14,6 +14,12 @@ const HEADER: &str = "\
 This page shows what `leasewarden COMMAND --help` prints. The container image has the same program. As a plugin, each command is also
 available as `kubectl leasewarden COMMAND`; see [completion](#leasewarden-completion).
 
+- An empty variable counts as not set, unless the option says what an empty value means.
+- Write durations as `500ms`, `1m30s` or `1d`. A day has 24 hours.
+- Write switches as `true` or `false`, `yes` or `no`, `on` or `off`, `1` or `0`. Case does not matter, here and in other fixed choices.
+- Addresses may have a host name, as in `localhost:7070`.
+- The output and the log show control characters and bidirectional controls as escapes, such as `\\u001b`.
+
 ";
 
 pub(super) fn run(command: clap::Command) -> Result<(), Box<dyn Error>> {

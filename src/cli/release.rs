@@ -3,20 +3,23 @@
 use std::{
     error::Error,
     io::{self, BufRead, IsTerminal, Write},
+    ops::ControlFlow,
     time::Duration,
 };
 
 use super::{
-    config::Locks,
-    print::{note, printable},
-    streams::Streams,
+    print::{note, printable, short},
+    store::Store,
 };
-use crate::{StreamName, lease::Abandoned};
+use crate::{StreamName, streams::Release};
+
+/// A longer check is refused, because nobody would wait for it.
+const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 
 /// Release the lock of a crashed leader, without waiting for the TTL.
 ///
 /// Only do this if you are sure that the leader no longer runs. If it was only cut
-/// off from the API server, two instances work at the same time until it notices.
+/// off from the store, two instances work at the same time until it notices.
 ///
 ///   leasewarden release orders
 ///
@@ -26,9 +29,10 @@ use crate::{StreamName, lease::Abandoned};
 ///
 /// This command first watches the lock for up to half of the TTL. If the leader
 /// still renews the lock, the command does not release it. To end such a
-/// leadership, stop the leader.
+/// leadership, stop the leader. If this check would take more than an hour, as
+/// after `run --min-hold 23h`, you must use --force.
 ///
-/// Your user needs the permissions get and update on leases.coordination.k8s.io.
+/// On Kubernetes, you need the permissions get and update on Leases.
 ///
 /// Exit codes: 0 if the lock is free, 1 if it was not released, 2 for wrong usage.
 #[derive(Debug, clap::Args)]
@@ -42,8 +46,13 @@ pub(super) struct Args {
     #[arg(long, short = 'y')]
     yes: bool,
 
+    /// Do not check whether the leader still renews the lock. If it still runs, two instances work at the same time until its next
+    /// renewal. After --min-hold, the same job may run again.
+    #[arg(long)]
+    force: bool,
+
     #[command(flatten)]
-    locks: Locks,
+    store: Store,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
@@ -52,34 +61,46 @@ pub(super) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
                     runs, add --yes"
             .into());
     }
-    let streams = Streams::connect(args.locks).await?;
-    streams.get_existing(&args.stream).await?;
-    let mut is_told = false;
+    let streams = args.store.streams().await?;
+    let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {
+        if args.force || left > LONGEST_CHECK {
+            too_long = (!args.force).then(|| short(left));
+            return ControlFlow::Break(());
+        }
         let left = left.as_secs() + 1;
         if !std::mem::replace(&mut is_told, true) {
             note(format!(
-                "checking for {left}s whether {holder} still renews the lock"
+                "checking for {left}s whether {holder} still renews the lock. --force skips this check"
             ));
         } else if io::stderr().is_terminal() {
             // The spaces erase a longer number.
             let _ = write!(io::stderr(), "\r{left}s left  \r");
         }
+        ControlFlow::Continue(())
     };
-    let (client, lease_name) = (streams.client.clone(), streams.lease_name(&args.stream));
-    let watched = Abandoned::watch(client, &streams.namespace, &lease_name, &args.stream, wait).await?;
-    let Some(abandoned) = watched else {
+    let Some(release) = Release::prepare(&streams, &args.stream, wait).await? else {
         writeln!(io::stdout(), "nothing to release: nobody holds the lock")?;
         return Ok(());
     };
-    let holder = printable(abandoned.holder());
+    let holder = printable(release.holder());
+    if let Some(check) = too_long {
+        return Err(format!(
+            "it would take {check} to check whether {holder} still renews the lock. If you are sure that it no longer runs, use --force"
+        ).into());
+    }
+    let doubt = if args.force {
+        "was not checked, so"
+    } else {
+        "no longer renews the lock, but"
+    };
     note(format!(
-        "{holder} no longer renews the lock, but it may still be running. If it is, two instances will work at the same time"
+        "{holder} {doubt} it may still be running. If it is, two instances will work at the same time"
     ));
-    if !args.yes && !is_confirmed(&holder)? {
+    if !args.yes && !is_confirmed(&holder).map_err(|error| format!("cannot ask for confirmation: {error}"))? {
         return Err("the lock was not released, because you did not confirm it".into());
     }
-    abandoned.release().await?;
+    release.write().await?;
     writeln!(io::stdout(), "released the lock of {holder}")?;
     Ok(())
 }

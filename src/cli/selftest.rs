@@ -4,7 +4,7 @@ use std::{error::Error, time::Duration};
 
 use tokio::time::Instant;
 
-use super::block_on;
+use super::{block_on, print::step};
 use crate::{InstanceId, LeaseLockService, LockError, LockService, LockState, StreamName, Ttl};
 
 const STREAM: &str = "leasewarden-selftest";
@@ -37,6 +37,10 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    let store = std::env::var("LEASEWARDEN_STORE").unwrap_or_default();
+    if !matches!(store.trim(), "" | "kubernetes") {
+        return Err("LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`".into());
+    }
     block_on(async {
         let config = args.cluster.config().await?;
         let namespace = args.namespace.filter(|name| !name.is_empty());
@@ -64,20 +68,22 @@ async fn steps(locks: &LeaseLockService, namespace: &str) -> Result<(), Box<dyn 
             )
             .into());
         }
-        println!("waiting: {problem}");
+        step(&format!("waiting: {problem}"))?;
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
     let token = grant.token.ok_or("the lock has no fencing token")?;
-    println!("acquired Lease {namespace}/{STREAM} with fencing token {token}");
+    step(&format!(
+        "acquired Lease {namespace}/{STREAM} with fencing token {token}"
+    ))?;
 
     let state = locks.lock_state(&stream).await?;
     let shows_it = |state: &LockState| state.holder == me.as_str() && state.token == Some(token);
     if !state.as_ref().is_some_and(shows_it) {
         return Err(format!("acquired the lock, but the Lease shows {state:?}").into());
     }
-    println!("read it: held by {me}");
+    step(&format!("read it: held by {me}"))?;
 
     locks.release(&stream, &me).await?;
-    println!("released it");
+    step("released it")?;
     Ok(())
 }

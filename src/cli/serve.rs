@@ -22,7 +22,7 @@ use crate::serve::{Listen, Options, Pod, serve};
 /// If your program closes the connection or crashes, the lock is released, and
 /// another instance can lead.
 ///
-/// You can copy clients for Java, Python, Node.js and bash from this page:
+/// This page has the clients for Java, Python, Node.js and bash:
 ///
 ///   https://github.com/leasewarden/leasewarden/blob/main/docs/http.md
 ///
@@ -60,7 +60,7 @@ pub(super) struct Args {
     listen: Listen,
 
     /// A file with a bearer token that you choose. Clients must then send the header Authorization: Bearer TOKEN with each request,
-    /// except to /healthz and /readyz.
+    /// except to /healthz and /readyz. An empty value is an error.
     #[arg(long, env = "LEASEWARDEN_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
 

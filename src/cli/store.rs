@@ -1,16 +1,26 @@
 //! `--store`: where the locks are.
 
-use std::{error::Error, fs, path::PathBuf, sync::Arc};
+use std::{
+    error::Error,
+    fs,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 
-use super::config::Locks;
+use super::{config::Locks, log::warn, print::without_secrets, values::warn_of_typo};
 use crate::{
     LockService,
     cluster::ClusterError,
-    stores::{Listed, MongoLockService, RedisLockService, SqliteLockService},
+    stores::{Admin, MongoLockService, RedisLockService, SqliteLockService},
+    streams::{Leases, Streams},
 };
+
+/// The default of `XDG_STATE_HOME`, in the home folder.
+const STATE: &str = ".local/state";
 
 /// The options of the subcommands that work with locks in any store.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_field_names, reason = "clap names the option after the field")]
 pub(super) struct Store {
     /// Where the locks are: kubernetes, redis://HOST, mongodb://HOST/DATABASE, or local. local is a file for the programs of your user on
     /// this machine. If several users run them, use local:FILE. If the URL has a password, write the URL into a file, and use @FILE.
@@ -25,6 +35,10 @@ pub(super) struct Store {
 
     #[command(flatten)]
     pub(super) locks: Locks,
+
+    /// The absolute path of the lock file, once it is open.
+    #[arg(skip)]
+    file: OnceLock<PathBuf>,
 }
 
 impl Store {
@@ -41,15 +55,38 @@ impl Store {
         }
     }
 
+    /// Like [`connect`](Self::connect), for subcommands that only read or release locks.
+    pub(super) async fn streams(self) -> Result<Streams, Box<dyn Error>> {
+        if let Some(store) = self.outside_kubernetes()? {
+            return Ok(Streams::Records(store));
+        }
+        let (config, prefix) = self.locks.config().await?;
+        Ok(Streams::Leases(Leases::new(config, prefix.as_deref())?))
+    }
+
+    /// A value of `--store` that means this store in any folder. A password in a file stays there.
+    #[cfg(target_os = "linux")]
+    pub(super) fn absolute(&self) -> std::ffi::OsString {
+        match (
+            self.file.get(),
+            self.store.strip_prefix('@').map(std::path::absolute),
+        ) {
+            (Some(file), _) => ["local:".as_ref(), file.as_os_str()].into_iter().collect(),
+            (None, Some(Ok(file))) => ["@".as_ref(), file.as_os_str()].into_iter().collect(),
+            _ => self.store.clone().into(),
+        }
+    }
+
     /// Returns `None` if the locks are in Kubernetes.
-    pub(super) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Listed>>, Box<dyn Error>> {
+    pub(super) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
         let store = match self.store.strip_prefix('@') {
             Some(file) => fs::read_to_string(file)
                 .map_err(|error| format!("cannot read the store's URL from {file}: {error}"))?,
             None => self.store.clone(),
         };
-        let (kind, rest) = store.trim().split_once(':').unwrap_or((store.trim(), ""));
-        // A variable may be set but empty.
+        // Editors on Windows begin a file with a byte order mark.
+        let store = store.trim_start_matches('\u{feff}').trim();
+        let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
         let is_kubernetes = matches!(kind, "" | "kubernetes");
         if !is_kubernetes && self.locks.has_namespace() {
             return Err(
@@ -57,29 +94,49 @@ impl Store {
             );
         }
         Ok(match kind {
-            _ if is_kubernetes => None,
+            _ if is_kubernetes => {
+                if !rest.is_empty() {
+                    warn(
+                        "--store ignores the text after the colon, and uses Kubernetes. Use --namespace or --context",
+                    );
+                } else if store.is_empty() && self.store.starts_with('@') {
+                    warn("the file of --store is empty, so the locks are in Kubernetes");
+                }
+                None
+            }
             "local" | "mongodb" | "mongodb+srv" if self.locks.name_prefix().is_some() => {
                 return Err("--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another \
                             database (mongodb://HOST/DATABASE)"
                     .into());
             }
-            "local" => {
-                let file = match rest.strip_prefix("~/") {
-                    // Shells do not replace a ~ in the middle of a word.
-                    Some(rest) => home()?.join(rest),
-                    None if rest.is_empty() => local_file()?,
-                    None => rest.into(),
-                };
-                Some(Arc::new(SqliteLockService::open(file)?))
+            "local" => Some(Arc::new(local(store.strip_prefix("local:"), &self.file)?)),
+            _ if kind.starts_with("redis") || kind.starts_with("valkey") => {
+                let name_prefix = self.locks.name_prefix();
+                let locks = RedisLockService::with_warnings(store, name_prefix, warn)?;
+                tracing::info!(
+                    store = without_secrets(store),
+                    name_prefix,
+                    "the locks are in Redis"
+                );
+                warn_of_typo("name prefix", name_prefix.unwrap_or_default());
+                Some(Arc::new(locks))
             }
-            _ if kind.starts_with("redis") => {
-                let locks = match self.locks.name_prefix() {
-                    Some(prefix) => RedisLockService::with_key_prefix(store.trim(), prefix),
-                    None => RedisLockService::new(store.trim()),
-                };
-                Some(Arc::new(locks?))
+            _ if kind.starts_with("mongodb") => {
+                let locks = MongoLockService::with_warnings(store, warn)?;
+                let named = locks.database();
+                let database = named.unwrap_or("test");
+                tracing::info!(
+                    store = without_secrets(store),
+                    database,
+                    "the locks are in MongoDB"
+                );
+                if named.is_none() {
+                    warn(
+                        "the URL names no database, so the locks are in the database test. Programs that name another one use other locks",
+                    );
+                }
+                Some(Arc::new(locks))
             }
-            _ if kind.starts_with("mongodb") => Some(Arc::new(MongoLockService::new(store.trim())?)),
             _ => {
                 return Err("--store must be kubernetes, local, local:FILE, redis://HOST, mongodb://HOST/DATABASE, or @FILE with one of \
                             these in a file"
@@ -89,16 +146,31 @@ impl Store {
     }
 }
 
-/// Fails if the environment chooses another store for a subcommand that works only with Leases.
-pub(super) fn only_kubernetes() -> Result<(), Box<dyn Error>> {
-    let store = std::env::var("LEASEWARDEN_STORE").unwrap_or_default();
-    if matches!(&*store, "" | "kubernetes") {
-        return Ok(());
-    }
-    Err(
-        "LEASEWARDEN_STORE is set, but this subcommand works only with Leases. Unset it, or use `leasewarden status` to see who leads"
-            .into(),
-    )
+/// Opens the file of `local`, or of `local:FILE`, and keeps its path in `opened`.
+fn local(given: Option<&str>, opened: &OnceLock<PathBuf>) -> Result<SqliteLockService, Box<dyn Error>> {
+    let name = given.unwrap_or_default();
+    let file = match name.strip_prefix("~/") {
+        // Shells do not replace a ~ in the middle of a word.
+        Some(rest) => home()?.join(rest),
+        None if name.is_empty() => local_file()?,
+        None => name.into(),
+    };
+    let locks = SqliteLockService::open(&file)?;
+    let full = std::path::absolute(&file)?;
+    let store = format!("local:{}", opened.get_or_init(|| full).display());
+    tracing::info!(store, "the locks are in a file");
+    let doubt = match given {
+        Some("") => "--store names no file after the colon",
+        Some(_) if file.is_relative() => "the lock file depends on the current folder",
+        None if !home().is_ok_and(|home| file.starts_with(home.join(STATE).join("leasewarden"))) => {
+            "the lock file depends on XDG_STATE_HOME, which cron, for example, does not set"
+        }
+        _ => return Ok(locks),
+    };
+    warn(&format!(
+        "{doubt}. Programs with another file use other locks. To be sure, give all of them --store {store}"
+    ));
+    Ok(locks)
 }
 
 /// The file that the programs of a user share. It must outlive a restart of the machine, because fencing tokens must go on rising.
@@ -108,7 +180,7 @@ fn local_file() -> Result<PathBuf, String> {
         .filter(|folder| folder.is_absolute());
     let folder = match given {
         Some(folder) => folder,
-        None => home()?.join(".local/state"),
+        None => home()?.join(STATE),
     };
     let folder = folder.join("leasewarden");
     fs::create_dir_all(&folder)

@@ -6,9 +6,8 @@ use std::{
 };
 
 use super::{
-    config::Locks,
     print::{note, printable},
-    streams::Streams,
+    store::Store,
 };
 use crate::StreamName;
 
@@ -16,12 +15,15 @@ use crate::StreamName;
 ///
 ///   leasewarden verify orders 4711 && ./write-orders
 ///
+/// Under `leasewarden run`, this uses its store, namespace, name prefix, kubeconfig
+/// and context, unless you give these options.
+///
 /// The leader can change just after the check. So this makes late writes of a
 /// former leader rare, but does not prevent them. To prevent them, let your
 /// database compare the tokens.
 ///
 /// Exit codes: 0 if the token is valid, 1 if it is not, 2 for a failure, for
-/// example if the API server does not respond.
+/// example if the store does not respond.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Args {
@@ -34,14 +36,15 @@ pub(super) struct Args {
     token: i64,
 
     #[command(flatten)]
-    locks: Locks,
+    store: Store,
 }
 
 /// Returns whether the token is valid.
 pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let stream = Streams::connect(args.locks).await?.get(&args.stream).await?;
+    let streams = args.store.streams().await?;
+    let stream = streams.get(&args.stream).await?;
     let token = args.token;
-    match (stream.holder(), stream.status().fencing_token) {
+    match (stream.holder(), stream.token()) {
         (Some(holder), Some(valid)) if valid == token => {
             writeln!(
                 io::stdout(),
@@ -56,7 +59,10 @@ pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         (Some(holder), None) => note(format!(
             "{token} is not valid: {holder} leads, but has no fencing token"
         )),
-        (None, _) => note(format!("{token} is not valid: {}", stream.says())),
+        (None, _) => note(format!(
+            "{token} is not valid: {}",
+            streams.why_no_leader(&stream).await
+        )),
     }
     Ok(false)
 }

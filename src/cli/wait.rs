@@ -10,11 +10,11 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use super::{
-    config::{Locks, duration},
+    config::duration,
     print::{note, printable},
-    streams::{Streams, pod_of},
+    store::Store,
 };
-use crate::StreamName;
+use crate::{StreamName, streams::Row};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 ///   leasewarden wait orders --for holder=orders-6c9f-b7wnq
 ///
 /// Exit codes: 0 if the stream is in this state, 1 if the time ran out, 2 for a
-/// failure, for example if the API server does not respond.
+/// failure, for example if the store does not respond.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Args {
@@ -47,7 +47,7 @@ pub(super) struct Args {
     timeout: Duration,
 
     #[command(flatten)]
-    locks: Locks,
+    store: Store,
 }
 
 #[derive(Debug, Clone)]
@@ -61,47 +61,54 @@ impl FromStr for State {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match (text, text.strip_prefix("holder=")) {
-            ("held", _) => Ok(Self::Held),
-            ("free", _) => Ok(Self::Free),
-            (_, Some(name)) if !name.is_empty() => Ok(Self::HeldBy(name.to_owned())),
+        let (state, name) = text.split_once('=').unwrap_or((text, ""));
+        match (&*state.to_lowercase(), name) {
+            ("held", "") => Ok(Self::Held),
+            ("free", "") => Ok(Self::Free),
+            ("holder", name) if !name.is_empty() => Ok(Self::HeldBy(name.to_owned())),
             _ => Err("use held, free, or holder=NAME".to_owned()),
         }
     }
 }
 
 impl State {
-    fn is_reached(&self, holder: Option<&str>) -> bool {
+    fn is_reached(&self, row: &Row) -> bool {
+        let holder = row.holder();
         match self {
             Self::Held => holder.is_some(),
             Self::Free => holder.is_none(),
-            Self::HeldBy(name) => holder.is_some_and(|holder| holder == name || pod_of(holder) == name),
+            Self::HeldBy(name) => holder.is_some_and(|holder| {
+                holder == name || printable(holder) == *name || row.pod() == Some(name)
+            }),
         }
     }
 }
 
 /// Returns whether the stream was in that state in time.
 pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let streams = Streams::connect(args.locks).await?;
+    let streams = args.store.streams().await?;
     let begun = Instant::now();
     let mut has_answered = false;
     loop {
         let is_over = begun.elapsed() >= args.timeout;
         match streams.get(&args.stream).await {
             Ok(stream) => {
+                if !has_answered && let Some(problem) = streams.namespace_problem(&stream).await {
+                    note(problem);
+                }
                 has_answered = true;
-                if args.state.is_reached(stream.holder()) {
-                    writeln!(io::stdout(), "{}", printable(&stream.says()))?;
+                if args.state.is_reached(&stream) {
+                    writeln!(io::stdout(), "{}", printable(&stream.summary()))?;
                     return Ok(true);
                 }
                 if is_over {
-                    note(format!("gave up after {:?}: {}", args.timeout, stream.says()));
+                    note(format!("gave up after {:?}: {}", args.timeout, stream.summary()));
                     return Ok(false);
                 }
             }
-            // The API server may be restarting.
+            // The store may be restarting.
             Err(_) if has_answered && !is_over => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
         sleep(POLL_INTERVAL.min(args.timeout.saturating_sub(begun.elapsed()))).await;
     }

@@ -6,9 +6,8 @@ use std::{
 };
 
 use super::{
-    config::Locks,
     print::{note, printable},
-    streams::Streams,
+    store::Store,
 };
 use crate::StreamName;
 
@@ -18,7 +17,7 @@ use crate::StreamName;
 ///   leader=$(leasewarden who orders) || echo "nobody leads"
 ///
 /// Exit codes: 0 if an instance leads, 1 if none does, 2 for a failure, for example
-/// if the API server does not respond.
+/// if the store does not respond.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Args {
@@ -27,15 +26,16 @@ pub(super) struct Args {
     stream: StreamName,
 
     #[command(flatten)]
-    locks: Locks,
+    store: Store,
 }
 
 /// Returns whether an instance leads.
 pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let stream = Streams::connect(args.locks).await?.get(&args.stream).await?;
+    let streams = args.store.streams().await?;
+    let stream = streams.get(&args.stream).await?;
     match stream.holder() {
         Some(holder) => writeln!(io::stdout(), "{}", printable(holder))?,
-        None => note(stream.says()),
+        None => note(streams.why_no_leader(&stream).await),
     }
     Ok(stream.holder().is_some())
 }

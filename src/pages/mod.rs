@@ -3,7 +3,15 @@
 mod auth;
 mod tls;
 
-use std::{fmt, net::SocketAddr, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    io::ErrorKind,
+    net::{SocketAddr, ToSocketAddrs},
+    path::PathBuf,
+    str::FromStr,
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{Router, http::StatusCode, middleware::from_fn_with_state, response::IntoResponse, routing::get};
 use axum_server::{Server, accept::Accept, tls_rustls::RustlsAcceptor};
@@ -22,7 +30,7 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 #[derive(Debug, Clone)]
 pub(crate) struct Address {
     text: String,
-    /// The first one that works is used.
+    /// The first one that this machine has is used.
     addresses: Vec<SocketAddr>,
 }
 
@@ -36,12 +44,16 @@ impl FromStr for Address {
         } else {
             vec![text.to_owned()]
         };
-        let addresses = all
-            .iter()
-            .map(|address| address.parse())
-            .collect::<Result<_, _>>();
-        let addresses = addresses
-            .map_err(|_| "not an address with a port, such as :8080 or 127.0.0.1:8080".to_owned())?;
+        let mut addresses = Vec::new();
+        for address in all {
+            let found = address.to_socket_addrs().map_err(|error| {
+                format!("not an address with a port, such as :8080 or 127.0.0.1:8080: {error}")
+            });
+            let mut found: Vec<_> = found?.collect();
+            // Clients of `localhost` often connect to 127.0.0.1 only.
+            found.sort_by_key(SocketAddr::is_ipv6);
+            addresses.extend(found);
+        }
         Ok(Self {
             text: text.to_owned(),
             addresses,
@@ -58,7 +70,17 @@ impl fmt::Display for Address {
 impl Address {
     /// Starts to listen. `pages` is for the log, and `option` chooses this address.
     pub(crate) async fn listen(&self, pages: &str, option: &str) -> Result<TcpListener, String> {
-        let listener = TcpListener::bind(&*self.addresses).await;
+        let mut listener = Err(ErrorKind::AddrNotAvailable.into());
+        for address in &self.addresses {
+            listener = TcpListener::bind(address).await;
+            // Otherwise two servers would share `localhost:7070`, one on IPv4 and one on IPv6.
+            if !listener
+                .as_ref()
+                .is_err_and(|error| error.kind() != ErrorKind::AddrInUse || address.ip().is_unspecified())
+            {
+                break;
+            }
+        }
         let listener = listener.map_err(|error| {
             format!("cannot listen on {self}: {error}. Choose another address with {option}")
         })?;

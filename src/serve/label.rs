@@ -50,11 +50,7 @@ impl Pod {
         let mut present = None;
         loop {
             let ending = ended.is_cancelled();
-            let streams = if ending {
-                Vec::new()
-            } else {
-                held.now().into_keys().collect()
-            };
+            let streams = if ending { BTreeSet::new() } else { held.now() };
             let wanted: BTreeSet<_> = streams
                 .iter()
                 .map(|stream| format!("{PREFIX}{}", lease_name(stream.as_str())))

@@ -25,6 +25,9 @@ use crate::{
     lock::{Clock, Moment, SystemClock},
 };
 
+/// Half of the 5 seconds that [`Line`] promises, so that a line that is late still keeps the promise.
+const LONGEST_PAUSE: Duration = Duration::from_millis(2500);
+
 /// Options for leading a stream.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -101,8 +104,7 @@ pub(super) async fn lead(
 impl App {
     /// Leads until the caller has closed its connection, which also closes `tell`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, ttl: Ttl, asked: Moment, tell: watch::Sender<Line>) {
-        // The lock is renewed every third of the TTL, so about every second line extends the time.
-        let pause = (ttl.as_duration() / 6).clamp(Duration::from_millis(50), Duration::from_secs(5));
+        let pause = (ttl.as_duration() / 6).clamp(Duration::from_millis(50), LONGEST_PAUSE);
         let give_up = async {
             loop {
                 select! {
@@ -123,7 +125,10 @@ impl App {
                 return;
             }
         };
+        let lock = (stream.clone(), leadership.instance().to_owned());
+        self.led().insert(lock.clone());
         let promised = loop {
+            let seen = leadership.renewed(None).await;
             let grant = Grant {
                 token: leadership.token(),
                 valid_until: SystemClock.now() + leadership.remaining(),
@@ -141,6 +146,8 @@ impl App {
                     tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break grant.valid_until;
                 }
+                // After an outage, the time that the caller knows is almost over.
+                _ = leadership.renewed(Some(seen)) => {}
                 () = self.stop.cancelled(), if !stopping => {}
                 () = sleep(pause) => {}
             }
@@ -152,5 +159,9 @@ impl App {
             SystemClock.sleep_until(promised).await;
         }
         leadership.release().await;
+        self.led().remove(&lock);
     }
 }
+
+#[cfg(test)]
+mod tests;

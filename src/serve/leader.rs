@@ -46,7 +46,7 @@ pub(super) async fn leader(
     Stream(stream): Stream,
 ) -> Result<Json<Leader>, Problem> {
     let asked = SystemClock.now();
-    let known = lock(&app.leaders).get(&stream).cloned();
+    let known = lock(&app.leaders).entries.get(&stream).cloned();
     let known_for = |limit| known.clone().filter(|leader| asked.since(leader.seen) < limit);
     if let Some(leader) = known_for(FRESH) {
         return Ok(Json(leader));
@@ -59,8 +59,8 @@ pub(super) async fn leader(
                 seen: asked,
             };
             let mut leaders = lock(&app.leaders);
-            leaders.retain(|_, leader| asked.since(leader.seen) < TRUSTED);
-            leaders.insert(stream, leader.clone());
+            leaders.sweep(|leader| asked.since(leader.seen) < TRUSTED);
+            leaders.entries.insert(stream, leader.clone());
             return Ok(Json(leader));
         }
         Ok(Err(error)) => error.to_string(),
@@ -76,7 +76,7 @@ pub(super) async fn is_leader(
     State(app): State<Arc<App>>,
     Stream(stream): Stream,
 ) -> Result<Json<Grant>, Problem> {
-    app.held.now().remove(&stream).map(Json).ok_or_else(|| {
+    app.held.get(&stream).map(Json).ok_or_else(|| {
         let text = format!("no client of this server leads {stream}");
         Problem::unavailable(Code::NotLeader, text)
     })

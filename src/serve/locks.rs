@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{extract::State, response::NoContent};
+use axum::{extract::State, http::StatusCode, response::NoContent};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use super::{
     App,
     held::Grant,
     json::{Json, Stream},
-    problem::Problem,
+    problem::{Code, Problem},
 };
 use crate::{FencingToken, InstanceId, LockError, LockService, StreamName, Ttl, lock};
 
@@ -65,6 +65,18 @@ impl App {
         }
     }
 
+    /// Refuses the name of a client of `lead`. A release or a shorter TTL would free the lock while that client works.
+    fn instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
+        let instance = InstanceId::new(&name)?;
+        if self.led().contains(&(stream.clone(), name)) {
+            let text = format!(
+                "{instance} is a client of /lead, and may still work. To release the lock, stop that client"
+            );
+            return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
+        }
+        Ok(instance)
+    }
+
     /// Remembers what the lock service has answered.
     fn answer(
         &self,
@@ -94,7 +106,7 @@ pub(super) async fn acquire(
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     app.takes_new_locks()?;
-    let (instance, ttl) = (InstanceId::new(claim.instance)?, ttl(claim.ttl_ms)?);
+    let (instance, ttl) = (app.instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
     let answer = app.locks.try_acquire(&stream, &instance, ttl).await;
     app.answer(&stream, &instance, answer)
 }
@@ -104,7 +116,7 @@ pub(super) async fn renew(
     Stream(stream): Stream,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    let (instance, ttl) = (InstanceId::new(claim.instance)?, ttl(claim.ttl_ms)?);
+    let (instance, ttl) = (app.instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
     let answer = app.locks.renew(&stream, &instance, ttl).await;
     app.answer(&stream, &instance, answer)
 }
@@ -114,7 +126,7 @@ pub(super) async fn release(
     Stream(stream): Stream,
     Json(release): Json<Release>,
 ) -> Result<NoContent, Problem> {
-    let instance = InstanceId::new(release.instance)?;
+    let instance = app.instance(&stream, release.instance)?;
     app.held.remove(&stream, instance.as_str());
     app.locks.release(&stream, &instance).await?;
     Ok(NoContent)

@@ -5,11 +5,12 @@
 //! | `lead` | **keeps a lock renewed while a caller's connection is open** |
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
-//! | `held` | remembers the locks that callers hold |
+//! | `held`, `expiring` | remember the locks that callers hold, until they expire |
 //! | `label` | labels the Pod while one of its programs leads |
 //! | `json`, `problem`, `openapi` | bodies, errors, and the description of the interface |
 //! | `listen`, `guard` | the address, the limits and the bearer token |
 
+mod expiring;
 mod guard;
 mod held;
 mod json;
@@ -22,10 +23,10 @@ mod openapi;
 mod problem;
 
 use std::{
-    collections::HashMap,
+    collections::HashSet,
     error::Error,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -35,7 +36,7 @@ use prometheus_client::registry::Registry;
 use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{guard::Guard, held::Held, leader::Leader, openapi::Api, problem::Problem};
+use self::{expiring::Expiring, guard::Guard, held::Held, leader::Leader, openapi::Api, problem::Problem};
 pub(crate) use self::{label::Pod, listen::Listen};
 use crate::{
     LeaderElector, LockService, StreamName,
@@ -65,13 +66,35 @@ struct App {
     locks: Arc<dyn LockService>,
     elector: LeaderElector,
     held: Held,
+    /// The streams and instance ids of the locks that `lead` holds.
+    led: Mutex<HashSet<(StreamName, String)>>,
     /// Whether all callers run on this machine.
     is_local: bool,
     /// The last known leader of each stream.
-    leaders: Mutex<HashMap<StreamName, Leader>>,
+    leaders: Mutex<Expiring<Leader>>,
     callers: Arc<Semaphore>,
     leads: TaskTracker,
     stop: CancellationToken,
+}
+
+impl App {
+    fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
+        Self {
+            elector: LeaderElector::new(locks.clone()),
+            locks,
+            held: Held::default(),
+            led: Mutex::default(),
+            is_local,
+            leaders: Mutex::default(),
+            callers: Arc::new(Semaphore::new(CALLERS)),
+            leads: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    fn led(&self) -> MutexGuard<'_, HashSet<(StreamName, String)>> {
+        self.led.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Serves until `stop` completes. Then it takes no new locks, and ends when the callers have given back theirs.
@@ -83,16 +106,7 @@ pub(crate) async fn serve(
     options: Options,
     stop: impl Future<Output = ()>,
 ) -> Result<(), Box<dyn Error>> {
-    let app = Arc::new(App {
-        elector: LeaderElector::new(locks.clone()),
-        locks,
-        held: Held::default(),
-        is_local: options.listen.is_local(),
-        leaders: Mutex::default(),
-        callers: Arc::new(Semaphore::new(CALLERS)),
-        leads: TaskTracker::new(),
-        stop: CancellationToken::new(),
-    });
+    let app = Arc::new(App::new(locks, options.listen.is_local()));
     let (control, ended) = (Control::new(), CancellationToken::new());
     let guard = Guard::new(options.token_file)?;
     let serving = options.listen.serve(pages(&app, guard), control.clone()).await?;

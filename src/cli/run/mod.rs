@@ -3,8 +3,12 @@
 //! Two processes watch over the command. This one holds the lock. A second one, the [`supervisor`], starts the command and knows until
 //! when the lock is valid. If either is killed or stopped, the other ends the command in time.
 
+mod exit;
 mod metrics;
 mod processes;
+mod signals;
+mod spawn;
+mod standby;
 pub(super) mod supervisor;
 mod terminal;
 
@@ -22,22 +26,24 @@ use std::{
 
 use nix::{
     fcntl::{FcntlArg, FdFlag, fcntl},
-    sys::{
-        memfd::{MFdFlags, memfd_create},
-        signal::{Signal, kill},
-    },
-    unistd::Pid,
+    sys::memfd::{MFdFlags, memfd_create},
+    unistd::{Pid, getsid},
 };
 use tokio::{
     net::unix::pipe,
     process::Command,
     select,
-    sync::mpsc::UnboundedReceiver,
     time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use self::metrics::Metrics;
+pub(super) use self::exit::{OTHER_FAILURE, USAGE};
+use self::{
+    exit::{LOST, NOT_AVAILABLE, UNREACHABLE, code_of, is_interrupted},
+    metrics::Metrics,
+    signals::{Received, Signals},
+    standby::{EXIT_TIMEOUT, LastError, Standby},
+};
 use super::{
     block_on,
     config::{duration, ttl},
@@ -45,25 +51,16 @@ use super::{
     store::Store,
 };
 use crate::{
-    LeaderElector, Leadership, LockError, LockService, StreamName, Ttl,
+    LeaderElector, Leadership, StreamName, Ttl,
+    backoff::backoff,
+    emit::{emit, flush},
     lock::{Clock, Moment, SystemClock, chain},
     pages::Address,
 };
 
-/// Exit codes, as in sysexits.h where it has a similar one.
-pub(super) const USAGE: u8 = 64;
-const UNREACHABLE: u8 = 69;
-pub(super) const OTHER_FAILURE: u8 = 71;
-const NOT_AVAILABLE: u8 = 75;
-const LOST: u8 = 76;
-
-/// With `--restart`, the pause before the next try. It doubles each time, up to `PAUSE_MAX`. If the command has run for longer than
-/// `PAUSE_MAX`, it starts again at `PAUSE`.
-const PAUSE: Duration = Duration::from_secs(1);
+/// With `--restart`, the bounds of the backoff before the next try. It starts over if the command has run for longer than `PAUSE_MAX`.
+const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-
-/// After a signal, exit without waiting longer than this for the reply to a release.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run a command only while this instance is the leader.
 ///
@@ -85,9 +82,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How the command is stopped:
 ///
 ///   - If you send SIGTERM to this process, the command gets it too. The lock stays
-///     held until the command has ended. Other signals are passed on as well.
-///   - If the lock cannot be renewed in time, the command gets SIGTERM. If it still
-///     runs after the grace period, it is killed.
+///     held until all its processes have ended. Other signals are passed on as well.
+///   - If the lock cannot be renewed in time, all its processes get SIGTERM. Those
+///     that still run after the grace period are killed.
 ///   - If the command ends and leaves processes behind, they are stopped too.
 ///
 /// The command gets these environment variables:
@@ -115,6 +112,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// watch on leases.coordination.k8s.io.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Args {
     /// The stream: a name that you choose for the work that only one instance may do at a time.
     #[arg(value_name = "STREAM")]
@@ -133,7 +131,11 @@ pub(super) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     grace_period: Option<Duration>,
 
-    /// Give up if the lock is not available within this time. Default: wait forever.
+    /// Send signals to the whole process group of the command. Use this for a script that traps signals, but does not pass them on.
+    #[arg(long)]
+    signal_group: bool,
+
+    /// Give up if the lock is not available within this time. With 0s, try once. Default: wait forever.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     wait: Option<Duration>,
 
@@ -145,7 +147,8 @@ pub(super) struct Args {
     #[arg(long, short = 'E', value_name = "CODE", default_value_t = NOT_AVAILABLE)]
     conflict_exit_code: u8,
 
-    /// Do not exit after the command has ended or leadership was lost. Wait for the lock again, and run the command again.
+    /// Do not exit after the command has ended or leadership was lost. Wait for the lock again, and run the command again. Also
+    /// keep trying while the store refuses access.
     #[arg(long)]
     restart: bool,
 
@@ -153,6 +156,11 @@ pub(super) struct Args {
     /// run the same cron job again.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s")]
     min_hold: Duration,
+
+    /// Let a standby take over as soon as this instance has crashed, without waiting for the TTL. Use it only if all work ends with the
+    /// command. Works with --store local, and in a Pod if the chart has operator.crashTakeover. Has no effect with --min-hold.
+    #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]
+    crash_takeover: bool,
 
     /// Serve /metrics, /healthz and /readyz at this address, such as :8080. By default, they are not served.
     #[arg(long, env = "LEASEWARDEN_METRICS_BIND_ADDRESS", value_name = "ADDRESS")]
@@ -184,30 +192,54 @@ fn start(args: Args) -> Result<u8, Box<dyn Error>> {
         ));
         return Ok(USAGE);
     }
+    let signals = Signals::listen()?;
     if let Err(error) = args.log.start() {
         note(error);
         return Ok(USAGE);
     }
-    processes::adopt_orphans()?;
-    block_on(lead(args, grace_period))
+    block_on(async {
+        let code = lead(args, grace_period, signals).await;
+        flush().await;
+        code
+    })
 }
 
-async fn lead(args: Args, grace_period: Duration) -> Result<u8, Box<dyn Error>> {
-    let mut signals = processes::signals()?;
-    let locks = match args.store.connect().await {
+async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
+    processes::adopt_orphans()?;
+    let connected = select! {
+        connected = args.store.connect() => connected,
+        // A credential plugin may wait for a login.
+        signal = signals.next_end() => return Ok(signal.exit_code()),
+    };
+    let locks = match connected {
         Ok(locks) => locks,
         Err(error) => {
             note(chain(&*error));
             return Ok(UNREACHABLE);
         }
     };
+    super::values::warn_of_typo("stream name", args.stream.as_str());
     let mut elector = LeaderElector::new(locks.clone())
         .ttl(args.ttl)
+        .grace_period(grace_period)
+        .crash_takeover(args.crash_takeover)
         .min_hold(args.min_hold);
+    if args.crash_takeover && !args.min_hold.is_zero() {
+        emit(|| {
+            tracing::warn!(
+                "--crash-takeover has no effect, because --min-hold keeps the lock after this process has ended"
+            );
+        });
+    }
+    let (metrics, last_error) = (Metrics::default(), LastError::default());
+    elector = elector.on_event({
+        let (metrics, last_error) = (metrics.clone(), last_error.clone());
+        move |event| {
+            metrics.count(event);
+            last_error.record(event);
+        }
+    });
     if let Some(address) = &args.metrics_bind_address {
-        let metrics = Metrics::default();
-        let counter = metrics.clone();
-        elector = elector.on_event(move |event| counter.count(event));
         metrics.serve(address, &args.stream).await?;
     }
     let mut wait = args.wait;
@@ -216,28 +248,23 @@ async fn lead(args: Args, grace_period: Duration) -> Result<u8, Box<dyn Error>> 
         // If the API server does not answer.
         wait = Some(args.ttl.as_duration());
     }
-    let mut pause = PAUSE;
+    let standby = Standby {
+        elector,
+        last_error,
+        locks,
+        stream: args.stream.clone(),
+        wait,
+        retries_refusals: args.restart,
+        conflict_exit_code: args.conflict_exit_code,
+    };
+    let mut restarts = 0;
     loop {
-        let leadership = match wait_to_lead(&elector, &args.stream, wait, &mut signals).await {
-            Wait::Leads(leadership) => leadership,
-            Wait::Signal(signal) => return Ok(code_of(signal)),
-            Wait::Refused(LockError::Held { holder, .. }) => {
-                note(format!(
-                    "did not run the command: {} is held by {holder}",
-                    args.stream
-                ));
-                return Ok(args.conflict_exit_code);
-            }
-            Wait::Refused(error) => {
-                note(format!("cannot lead {}: {error}", args.stream));
-                return Ok(UNREACHABLE);
-            }
-            Wait::TimedOut => {
-                return Ok(why_not_available(&args.stream, args.conflict_exit_code, &locks).await);
-            }
+        let leadership = match standby.lead(&mut signals).await {
+            Ok(leadership) => leadership,
+            Err(code) => return Ok(code),
         };
         let begun = Instant::now();
-        let (code, mut stop) = run_command(&args.command, grace_period, &leadership, &mut signals).await?;
+        let (code, mut stop) = run_command(&args, grace_period, &leadership, &mut signals).await?;
         // Without a reply, the lock expires by itself.
         let patience = if code == LOST {
             EXIT_TIMEOUT
@@ -247,7 +274,7 @@ async fn lead(args: Args, grace_period: Duration) -> Result<u8, Box<dyn Error>> 
         select! {
             _ = timeout(patience, leadership.release()) => {}
             () = async {
-                next_end(&mut signals).await;
+                signals.next_end().await;
                 stop = true;
                 sleep(EXIT_TIMEOUT).await;
             } => {}
@@ -255,94 +282,28 @@ async fn lead(args: Args, grace_period: Duration) -> Result<u8, Box<dyn Error>> 
         if !args.restart || stop {
             return Ok(code);
         }
-        if begun.elapsed() > PAUSE_MAX {
-            pause = PAUSE;
-        }
-        note(format!(
-            "the command has ended with exit code {code}. Trying to lead {} again in {pause:?}",
-            args.stream
-        ));
+        restarts = if begun.elapsed() > PAUSE_MAX {
+            1
+        } else {
+            restarts + 1
+        };
+        let (stream, pause) = (args.stream.clone(), backoff(PAUSE, PAUSE_MAX, restarts));
+        emit(move || {
+            tracing::warn!(%stream, "the command has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}");
+        });
         select! {
             () = sleep(pause) => {}
-            signal = next_end(&mut signals) => return Ok(code_of(signal)),
-        }
-        pause = (pause * 2).min(PAUSE_MAX);
-    }
-}
-
-/// How the waiting for the lock ended.
-enum Wait {
-    Leads(Leadership),
-    Refused(LockError),
-    TimedOut,
-    Signal(Signal),
-}
-
-async fn wait_to_lead(
-    elector: &LeaderElector,
-    stream: &StreamName,
-    wait: Option<Duration>,
-    signals: &mut UnboundedReceiver<Signal>,
-) -> Wait {
-    let mut why = Wait::TimedOut;
-    let stopped = tokio::sync::Notify::new();
-    let stop = async {
-        select! {
-            signal = next_end(signals) => why = Wait::Signal(signal),
-            () = sleep(wait.unwrap_or(Duration::MAX)) => {}
-        }
-        stopped.notify_one();
-    };
-    let leadership = select! {
-        leadership = elector.lead_unless(stream, stop) => leadership,
-        () = async {
-            stopped.notified().await;
-            sleep(EXIT_TIMEOUT).await;
-        } => None,
-    };
-    match leadership {
-        Some(Ok(leadership)) => Wait::Leads(leadership),
-        Some(Err(error)) => Wait::Refused(error),
-        None => why,
-    }
-}
-
-/// Says why the lock was not available in time, and returns the exit code.
-async fn why_not_available(stream: &StreamName, conflict_exit_code: u8, locks: &impl LockService) -> u8 {
-    match timeout(EXIT_TIMEOUT, locks.record(stream)).await {
-        Ok(Ok(Some(record))) => {
-            note(format!(
-                "gave up waiting: {stream} is still held by {}",
-                record.holder
-            ));
-            conflict_exit_code
-        }
-        Ok(Ok(None)) => {
-            note(format!(
-                "cannot lead {stream}: nobody holds its lock, but this instance could not acquire it in time. On Kubernetes, \
-                 `leasewarden doctor` looks for the reason"
-            ));
-            UNREACHABLE
-        }
-        Ok(Err(error)) => {
-            note(format!("cannot lead {stream}: {error}"));
-            UNREACHABLE
-        }
-        Err(_) => {
-            note(format!(
-                "cannot lead {stream}: the API server or other store does not respond"
-            ));
-            UNREACHABLE
+            signal = signals.next_end() => return Ok(signal.exit_code()),
         }
     }
 }
 
 /// Runs the command until it and everything that it started have ended. Returns its exit code, and whether somebody asked us to end.
 async fn run_command(
-    command: &[OsString],
+    args: &Args,
     grace_period: Duration,
     leadership: &Leadership,
-    signals: &mut UnboundedReceiver<Signal>,
+    signals: &mut Signals,
 ) -> Result<(u8, bool), Box<dyn Error>> {
     let (tell, told) = pipe::pipe()?;
     let told = told.into_blocking_fd()?;
@@ -351,13 +312,17 @@ async fn run_command(
     let mut valid_until = leadership.renewed(None).await;
     tell.writable().await?;
     tell_expiry(valid_until, &tell, &expires);
-    let mut supervisor = Command::new("/proc/self/exe")
+    let mut supervisor = Command::new("/proc/self/exe");
+    super::inherit::export(&args.store, supervisor.as_std_mut());
+    let mut supervisor = supervisor
         .arg0("leasewarden")
         .arg("supervise")
         .arg(format!("--lock={}", told.as_raw_fd()))
         .arg(format!("--grace-period={}ms", grace_period.as_millis()))
+        .args(args.signal_group.then_some("--signal-group"))
+        .args(args.log.arguments())
         .arg("--")
-        .args(command)
+        .args(&args.command)
         .env("LEASEWARDEN_STREAM", leadership.stream().as_str())
         .env("LEASEWARDEN_HOLDER", leadership.instance())
         .env(
@@ -394,11 +359,10 @@ async fn run_command(
                 terminal::reclaim();
                 return Ok((LOST, stop));
             }
-            Some(signal) = signals.recv() => {
-                // SIGHUP may only ask the command to read its configuration again.
-                stop |= ends_us(signal) && signal != Signal::SIGHUP;
+            signal = signals.next() => {
+                stop |= signal.requests_stop();
                 if let Some(pid) = pid {
-                    let _ = kill(pid, signal);
+                    pass_on(signal, pid);
                 }
             }
         }
@@ -409,13 +373,27 @@ async fn run_command(
     }
     terminal::reclaim();
     let code = status.code().and_then(|code| u8::try_from(code).ok());
-    let code =
-        code.unwrap_or_else(|| 128 + u8::try_from(status.signal().unwrap_or_default()).unwrap_or_default());
-    // On a terminal, Ctrl-C reaches only the command.
-    let interrupted = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT]
-        .map(code_of)
-        .contains(&code);
-    Ok((code, stop || interrupted))
+    let code = code.or(status.signal().map(code_of)).unwrap_or(OTHER_FAILURE);
+    Ok((code, stop || is_interrupted(code)))
+}
+
+fn pass_on(signal: Received, supervisor: Pid) {
+    if signal.sender == Some(supervisor) {
+        // The command was suspended, and the shell notices that only if we are too.
+        return signal.suspend_us();
+    }
+    let mut targets = Vec::new();
+    if signal.is_from_terminal() {
+        // In a pipeline, the command is not in the foreground. Without us, Ctrl-C would reach its children too.
+        targets = processes::descendants();
+        targets.retain(|process| process.pid != supervisor && Ok(process.session) == getsid(None));
+    }
+    if targets.is_empty() {
+        signal.send(supervisor, false);
+    }
+    for process in targets {
+        signal.send(process.pid, false);
+    }
 }
 
 /// Tells the supervisor and the command until when the lock is valid.
@@ -426,25 +404,4 @@ fn tell_expiry(valid_until: Moment, supervisor: &pipe::Sender, file: &File) {
     if let Ok(expiry) = expiry.duration_since(SystemTime::UNIX_EPOCH) {
         let _ = file.write_all_at(format!("{}\n", expiry.as_secs()).as_bytes(), 0);
     }
-}
-
-/// Waits for a signal that asks us to end.
-async fn next_end(signals: &mut UnboundedReceiver<Signal>) -> Signal {
-    loop {
-        match signals.recv().await {
-            Some(signal) if ends_us(signal) => return signal,
-            Some(_) => {}
-            None => std::future::pending().await,
-        }
-    }
-}
-
-/// Whether a signal ends a process that does not handle it. The command gets all signals, but only these also end `--restart`.
-fn ends_us(signal: Signal) -> bool {
-    use Signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
-    matches!(signal, SIGHUP | SIGINT | SIGQUIT | SIGTERM)
-}
-
-fn code_of(signal: Signal) -> u8 {
-    128 + u8::try_from(signal as i32).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Processes and signals, for both processes of `leasewarden run`.
+//! The processes of the command, for both processes of `leasewarden run`.
 
 use std::{collections::HashMap, fs, io, time::Duration};
 
@@ -6,95 +6,88 @@ use nix::{
     errno::Errno,
     sys::{
         prctl::set_child_subreaper,
-        signal::{SigSet, Signal, kill},
+        signal::{Signal, kill},
         wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid},
     },
     unistd::Pid,
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::mpsc::{UnboundedReceiver, unbounded_channel},
     time::sleep,
 };
 
 use crate::{cli::print::note, emit::emit};
 
-/// The signals that the command gets.
-const PASSED_ON: [Signal; 7] = [
-    Signal::SIGHUP,
-    Signal::SIGINT,
-    Signal::SIGQUIT,
-    Signal::SIGTERM,
-    Signal::SIGUSR1,
-    Signal::SIGUSR2,
-    Signal::SIGCONT,
-];
-
-/// Prepares this process to look after a command. Call it before any thread starts.
+/// Prepares this process to look after a command.
 ///
 /// From then on, processes whose parent has ended become our children, so none can escape.
 pub(super) fn adopt_orphans() -> io::Result<()> {
     set_child_subreaper(true)?;
-    // This process may use the terminal while the command is in the foreground.
-    SigSet::from(Signal::SIGTTOU).thread_block()?;
-    Ok(())
+    // If our parent ignores SIGCHLD, so do we. Then nobody could wait for a child.
+    signal(SignalKind::child()).map(drop)
 }
 
-/// Receives the signals that the command gets. Those that were ignored when we started stay ignored, as `nohup` wants it.
-pub(super) fn signals() -> io::Result<UnboundedReceiver<Signal>> {
-    let ignored = fs::read_to_string("/proc/self/status")?
-        .lines()
-        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok())
-        .unwrap_or_default();
-    // If our parent ignores SIGCHLD, so do we. Then nobody could wait for a child.
-    let _ = signal(SignalKind::child())?;
-    let (sender, receiver) = unbounded_channel();
-    for passed_on in PASSED_ON {
-        let number = passed_on as i32;
-        if ignored >> (number - 1) & 1 == 1 {
-            continue;
-        }
-        let mut signals = signal(SignalKind::from_raw(number))?;
-        let sender = sender.clone();
-        tokio::spawn(
-            async move { while signals.recv().await.is_some() && sender.send(passed_on).is_ok() {} },
-        );
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Process {
+    pub(super) pid: Pid,
+    pub(super) parent: Pid,
+    pub(super) group: Pid,
+    pub(super) session: Pid,
+    is_stopped: bool,
+}
+
+impl Process {
+    /// Parses /proc/PID/stat.
+    fn parse(pid: i32, stat: &[u8]) -> Option<Self> {
+        // The second field is the name, which may have any character.
+        let name_end = stat.iter().rposition(|&byte| byte == b')')?;
+        let mut fields = std::str::from_utf8(&stat[name_end + 1..])
+            .ok()?
+            .split_whitespace();
+        let is_stopped = fields.next()? == "T";
+        let mut id = || fields.next()?.parse().ok().map(Pid::from_raw);
+        Some(Self {
+            pid: Pid::from_raw(pid),
+            parent: id()?,
+            group: id()?,
+            session: id()?,
+            is_stopped,
+        })
     }
-    Ok(receiver)
 }
 
 /// All processes that descend from this one.
-fn descendants() -> Vec<Pid> {
-    let mut children = HashMap::<i32, Vec<i32>>::new();
+pub(super) fn descendants() -> Vec<Process> {
+    let mut children = HashMap::<Pid, Vec<Process>>::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        let stat = pid.and_then(|_| fs::read(entry.path().join("stat")).ok());
-        if let (Some(pid), Some(parent)) = (pid, stat.and_then(|stat| parent(&stat))) {
-            children.entry(parent).or_default().push(pid);
+        if let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok())
+            && let Ok(stat) = fs::read(entry.path().join("stat"))
+            && let Some(process) = Process::parse(pid, &stat)
+        {
+            children.entry(process.parent).or_default().push(process);
         }
     }
-    let mut found = children.remove(&Pid::this().as_raw()).unwrap_or_default();
+    let mut found = children.remove(&Pid::this()).unwrap_or_default();
     let mut next = 0;
-    while let Some(pid) = found.get(next) {
-        let more = children.remove(pid);
+    while let Some(process) = found.get(next) {
+        let more = children.remove(&process.pid);
         found.extend(more.into_iter().flatten());
         next += 1;
     }
-    found.into_iter().map(Pid::from_raw).collect()
-}
-
-/// The parent of a process, from /proc/PID/stat.
-fn parent(stat: &[u8]) -> Option<i32> {
-    // The second field is the name, which may have any character.
-    let name_end = stat.iter().rposition(|&byte| byte == b')')?;
-    let rest = std::str::from_utf8(&stat[name_end + 1..]).ok()?;
-    rest.split_whitespace().nth(1)?.parse().ok()
+    found
 }
 
 /// Sends a signal to everything that descends from this process.
 pub(super) fn signal_all(signal: Signal) {
-    for pid in descendants() {
-        let _ = kill(pid, signal);
+    for process in descendants() {
+        let _ = kill(process.pid, signal);
+    }
+}
+
+/// Continues the descendants that are stopped, because until then they handle no signal.
+pub(super) fn continue_stopped() {
+    for process in descendants().iter().filter(|process| process.is_stopped) {
+        let _ = kill(process.pid, Signal::SIGCONT);
     }
 }
 
@@ -145,6 +138,7 @@ mod tests {
 
     #[test]
     fn a_name_with_parentheses_and_spaces_does_not_hide_a_process() {
+        let parent = |stat: &[u8]| Process::parse(42, stat).map(|process| process.parent.as_raw());
         assert_eq!(parent(b"42 (a) S 1 (b) S 7 42 42 0"), Some(7));
         assert_eq!(parent(b""), None);
     }

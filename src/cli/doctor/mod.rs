@@ -1,48 +1,54 @@
 //! `leasewarden doctor`: finds what would keep locks from working.
 
-use std::{
-    error::Error,
-    io::{self, Write},
-    time::{Duration, Instant},
-};
+mod crash_takeover;
+mod permissions;
+mod records;
+mod timing;
 
-use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::{
-    admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration},
-    authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec},
-};
+use std::{error::Error, time::Duration};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::{
-    Api, Client, ResourceExt,
-    api::{ListParams, ObjectList, PostParams},
+    Client, ResourceExt,
+    api::{ListParams, ObjectList},
 };
 
-use super::{
-    config::{Locks, ttl},
-    print::printable,
-    streams::{Streams, explain},
+use self::{
+    permissions::Permissions,
+    timing::{clock_difference, long_hold},
 };
-use crate::{StreamName, Ttl, cluster, crd::ChangeStreamLeader, operator::ObservedLease};
+use super::{config::ttl, print::step, store::Store};
+use crate::{
+    StreamName, Ttl, cluster,
+    crd::ChangeStreamLeader,
+    lease::wire::LABEL_SELECTOR,
+    stores::Finding::{self, Fine, Fix, Hint},
+    streams::{Leases, explain, observed::ObservedLease},
+};
 
 /// The Lease of the operator's replicas.
 const OPERATOR: &str = "leasewarden-operator";
 /// The oldest Kubernetes 1.x that the operator works with.
 const OPERATOR_MINOR: u32 = 32;
-/// A TTL should allow for this many slow replies in a row.
-const REPLIES: u32 = 10;
 
-/// Check your cluster, and say what to do about each problem.
+/// Check your cluster or other store, and say what to do about each problem.
 ///
 ///   leasewarden doctor
 ///
 /// To check the permissions of your program, name its service account:
 ///
-///   leasewarden doctor --as system:serviceaccount:shop:orders
+///   leasewarden doctor -n shop --as system:serviceaccount:shop:orders
 ///
 /// This checks the connection, the clocks, how quickly the API server responds, the
-/// permissions that your program needs, the operator, and webhooks that can delay
-/// or reject a renewal. It changes nothing. `leasewarden selftest` tries a real
-/// lock.
+/// namespace, the permissions that your program needs, TTLs of more than a day,
+/// the operator, and webhooks that can delay or reject a renewal. It changes
+/// nothing. `leasewarden selftest` tries a real lock.
+///
+/// With --store, it checks the settings that matter in that store, such as
+/// eviction, persistence and rights.
 ///
 /// Each line begins with one of these words:
 ///
@@ -54,7 +60,7 @@ const REPLIES: u32 = 10;
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(super) struct Args {
-    /// Check the permissions for this stream only. Use this if your Role lists Leases in resourceNames.
+    /// Check only this stream. Default: all streams, or the Leases that your Role lists in resourceNames.
     #[arg(value_name = "STREAM")]
     stream: Option<StreamName>,
 
@@ -67,25 +73,11 @@ pub(super) struct Args {
     ttl: Ttl,
 
     #[command(flatten)]
-    locks: Locks,
+    store: Store,
 }
-
-enum Finding {
-    Fine(String),
-    Hint(String),
-    Fix(String),
-}
-
-use Finding::{Fine, Fix, Hint};
 
 /// Returns whether there is nothing to fix.
 pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let (mut config, prefix) = args.locks.config().await?;
-    let streams = Streams::new(config.clone(), prefix.as_deref())?;
-    let lease = args.stream.map(|stream| streams.lease_name(&stream));
-    if args.user.is_some() {
-        config.auth_info.impersonate = args.user;
-    }
     let mut is_fine = true;
     let mut report = |findings: Vec<Finding>| {
         findings.into_iter().try_for_each(|finding| {
@@ -97,9 +89,22 @@ pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                     ("fix", text)
                 }
             };
-            writeln!(io::stdout(), "{word:<6}{}", printable(&text))
+            step(&format!("{word:<6}{text}"))
         })
     };
+    if let Some(store) = args.store.outside_kubernetes()? {
+        if args.user.is_some() {
+            return Err("--as is only for kubernetes. Put the user into the URL of --store".into());
+        }
+        report(records::check(&*store, args.stream.as_ref(), args.ttl).await)?;
+        return Ok(is_fine);
+    }
+    let (mut config, prefix) = args.store.locks.config().await?;
+    let streams = Leases::new(config.clone(), prefix.as_deref())?;
+    let lease = args.stream.map(|stream| streams.lease_name(&stream));
+    if args.user.is_some() {
+        config.auth_info.impersonate = args.user;
+    }
     match streams.client.apiserver_version().await {
         Ok(version) => report(vec![server(
             &config.cluster_url,
@@ -117,7 +122,20 @@ pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         }
     }
     report(vec![clock(streams.now()), latency(&streams, args.ttl).await])?;
-    report(permissions(cluster::client(&config)?, &streams.namespace, lease).await)?;
+    let permissions = Permissions {
+        user: cluster::client(&config)?,
+        streams: &streams,
+    };
+    if let Some(problem) = permissions.namespace_problem().await {
+        report(vec![Fix(problem)])?;
+        return Ok(false);
+    }
+    let names = match lease {
+        Some(name) => vec![name],
+        None => permissions.named_leases().await,
+    };
+    report(permissions.check(&names).await)?;
+    report(locks(&streams, &names).await)?;
     report(operator(&streams).await)?;
     report(webhooks(&streams.client, args.ttl).await)?;
     Ok(is_fine)
@@ -137,91 +155,61 @@ fn server(url: &http::Uri, version: &str, minor: &str) -> Finding {
 
 fn clock(server: Timestamp) -> Finding {
     // The server's time is rounded down to a second.
-    let ahead = Timestamp::now().duration_since(server) - SignedDuration::from_millis(500);
-    let difference = ahead.unsigned_abs();
-    if difference < Duration::from_secs(5) {
+    let Some(difference) = clock_difference(server.checked_add(Duration::from_millis(500)).unwrap_or(server))
+    else {
         return Fine("the clock of this machine agrees with that of the API server".to_owned());
-    }
-    let way = if ahead.is_positive() { "ahead of" } else { "behind" };
+    };
     Hint(format!(
-        "the clock of this machine is {difference:.0?} {way} that of the API server. Locks stay safe, but a program that starts here may \
+        "the clock of this machine is {difference} that of the API server. Locks stay safe, but a program that starts here may \
          wait for a whole TTL before it takes over from a crashed leader. Synchronize the clock, for example with chrony"
     ))
 }
 
-async fn latency(streams: &Streams, ttl: Ttl) -> Finding {
-    let mut slowest = Duration::ZERO;
-    for _ in 0..5 {
-        let begun = Instant::now();
-        // Any answer will do, even that there is no such Lease.
-        let _ = streams.api::<ObservedLease>(false).get_opt(OPERATOR).await;
-        slowest = slowest.max(begun.elapsed());
-    }
-    let needed = slowest * REPLIES;
-    if needed <= ttl.as_duration() {
-        return Fine(format!(
-            "the API server responds within {slowest:.0?}, which is fast enough for a TTL of {ttl}"
-        ));
-    }
-    Fix(format!(
-        "the API server took {slowest:.1?} to respond. Leaders with a TTL of {ttl} may lose their locks. Use a TTL of at least {}s",
-        needed.as_secs() + 1
-    ))
+async fn latency(streams: &Leases, ttl: Ttl) -> Finding {
+    let request = async || match streams.api::<ObservedLease>(false).get_opt(OPERATOR).await {
+        Ok(_) => Ok(()),
+        // Programs need no permission for this Lease.
+        Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
+        Err(error) => Err(format!("{}. Does `kubectl get leases` work?", explain(error))),
+    };
+    timing::latency("the API server", ttl, request).await
 }
 
-async fn permissions(client: Client, namespace: &str, lease: Option<String>) -> Vec<Finding> {
-    let reviews = Api::<SelfSubjectAccessReview>::all(client);
-    let mut missing = Vec::new();
-    for verb in ["get", "create", "update", "list", "watch"] {
-        // A Role cannot limit these verbs to a name.
-        let name = lease.clone().filter(|_| ["get", "update"].contains(&verb));
-        let attributes = ResourceAttributes {
-            group: Some("coordination.k8s.io".to_owned()),
-            resource: Some("leases".to_owned()),
-            namespace: Some(namespace.to_owned()),
-            verb: Some(verb.to_owned()),
-            name,
-            ..ResourceAttributes::default()
-        };
-        let spec = SelfSubjectAccessReviewSpec {
-            resource_attributes: Some(attributes),
-            ..SelfSubjectAccessReviewSpec::default()
-        };
-        let review = SelfSubjectAccessReview {
-            spec,
-            ..SelfSubjectAccessReview::default()
-        };
-        match reviews.create(&PostParams::default(), &review).await {
-            Ok(review) if review.status.as_ref().is_some_and(|status| status.allowed) => {}
-            Ok(_) => missing.push(verb),
-            Err(error) => return vec![Hint(format!("cannot check the permissions: {}", explain(error)))],
-        }
+/// Finds locks that would block their streams for days if their holders have crashed.
+async fn locks(streams: &Leases, names: &[String]) -> Vec<Finding> {
+    let api = streams.api::<ObservedLease>(false);
+    let leases = if names.is_empty() {
+        api.list(&ListParams::default().labels(LABEL_SELECTOR))
+            .await
+            .map(|list| list.items)
+    } else {
+        stream::iter(names)
+            .map(Ok)
+            .try_filter_map(|name| api.get_opt(name))
+            .try_collect()
+            .await
+    };
+    match leases {
+        Ok(leases) => leases
+            .iter()
+            .filter_map(|lease| stuck(lease, streams.now()))
+            .chain(crash_takeover::check(streams, &leases).await)
+            .collect(),
+        Err(error) => vec![Hint(format!("cannot check the locks: {}", explain(error)))],
     }
-    let text = format!(
-        "{} leases.coordination.k8s.io in namespace {namespace}",
-        missing.join(", ")
-    );
-    if missing.is_empty() {
-        return vec![Fine(format!(
-            "all permissions on leases.coordination.k8s.io in namespace {namespace}"
-        ))];
-    }
-    if !missing
-        .iter()
-        .any(|verb| ["get", "create", "update"].contains(verb))
-    {
-        return vec![Hint(format!(
-            "missing permission: {text}. Without it, each standby sends a request every second"
-        ))];
-    }
-    vec![Fix(format!(
-        "missing permission: {text}. Create a Role: kubectl create role leasewarden -n {namespace} \
-         --verb=get,list,watch,create,update --resource=leases.coordination.k8s.io. Then bind it to your program's service account: \
-         kubectl create rolebinding leasewarden -n {namespace} --role=leasewarden --serviceaccount={namespace}:NAME"
-    ))]
 }
 
-async fn operator(streams: &Streams) -> Vec<Finding> {
+fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
+    let holder = &lease.leadership.as_ref()?.holder_identity;
+    let left = lease.blocked_until?.duration_since(now).unsigned_abs();
+    let (name, namespace) = (lease.name_any(), lease.namespace()?);
+    let remedy = format!("run `kubectl delete lease {name} -n {namespace}`, and restart the standbys");
+    lease
+        .is_blocked(now)
+        .then(|| long_hold(holder, &format!("the Lease {name}"), left, &remedy))
+}
+
+async fn operator(streams: &Leases) -> Vec<Finding> {
     let objects = streams
         .api::<ChangeStreamLeader>(false)
         .list(&ListParams::default().limit(1))

@@ -1,0 +1,257 @@
+//! Reads the streams of a cluster from their Leases, so it works without the operator. If there is one, its `ChangeStreamLeader` objects
+//! add the past leaders.
+
+use std::{
+    collections::{HashMap, HashSet},
+    error::Error,
+    fmt::Debug,
+    sync::Arc,
+};
+
+use futures_util::{StreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::{
+    NamespaceResourceScope,
+    api::core::v1::{Namespace, Pod},
+};
+use kube::{Api, Client, Resource, ResourceExt, api::ListParams};
+use serde::de::DeserializeOwned;
+
+use super::{
+    observed::ObservedLease,
+    requests::Requests,
+    row::{LeaseDetails, Row, Selection, blank_object},
+    status::lease_name_of,
+};
+use crate::{
+    LockError, StreamName,
+    crd::ChangeStreamLeader,
+    lease::{ConnectError, Prefix, is_namespace, prefixed_lease_name, wire::LABEL_SELECTOR},
+    lock::chain,
+};
+
+/// How many objects a page has.
+const PAGE: u32 = 250;
+/// How many Pods to read at the same time.
+const PODS: usize = 16;
+
+/// The node of each Pod, by the Pod's namespace and name.
+pub(crate) type Nodes<'a> = HashMap<(&'a str, &'a str), Option<String>>;
+
+/// The streams of a cluster.
+pub(crate) struct Leases {
+    pub(crate) client: Client,
+    pub(crate) namespace: String,
+    prefix: Option<Prefix>,
+    requests: Arc<Requests>,
+}
+
+impl Leases {
+    pub(crate) fn new(config: kube::Config, prefix: Option<&str>) -> Result<Self, Box<dyn Error>> {
+        let namespace = config.default_namespace.clone();
+        if !is_namespace(&namespace) {
+            return Err(ConnectError::Namespace(namespace).into());
+        }
+        let requests = Arc::<Requests>::default();
+        Ok(Self {
+            client: requests.client(config)?,
+            namespace,
+            prefix: prefix.map(Prefix::new).transpose()?,
+            requests,
+        })
+    }
+
+    /// The time of the API server. The clock of this machine may be wrong.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.requests.now()
+    }
+
+    pub(crate) fn lease_name(&self, stream: &StreamName) -> String {
+        prefixed_lease_name(self.prefix.as_ref(), stream)
+    }
+
+    /// The objects of this namespace, or of all.
+    pub(crate) fn api<K>(&self, everywhere: bool) -> Api<K>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    {
+        if everywhere {
+            Api::all(self.client.clone())
+        } else {
+            Api::namespaced(self.client.clone(), &self.namespace)
+        }
+    }
+
+    /// Why the namespace cannot have locks. `None` if it can, or if this user cannot read it.
+    pub(crate) async fn namespace_problem(&self) -> Option<String> {
+        let name = &self.namespace;
+        match Api::<Namespace>::all(self.client.clone())
+            .get_opt(name)
+            .await
+            .ok()?
+        {
+            None => Some(format!(
+                "there is no namespace {name}. Choose another one with --namespace"
+            )),
+            Some(found) => found
+                .metadata
+                .deletion_timestamp
+                .map(|_| format!("namespace {name} is being deleted. Choose another one with --namespace")),
+        }
+    }
+
+    pub(super) async fn get(&self, stream: &StreamName) -> Result<Row, LockError> {
+        let name = self.lease_name(stream);
+        let lease = self.api(false).get_opt(&name).await.map_err(explain)?;
+        let object = blank_object(stream.as_str(), &self.namespace, &name);
+        Ok(Row::of_lease(LeaseDetails::new(
+            object,
+            lease.map(Arc::new),
+            self.now(),
+        )))
+    }
+
+    /// Fails if nobody has ever asked for the lock of this stream.
+    pub(crate) async fn require(&self, row: &Row) -> Result<(), LockError> {
+        if row.exists() {
+            return Ok(());
+        }
+        let problem = self.namespace_problem().await.unwrap_or_else(|| {
+            format!(
+                "there is no stream {:?} in namespace {}. `leasewarden status -A` lists all streams. If your programs set a name prefix, \
+                 add --name-prefix",
+                row.stream, self.namespace
+            )
+        });
+        Err(LockError::ActionRequired(problem))
+    }
+
+    pub(super) async fn list(&self, selection: &Selection) -> Result<Vec<Row>, LockError> {
+        if let Some(stream) = &selection.stream {
+            return Ok(vec![self.get(stream).await?]);
+        }
+        let (mut rows, mut now) = (Vec::new(), None);
+        let add = |lease| {
+            // All pages show the moment of the first one. By a later time, locks would only seem to have expired.
+            let now = *now.get_or_insert_with(|| self.now());
+            rows.extend(self.details(Arc::new(lease), now).map(Row::of_lease));
+        };
+        for_each(
+            self.api(selection.all_namespaces),
+            self.list_params(selection),
+            add,
+        )
+        .await
+        .map_err(explain)?;
+        rows.sort_by(|a, b| (a.namespace(), &a.stream).cmp(&(b.namespace(), &b.stream)));
+        Ok(rows)
+    }
+
+    pub(super) fn list_params(&self, selection: &Selection) -> ListParams {
+        let params = ListParams::default();
+        match (&selection.stream, &selection.labels) {
+            (Some(stream), _) => params.fields(&format!("metadata.name={}", self.lease_name(stream))),
+            (None, Some(labels)) => params.labels(&format!("{LABEL_SELECTOR},{labels}")),
+            (None, None) => params.labels(LABEL_SELECTOR),
+        }
+    }
+
+    /// `None` if the Lease is not for users, or has another name prefix than the chosen one.
+    pub(super) fn details(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<LeaseDetails> {
+        let name = lease.name_any();
+        let is_chosen = self.prefix.is_none()
+            || StreamName::new(lease.stream()).is_ok_and(|stream| self.lease_name(&stream) == name);
+        let object = blank_object(lease.stream(), &lease.namespace()?, &name);
+        (is_chosen && !lease.is_hidden).then(|| LeaseDetails::new(object, Some(lease), now))
+    }
+
+    /// Adds the past leaders that the operator has recorded. After an error, the rows are still right.
+    pub(crate) async fn add_history(&self, everywhere: bool, rows: &mut [Row]) -> Result<(), String> {
+        let mut params = ListParams::default();
+        if let [row] = &*rows {
+            let name = row
+                .stream
+                .replace('\\', r"\\")
+                .replace(',', r"\,")
+                .replace('=', r"\=");
+            params = params.fields(&format!("spec.streamName={name}"));
+        }
+        let key = |row: &Row| {
+            Some((
+                row.namespace().map(str::to_owned),
+                row.details.as_ref()?.lease_name(),
+            ))
+        };
+        let mut rows: HashMap<_, _> = rows.iter_mut().filter_map(|row| Some((key(row)?, row))).collect();
+        let add = |object: ChangeStreamLeader| {
+            if let Some(row) = rows.get_mut(&(object.namespace(), lease_name_of(&object)))
+                && row.stream == object.spec.stream_name
+                && let Some(details) = row.details.take()
+            {
+                **row = Row::of_lease(LeaseDetails::new(object, details.lease, details.read_at));
+            }
+        };
+        for_each(self.api(everywhere), params, add).await.map_err(|error| match error {
+            kube::Error::Api(status) if status.code == 404 => {
+                "earlier leaders are not shown, because the operator records them, and it is not installed".to_owned()
+            }
+            error => format!("earlier leaders are not shown: {}", explain(error)),
+        })
+    }
+
+    /// The Pods of the leaders. One is missing if that leader runs elsewhere, or if this user has no permission to read Pods.
+    pub(crate) async fn nodes<'a>(&self, rows: &'a [Row]) -> Nodes<'a> {
+        // A holder can be any text, which must not become a part of the request's path.
+        let is_name = |name: &str| {
+            name.chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+        };
+        let pods = rows.iter().filter_map(|row| row.namespace().zip(row.pod()));
+        let pods: HashSet<_> = pods.filter(|(_, name)| is_name(name)).collect();
+        let node = async |(namespace, name): (&'a str, &'a str)| {
+            let pod = Api::<Pod>::namespaced(self.client.clone(), namespace)
+                .get(name)
+                .await
+                .ok()?;
+            Some(((namespace, name), pod.spec?.node_name))
+        };
+        stream::iter(pods)
+            .map(node)
+            .buffer_unordered(PODS)
+            .filter_map(std::future::ready)
+            .collect()
+            .await
+    }
+}
+
+/// Lists objects, and keeps only one page of them in memory.
+async fn for_each<K: Resource + Clone + DeserializeOwned + Debug>(
+    api: Api<K>,
+    params: ListParams,
+    mut visit: impl FnMut(K),
+) -> kube::Result<()> {
+    let mut params = params.limit(PAGE);
+    loop {
+        let page = api.list(&params).await?;
+        page.items.into_iter().for_each(&mut visit);
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Says what went wrong, without the details that only a programmer needs.
+pub(crate) fn explain(error: kube::Error) -> LockError {
+    match error {
+        kube::Error::Api(status) if status.code == 403 => LockError::ActionRequired(format!(
+            "missing permission: {}. Ask an administrator for it",
+            status.message
+        )),
+        kube::Error::Api(status) => LockError::Unknown(format!(
+            "the API server answered {}: {}",
+            status.code, status.message
+        )),
+        error => LockError::Unknown(format!("no usable answer from the API server: {}", chain(&error))),
+    }
+}
