@@ -121,7 +121,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: "Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do."
+                description: "Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -195,14 +195,19 @@ spec:
                 items:
                   description: A leadership that is over.
                   properties:
+                    crashReason:
+                      description: "Set if the leader crashed, and the operator released the lock for it. It says why the container ended: OOMKilled, Error, or Completed for exit code 0."
+                      nullable: true
+                      type: string
                     ended:
-                      description: "How that leadership ended. Released: the leader released the lock. Expired: it did not renew the lock in time. TakenOver: somebody made another instance the holder before the lock had expired. Wiped: somebody else removed the holder from the Lease. Deleted: the Lease was deleted. Unknown: the operator did not see it."
+                      description: "How that leadership ended. Released: the leader released the lock. Expired: it did not renew the lock in time. TakenOver: somebody made another instance the holder before the lock had expired. Wiped: somebody else removed the holder from the Lease. Deleted: the Lease was deleted. Reacquired: the leader acquired the lock again. Unknown: the operator did not see it."
                       enum:
                       - Released
                       - Expired
                       - TakenOver
                       - Wiped
                       - Deleted
+                      - Reacquired
                       - Unknown
                       type: string
                     fencingToken:

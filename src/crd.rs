@@ -37,6 +37,9 @@ use serde::{Deserialize, Serialize};
 pub const READY: &str = "Ready";
 /// The condition that says whether an instance leads the stream.
 pub const HELD: &str = "Held";
+/// The condition that says whether the operator releases the lock as soon as the leader has crashed. It is absent in namespaces without
+/// crash takeover.
+pub const CRASH_TAKEOVER: &str = "CrashTakeover";
 /// How many past leaderships a status keeps.
 pub const HISTORY_MAX: usize = 10;
 
@@ -231,7 +234,7 @@ pub struct ChangeStreamLeaderStatus {
     pub history: Vec<PastLeader>,
 
     /// Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the
-    /// message says what to do.
+    /// message says what to do. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
@@ -271,8 +274,15 @@ pub struct PastLeader {
 
     /// How that leadership ended. Released: the leader released the lock. Expired: it did not renew the lock in time. TakenOver:
     /// somebody made another instance the holder before the lock had expired. Wiped: somebody else removed the holder from the
-    /// Lease. Deleted: the Lease was deleted. Unknown: the operator did not see it.
+    /// Lease. Deleted: the Lease was deleted. Reacquired: the leader acquired the lock again. Unknown: the
+    /// operator did not see it.
     pub ended: Ended,
+
+    /// Set if the leader crashed, and the operator released the lock for it. It says why the container ended: OOMKilled, Error, or
+    /// Completed for exit code 0.
+    // Not a value of `ended`, because released programs cannot read an object with an unknown one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash_reason: Option<String>,
 }
 
 /// How a leadership ended.
@@ -289,9 +299,12 @@ pub enum Ended {
     Wiped,
     /// The Lease was deleted.
     Deleted,
+    /// The leader acquired the lock again. Only older operators write this.
+    // serde needs `Unknown` to come last, and programs may rely on its number.
+    Reacquired = 6,
     /// The operator did not see it, or a newer operator wrote a reason that this version does not know.
     #[serde(other)]
-    Unknown,
+    Unknown = 5,
 }
 
 /// The `CustomResourceDefinition`, for programs that install it themselves. The chart does so too.

@@ -4,3 +4,5 @@
 pub(crate) const ELECTION: &str = "leasewarden::election";
 pub(crate) const LOCK: &str = "leasewarden::lock";
 pub(crate) const LEASE: &str = "leasewarden::lease";
+#[cfg(feature = "mongodb")]
+pub(crate) const CHANGE_STREAM: &str = "leasewarden::change_stream";

@@ -4,6 +4,9 @@
 # @schema {type: object, additionalProperties: true}
 # -- Values that a parent chart shares with all its charts. This chart does not use them.
 global: {}
+# @schema {x-empty: true}
+# -- For a parent chart whose dependency has `condition: leasewarden.enabled`.
+enabled: true
 
 # @schema {maxLength: 52}
 # -- Replaces the chart's name in the names of all objects.
@@ -28,6 +31,7 @@ namespaces: []
 crds:
   # -- Install the CRD, and upgrade it with the chart. If you set this to false, install it with `leasewarden crd`.
   enabled: true
+  # @schema {x-empty: true}
   # -- Keep the CRD and all ChangeStreamLeaders when you uninstall the release.
   keep: true
 
@@ -68,6 +72,13 @@ operator:
   # short-lived streams. The operator keeps a Lease if you wrote a ChangeStreamLeader for it, and those of `worker.leases`. Empty:
   # delete none.
   deleteUnusedLeasesAfter: ""
+  crashTakeover:
+    # @schema {items: {type: string, minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"}, uniqueItems: true}
+    # -- In these namespaces, release a lock as soon as its leader's container has ended, if the leader has asked for that. They must
+    # exist. The operator gets permission to read their Pods and to update their Leases.
+    namespaces: []
+    # -- Watch only the Pods with these labels, such as `app=orders`. Empty: all Pods of those namespaces.
+    podSelector: ""
   # -- Kubernetes Events on each ChangeStreamLeader.
   events: true
   leaderElection:
@@ -107,10 +118,13 @@ rbac:
 worker:
   role:
     # -- Create the role that your programs need to use locks. It is a ClusterRole, which you can bind in any namespace. With
-    # `scope: Namespaced` or `worker.leases`, it is a Role in each namespace.
+    # `scope: Namespaced`, `worker.namespaces` or `worker.leases`, it is a Role in each namespace.
     create: true
     # -- Allow standbys to watch Leases. Without this, each standby sends a request every second.
     watch: true
+  # @schema {items: {type: string, minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"}, uniqueItems: true}
+  # -- Create the role only in these namespaces, and in those of `worker.serviceAccounts` and `worker.leases`. They must exist.
+  namespaces: []
   # @schema {items: {type: object, properties: {name: {type: string, minLength: 1}, namespace: {type: string, minLength: 1}}, required: [name], additionalProperties: false}}
   # -- Service accounts of your programs, to bind the role to: `{name, namespace}`. Default namespace: the release's.
   serviceAccounts: []
@@ -209,7 +223,7 @@ metrics:
     # @schema {format: uri, minLength: 1}
     # -- URL of the folder with the runbooks. The chart adds the alert's name and `.md`.
     runbookUrl: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks
-    # @schema {items: {type: string, enum: [LeasewardenNoLeader, LeasewardenLeaderFlapping, LeasewardenOperatorDown, LeasewardenOperatorBlind]}, uniqueItems: true}
+    # @schema {items: {type: string, enum: [LeasewardenNoLeader, LeasewardenLeaderFlapping, LeasewardenTTLTooLong, LeasewardenOperatorDown, LeasewardenOperatorBlind]}, uniqueItems: true}
     # -- Alerts to leave out.
     disabled: []
   dashboard:
@@ -380,7 +394,7 @@ podAnnotations: {}
 # @schema {items: {type: string, pattern: "^-"}}
 # -- More arguments for `leasewarden operator`. The chart refuses those that it sets itself.
 extraArgs: []
-# @schema {items: {type: object, properties: {name: {type: string, minLength: 1}}, required: [name], additionalProperties: true}}
+# @schema {items: {type: object, properties: {name: {type: string, minLength: 1}, value: {type: string}}, required: [name], additionalProperties: true}}
 # -- More environment variables for the operator.
 extraEnv: []
 # @schema {items: {type: object, additionalProperties: true}}

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
     Resource, ResourceExt,
     runtime::events::{Event, EventType},
 };
 
-use super::{observed::shorten, reconcile::Operator, status::held_reason};
-use crate::crd::{ChangeStreamLeader, ChangeStreamLeaderStatus};
+use super::{context::Operator, exits::Exit, observed::shorten, status::held_reason};
+use crate::{
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
+    streams::text::printable,
+};
 
 /// How many bytes the API server accepts.
 const NOTE_MAX: usize = 1024;
@@ -36,26 +40,45 @@ pub(crate) async fn tell(
         "{}",
         change.text
     );
-    let Some(events) = &operator.events else { return };
-    let event = Event {
-        type_: change.type_,
-        reason: change.reason.to_owned(),
-        note: Some(shorten(&change.text, NOTE_MAX)),
-        // kube merges Events with the same reason and action, and keeps only the first note. So the action has to differ too.
-        action: shorten(&change.text, ACTION_MAX),
-        secondary: None,
-    };
-    // If this fails, the log says why. An Event is not worth another attempt.
-    let _ = tokio::time::timeout(LIMIT, events.publish(&event, &object.object_ref(&()))).await;
+    change.publish(operator, &object.object_ref(&())).await;
 }
 
-struct Change {
+pub(crate) struct Change {
     type_: EventType,
-    reason: &'static str,
-    text: String,
+    pub(crate) reason: &'static str,
+    pub(crate) text: String,
 }
 
 impl Change {
+    pub(crate) fn crash(leader: &str, exit: &Exit) -> Self {
+        let Exit {
+            pod, reason, code, ..
+        } = exit;
+        let leader = printable(leader);
+        Self {
+            type_: EventType::Warning,
+            reason: "LeaderCrashed",
+            text: format!(
+                "{leader} crashed in Pod {pod}: {reason}, exit code {code}. The operator released the lock."
+            ),
+        }
+    }
+
+    /// Sends the Event.
+    pub(crate) async fn publish(self, operator: &Operator, regarding: &ObjectReference) {
+        let Some(events) = &operator.events else { return };
+        let event = Event {
+            type_: self.type_,
+            reason: self.reason.to_owned(),
+            note: Some(shorten(&self.text, NOTE_MAX)),
+            // kube merges Events with the same reason and action, and keeps only the first note. So the action has to differ too.
+            action: shorten(&self.text, ACTION_MAX),
+            secondary: None,
+        };
+        // If this fails, the log says why. An Event is not worth another attempt.
+        let _ = tokio::time::timeout(LIMIT, events.publish(&event, regarding)).await;
+    }
+
     /// `None` if the leader is still the same, or if there is still none, for the same reason.
     fn between(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> Option<Self> {
         let leader =
@@ -103,6 +126,7 @@ impl Change {
                     "LeaseConflict",
                     "The Lease belongs to another stream.".to_owned(),
                 ),
+                // A crash is reported with its release, because a standby may lead before the next status.
                 _ => return None,
             }
         };

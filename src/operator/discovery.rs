@@ -12,52 +12,21 @@ use kube::{
 };
 
 use super::{
+    context::write_params,
+    names::{DISCOVERED, fallback_name, is_discovered},
     observed::{Holding, ObservedLease},
-    reconcile::write_params,
-    watch::Scope,
+    scope::Scope,
+    status::lease_name_of,
 };
-use crate::crd::{ChangeStreamLeader, ChangeStreamLeaderSpec};
-
-/// The label of objects that the operator created.
-pub(crate) const DISCOVERED: (&str, &str) = ("leasewarden.dev/discovered", "true");
-
-/// The operator adds this to the name of an object if another object already has the Lease's name.
-pub(crate) const SUFFIX: &str = ".discovered";
-
-/// Whether the operator created this object. Such an object has the label, or an empty `generateName` once `strip` has removed its labels.
-/// A map with a single label would need half a kilobyte for each of thousands of objects. The API server never sends an empty name.
-pub(crate) fn is_discovered(object: &ChangeStreamLeader) -> bool {
-    let label = object.labels().get(DISCOVERED.0);
-    label.is_some_and(|value| value == DISCOVERED.1) || object.metadata.generate_name.as_deref() == Some("")
-}
-
-/// The name of the Lease that an object is about.
-pub(crate) fn lease_name_of(object: &ChangeStreamLeader) -> String {
-    let spec = &object.spec;
-    spec.lease_name
-        .clone()
-        .unwrap_or_else(|| crate::lease::lease_name(&spec.stream_name))
-}
-
-/// Whether an object is about this Lease. It may expect another stream there.
-pub(crate) fn is_about(object: &ChangeStreamLeader, lease: &ObservedLease) -> bool {
-    let name = lease.meta().name.as_ref();
-    object.metadata.namespace == lease.meta().namespace
-        && match &object.spec.lease_name {
-            Some(lease_name) => Some(lease_name) == name,
-            None => Some(lease_name_of(object)).as_ref() == name,
-        }
-}
-
-fn shows(object: &ChangeStreamLeader, lease: &ObservedLease) -> bool {
-    object.spec.stream_name == lease.stream() && is_about(object, lease)
-}
+use crate::{
+    StreamName,
+    crd::{ChangeStreamLeader, ChangeStreamLeaderSpec},
+};
 
 /// Reconciles a Lease: creates an object for it if there is none, or deletes the Lease if nobody needs it.
 pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
     let settings = &scope.operator.settings;
     let namespace = lease.namespace().unwrap_or_default();
-    let named = |name: &str| scope.objects.get(&ObjectRef::new(name).within(&namespace));
     if lease.is_hidden {
         return Ok(Action::await_change());
     }
@@ -66,9 +35,9 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
         .delete_unused_after
         .and_then(|age| lease.unused_since()?.checked_add(age).ok());
     // If a person wrote an object for this Lease, it is needed.
-    let is_declared = |object: &ChangeStreamLeader| !is_discovered(object) && is_about(object, &lease);
-    if delete_at.is_some_and(|at| at <= now) && scope.objects.find(is_declared).is_none() {
-        delete(&scope, &*lease, lease.resource_version()).await?;
+    let objects = scope.objects_of(&namespace, &lease.name_any());
+    if delete_at.is_some_and(|at| at <= now) && objects.iter().all(|object| is_discovered(object)) {
+        delete(&scope, &*lease).await?;
         tracing::info!(
             stream = lease.stream(),
             namespace,
@@ -77,30 +46,36 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
         );
         return Ok(Action::await_change());
     }
-    create_missing(&lease, &scope, &named).await?;
+    let is_shown = objects
+        .iter()
+        .any(|object| object.spec.stream_name == lease.stream());
+    if settings.discovery && !is_shown {
+        create(&lease, &scope).await?;
+    }
     let wait = delete_at.and_then(|at| Duration::try_from(at.duration_since(now)).ok());
     Ok(wait.map_or_else(Action::await_change, Action::requeue))
 }
 
-async fn create_missing(
-    lease: &ObservedLease,
-    scope: &Scope,
-    named: &impl Fn(&str) -> Option<Arc<ChangeStreamLeader>>,
-) -> kube::Result<()> {
+async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
     let (name, stream) = (lease.name_any(), lease.stream());
-    let other = named(&name);
-    // Nearly always, the object has the name of the Lease, and no search is needed.
-    let is_shown = other.as_ref().is_some_and(|object| shows(object, lease))
-        || scope.objects.find(|object| shows(object, lease)).is_some();
-    if is_shown || !scope.operator.settings.discovery {
+    let namespace = lease.namespace().unwrap_or_default();
+    if let Err(error) = StreamName::new(stream) {
+        // The API server would refuse each attempt.
+        tracing::warn!(namespace, lease = name, %error, "cannot show this Lease. Correct its annotation leasewarden.dev/stream");
         return Ok(());
     }
-    let name = if other.is_some() {
-        format!("{name}{SUFFIX}")
+    let is_taken = |name: &str| {
+        scope
+            .objects
+            .get(&ObjectRef::new(name).within(&namespace))
+            .is_some()
+    };
+    let name = if is_taken(&name) {
+        fallback_name(&name)
     } else {
         name
     };
-    if named(&name).is_some() {
+    if is_taken(&name) {
         tracing::warn!(
             stream,
             "cannot show this stream, because there is already a ChangeStreamLeader {name} for something else. Delete it, or create \
@@ -142,32 +117,38 @@ async fn create_missing(
     Ok(())
 }
 
-/// A person wrote `object`. So this deletes the object that the operator created for the same Lease and stream.
-pub(crate) async fn delete_duplicate(
+/// Deletes a discovered object if its Lease is gone, or if a person wrote one for the same Lease and stream. Returns whether it did.
+pub(crate) async fn delete_if_obsolete(
     object: &ChangeStreamLeader,
-    lease: &ObservedLease,
+    has_lease: bool,
     scope: &Scope,
-) -> kube::Result<()> {
-    let (name, namespace) = (lease.name_any(), lease.namespace().unwrap_or_default());
-    for name in [format!("{name}{SUFFIX}"), name] {
-        let duplicate = scope.objects.get(&ObjectRef::new(&name).within(&namespace));
-        if let Some(duplicate) =
-            duplicate.filter(|duplicate| is_discovered(duplicate) && shows(duplicate, lease))
-        {
-            delete(scope, &*duplicate, None).await?;
-            tracing::info!(
-                namespace,
-                name,
-                "deleted this ChangeStreamLeader, because {} shows the same stream",
-                object.name_any()
-            );
-        }
+) -> kube::Result<bool> {
+    // While a finalizer keeps the object, it needs a true status like any other.
+    if !is_discovered(object) || object.metadata.deletion_timestamp.is_some() {
+        return Ok(false);
     }
-    Ok(())
+    let namespace = object.namespace().unwrap_or_default();
+    let others = scope.objects_of(&namespace, &lease_name_of(object));
+    let declared = others
+        .iter()
+        .find(|other| !is_discovered(other) && other.spec.stream_name == object.spec.stream_name);
+    if has_lease && declared.is_none() {
+        return Ok(false);
+    }
+    delete(scope, object).await?;
+    if let Some(declared) = declared {
+        tracing::info!(
+            namespace,
+            name = object.name_any(),
+            "deleted this ChangeStreamLeader, because {} shows the same stream",
+            declared.name_any()
+        );
+    }
+    Ok(true)
 }
 
-/// Deletes exactly this object. With a version, only if it has not changed since then.
-pub(crate) async fn delete<K>(scope: &Scope, object: &K, resource_version: Option<String>) -> kube::Result<()>
+/// Deletes exactly this version of an object. A later one may be needed again.
+async fn delete<K>(scope: &Scope, object: &K) -> kube::Result<()>
 where
     K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
         + Clone
@@ -177,7 +158,7 @@ where
     let params = DeleteParams {
         preconditions: Some(Preconditions {
             uid: object.uid(),
-            resource_version,
+            resource_version: object.resource_version(),
         }),
         ..DeleteParams::default()
     };

@@ -1,36 +1,16 @@
-//! The metrics. Those about streams are read from the statuses when Prometheus asks, so there is nothing to keep up to date.
+//! The metrics that count what the operator does.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::time::Duration;
 
-use kube::ResourceExt;
 use prometheus_client::{
     collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric},
-    metrics::{
-        MetricType,
-        counter::{ConstCounter, Counter},
-        family::Family,
-        gauge::ConstGauge,
-        histogram::Histogram,
-    },
+    metrics::{counter::Counter, family::Family, histogram::Histogram},
     registry::Registry,
 };
 
-use super::{
-    discovery::is_discovered,
-    requests::Requests,
-    status::{Reason, held_reason},
-    watch::Scope,
-};
-use crate::crd::ChangeStreamLeader;
+use super::{requests::Requests, status::Reason};
 
 const SECONDS: [f64; 10] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 10.0];
-
-/// The commit that the program was built from.
-const REVISION: &str = match option_env!("LEASEWARDEN_REVISION") {
-    Some(revision) => revision,
-    None => "unknown",
-};
 
 type Label = [(&'static str, String); 1];
 
@@ -40,6 +20,7 @@ pub(crate) struct Metrics {
     reconcile_seconds: Histogram,
     reconcile_errors: Counter,
     status_writes: Family<Label, Counter>,
+    crash_releases: Family<[(&'static str, String); 2], Counter>,
 }
 
 impl Default for Metrics {
@@ -48,6 +29,7 @@ impl Default for Metrics {
             reconcile_seconds: Histogram::new(SECONDS),
             reconcile_errors: Counter::default(),
             status_writes: Family::default(),
+            crash_releases: Family::default(),
         }
     }
 }
@@ -70,8 +52,13 @@ impl Metrics {
             .inc();
     }
 
+    pub(crate) fn released_after_crash(&self, namespace: &str, reason: &str) {
+        let labels = [("namespace", namespace.to_owned()), ("reason", reason.to_owned())];
+        self.crash_releases.get_or_create(&labels).inc();
+    }
+
     /// All metrics, to be served.
-    pub(crate) fn registry(&self, requests: &Arc<Requests>, scopes: Arc<[Arc<Scope>]>) -> Registry {
+    pub(crate) fn registry(&self, requests: &Requests, streams: impl Collector) -> Registry {
         let mut registry = Registry::with_prefix("leasewarden");
         let seconds = "How long it took to reconcile an object or a Lease";
         registry.register(
@@ -87,125 +74,11 @@ impl Metrics {
         let writes =
             "Status writes. reason is change, or refresh if only the expirationTime was written again";
         registry.register("status_writes", writes, self.status_writes.clone());
+        let crashes = "Locks that were released because the leader's container had ended";
+        registry.register("crash_releases", crashes, self.crash_releases.clone());
         let sent = "Requests to the API server, except for those of the leader election";
         registry.register("api_requests", sent, requests.sent.clone());
-        registry.register_collector(Box::new(Streams {
-            requests: Arc::clone(requests),
-            scopes,
-        }));
+        registry.register_collector(Box::new(streams));
         registry
     }
-}
-
-/// The metrics that are read from the present state.
-#[derive(Clone)]
-struct Streams {
-    requests: Arc<Requests>,
-    scopes: Arc<[Arc<Scope>]>,
-}
-
-impl fmt::Debug for Streams {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Streams").finish_non_exhaustive()
-    }
-}
-
-impl Collector for Streams {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut gauge = |name, help, series: Vec<(Vec<(&'static str, String)>, i64)>| {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (labels, value) in series {
-                if labels.is_empty() {
-                    return ConstGauge::new(value).encode(family);
-                }
-                ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
-            }
-            fmt::Result::Ok(())
-        };
-        let version = [("version", env!("CARGO_PKG_VERSION")), ("revision", REVISION)];
-        let version = version.map(|(name, value)| (name, value.to_owned())).to_vec();
-        gauge("build_info", "The build of the operator", vec![(version, 1)])?;
-
-        let failing = self.requests.failing().into_iter();
-        let mut failing: Vec<_> = failing
-            .map(|(action, _)| (action.verb, action.resource))
-            .collect();
-        failing.dedup();
-        let failing = failing
-            .into_iter()
-            .map(|(verb, resource)| (vec![("verb", verb.to_owned()), ("resource", resource)], 1));
-        gauge(
-            "request_failing",
-            "1 if the last request of this kind failed",
-            failing.collect(),
-        )?;
-
-        let scopes = &self.scopes;
-        let is_writing = scopes.iter().any(|scope| scope.is_writing());
-        gauge(
-            "operator_leader",
-            "1 if this replica writes the statuses",
-            vec![(vec![], i64::from(is_writing))],
-        )?;
-        if !is_writing {
-            return Ok(());
-        }
-        let objects: Vec<_> = scopes.iter().flat_map(|scope| scope.objects.state()).collect();
-        let objects: Vec<_> = objects.iter().filter(|object| !is_idle(object)).collect();
-        let of_each = |value: &dyn Fn(&ChangeStreamLeader) -> Option<i64>| {
-            let series = objects
-                .iter()
-                .filter_map(|object| Some((labels(object), value(object)?)));
-            series.collect::<Vec<_>>()
-        };
-        let held = of_each(&|object| Some(i64::from(object.status.as_ref()?.holder_identity.is_some())));
-        gauge(
-            "stream_held",
-            "1 if an instance leads the stream, or else 0",
-            held,
-        )?;
-        let expires =
-            of_each(&|object| Some(object.status.as_ref()?.expiration_time.as_ref()?.0.as_second()));
-        gauge(
-            "stream_expiration_timestamp_seconds",
-            "When the lock expires if the leader does not renew it",
-            expires,
-        )?;
-        let holders = objects.iter().filter_map(|object| {
-            let holder = object.status.as_ref()?.holder_identity.clone()?;
-            Some(([labels(object), vec![("holder", holder)]].concat(), 1))
-        });
-        gauge(
-            "stream_holder_info",
-            "The instance that leads the stream",
-            holders.collect(),
-        )?;
-
-        let mut family = encoder.encode_descriptor(
-            "stream_transitions",
-            "How often the lock of the stream was acquired",
-            None,
-            MetricType::Counter,
-        )?;
-        for (labels, value) in of_each(&|object| object.status.as_ref()?.lease_transitions.map(i64::from)) {
-            let value = ConstCounter::new(u64::try_from(value).unwrap_or_default());
-            value.encode(family.encode_family(&labels)?)?;
-        }
-        Ok(())
-    }
-}
-
-fn labels(object: &ChangeStreamLeader) -> Vec<(&'static str, String)> {
-    vec![
-        ("namespace", object.namespace().unwrap_or_default()),
-        ("name", object.name_any()),
-        ("stream", object.spec.stream_name.clone()),
-    ]
-}
-
-/// Whether the last leader released the stream, and nobody wants to lead it. Standbys would have taken over. If a person wrote the
-/// object, the stream should have a leader, so it is not idle.
-fn is_idle(object: &ChangeStreamLeader) -> bool {
-    let reason = object.status.as_ref().map(held_reason);
-    is_discovered(object) && matches!(reason, Some("LeaseReleased" | "LeaseFree"))
 }

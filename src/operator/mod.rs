@@ -2,31 +2,39 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `status` | **decides what a status says**, and when to write it |
-//! | `observed` | reads from a Lease who leads, or led last |
 //! | `reconcile` | compares each object with its Lease, and writes the status |
 //! | `discovery` | creates an object for each Lease, and deletes unused Leases |
-//! | `watch` | keeps the latest Leases and objects, and says what has changed |
+//! | `exits` | **decides whether a Pod's status proves a crash** |
+//! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
+//! | `names` | names discovered objects |
+//! | `budget` | limits how many statuses show an `expirationTime` |
+//! | `watch` | lists and watches, also after errors |
+//! | `scope` | keeps the latest Leases and objects, and queues what has changed |
+//! | `context` | the settings and the state that all scopes share |
 //! | `change` | reports changes of leadership as Events and in the log |
 //! | `run` | starts and stops all that; replicas elect the one that writes |
-//! | `requests`, `metrics` | the client and the metrics |
+//! | `metrics`, `collector` | the counters, and the metrics of streams |
+//!
+//! [`status`] decides what a status says, and when to write it. The command line uses it too.
 //!
 //! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
 //! operator grants no locks, so your leaders keep running if it is down.
 
+mod budget;
 mod change;
+mod collector;
+mod context;
+mod crash_takeover;
 mod discovery;
+mod exits;
 mod metrics;
-mod observed;
+mod names;
 mod reconcile;
-mod requests;
 mod run;
-mod status;
+mod scope;
 mod watch;
 
-pub(crate) use discovery::lease_name_of;
-pub(crate) use observed::ObservedLease;
-pub(crate) use reconcile::Settings;
-pub(crate) use requests::Requests;
+pub(crate) use context::Settings;
 pub(crate) use run::{Election, Options, Secure, create_hidden, run_operator};
-pub(crate) use status::{Reason, reason_to_write, shown_leadership, wanted};
+
+use crate::streams::{observed, requests, status};

@@ -3,85 +3,46 @@
 //! kube-runtime calls [`reconcile`] when the object or its Lease changes, after the delay that the last call returned, and after an
 //! error. It never makes two calls for the same object at the same time.
 
-use std::{
-    collections::HashMap,
-    convert::Infallible,
-    future::Future,
-    pin::pin,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{convert::Infallible, future::Future, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, Stream, StreamExt};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
-    Client, Resource, ResourceExt,
-    api::{DynamicObject, PostParams},
+    Resource, ResourceExt,
+    api::DynamicObject,
     runtime::{
         controller::{Action, Config, Error, applier},
-        events::Recorder,
         reflector::{ObjectRef, Store},
     },
 };
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     change,
-    discovery::{self, is_discovered, lease_name_of},
-    metrics::Metrics,
+    context::{Operator, write_params},
+    crash_takeover, discovery,
     observed::ObservedLease,
-    requests::Requests,
-    status::{Reason, reason_to_write, refreshes_per_second, requeue_after, wanted},
-    watch::Scope,
+    requests::LONGEST_PAUSE,
+    scope::Scope,
+    status::{Reason, escaped, lease_name_of, reason_to_write, requeue_after, wanted},
 };
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, StatusPolicy},
+    backoff::backoff,
+    crd::{CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderStatus},
     last_logged::{LOG_AGAIN, LastLogged},
     lease::is_terminating,
     lock::random_below,
     mutex::lock,
 };
 
-pub(crate) const MANAGER: &str = "leasewarden-operator";
-
 /// How many objects are reconciled at the same time.
 const CONCURRENCY: u16 = 50;
-/// How many statuses may be refreshed at the same time. After a start, hundreds are due at once, and must not delay changes of
-/// leadership.
-pub(crate) const REFRESHES: usize = 2;
 /// The longest pause before trying to refresh again. Refreshes are due well before an `expirationTime` passes.
 const REFRESH_AGAIN: Duration = Duration::from_secs(1);
-/// How long to wait for the watch after a conflict. Normally, it brings the newer version much earlier.
-const AFTER_CONFLICT: Duration = Duration::from_secs(1);
-/// The longest pause between two attempts for an object.
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+/// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
 /// How long a stop waits for requests that were sent before.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
-
-/// The settings from the command line.
-#[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) discovery: bool,
-    /// For objects that have no policy of their own.
-    pub(crate) policy: StatusPolicy,
-    /// How many statuses may be written per second only to keep an `expirationTime` in the future.
-    pub(crate) refreshes_per_second: u32,
-    pub(crate) delete_unused_after: Option<Duration>,
-}
-
-/// The state that all scopes share.
-pub(crate) struct Operator {
-    pub(crate) client: Client,
-    pub(crate) settings: Settings,
-    pub(crate) requests: Arc<Requests>,
-    pub(crate) metrics: Arc<Metrics>,
-    /// `None` if the operator sends no Events.
-    pub(crate) events: Option<Recorder>,
-    /// How often reconciling an object has failed in a row.
-    pub(crate) failures: Mutex<HashMap<ObjectRef<DynamicObject>, u32>>,
-    /// Has [`REFRESHES`] permits.
-    pub(crate) refreshes: Semaphore,
-}
 
 /// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
 pub(crate) async fn run(scope: Arc<Scope>, stop: impl Future<Output = ()> + Clone + Send + 'static) {
@@ -101,7 +62,7 @@ pub(crate) async fn run(scope: Arc<Scope>, stop: impl Future<Output = ()> + Clon
         &scope,
         scope.leases.clone(),
         leases.take_until(stop.clone()),
-        discovery::reconcile,
+        reconcile_lease,
     );
     let mut late = pin!(async {
         stop.await;
@@ -109,6 +70,7 @@ pub(crate) async fn run(scope: Arc<Scope>, stop: impl Future<Output = ()> + Clon
     });
     tokio::select! {
         _ = async { tokio::join!(statuses, discovery) } => {}
+        () = crash_takeover::watch_pods(&scope) => {}
         () = &mut late => tracing::warn!("stopping without waiting any longer for the API server"),
     }
 }
@@ -127,20 +89,20 @@ async fn apply<K, F>(
         let (begun, key) = (Instant::now(), ObjectRef::from_obj(&*object).erase());
         let result = reconcile(object, Arc::clone(&scope));
         async move {
-            let result = ignore_conflicts(result.await);
+            let result = match ignore_missing(result.await) {
+                // Not an error: somebody else was faster.
+                Err(kube::Error::Api(status)) if status.code == 409 => Ok(retry(&scope.operator, key)),
+                result => result.inspect(|_| {
+                    lock(&scope.operator.failures).remove(&key);
+                }),
+            };
             scope.operator.metrics.reconciled(begun.elapsed(), result.is_ok());
-            if result.is_ok() {
-                lock(&scope.operator.failures).remove(&key);
-            }
             result
         }
         .boxed()
     };
     let pause = |object: Arc<K>, _: &kube::Error, scope: Arc<Scope>| {
-        let mut failures = lock(&scope.operator.failures);
-        let failed = failures.entry(ObjectRef::from_obj(&*object).erase()).or_default();
-        *failed += 1;
-        Action::requeue(Duration::from_secs(1 << (*failed).min(10)).min(LONGEST_PAUSE))
+        retry(&scope.operator, ObjectRef::from_obj(&*object).erase())
     };
     let config = Config::default().concurrency(CONCURRENCY);
     let mut results = pin!(applier(look, pause, Arc::clone(scope), store, queue, config));
@@ -160,15 +122,27 @@ async fn apply<K, F>(
     }
 }
 
-/// A conflict or a missing object is not an error: somebody else was faster, or the object is gone.
-fn ignore_conflicts(result: kube::Result<Action>) -> kube::Result<Action> {
+fn retry(operator: &Operator, object: ObjectRef<DynamicObject>) -> Action {
+    let mut failures = lock(&operator.failures);
+    let failed = failures.entry(object).or_default();
+    *failed += 1;
+    Action::requeue(backoff(FIRST_PAUSE, LONGEST_PAUSE, *failed))
+}
+
+/// It is not an error if the object or its namespace is gone.
+fn ignore_missing(result: kube::Result<Action>) -> kube::Result<Action> {
     match result {
-        Err(kube::Error::Api(status)) if status.code == 409 => Ok(Action::requeue(AFTER_CONFLICT)),
         Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {
             Ok(Action::await_change())
         }
         result => result,
     }
+}
+
+async fn reconcile_lease(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
+    // If the release fails, the stream must still be shown.
+    let released = crash_takeover::reconcile(&lease, &scope).await;
+    released.and(discovery::reconcile(lease, scope).await)
 }
 
 /// Reconciles an object: its status has to show its Lease.
@@ -179,7 +153,10 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     let before = object.status.clone().unwrap_or_default();
     let look = |lease: Option<&ObservedLease>| {
         let now = operator.requests.now();
-        let wanted = wanted(&object, &lease_name, lease, policy, now);
+        let mut wanted = escaped(wanted(&object, &lease_name, lease, policy, now));
+        if let Some(text) = lease.and_then(|lease| crash_takeover::condition(operator, lease)) {
+            text.add_to(&mut wanted, CRASH_TAKEOVER, &before, now);
+        }
         let reason = reason_to_write(&before, &wanted, now);
         (wanted, reason)
     };
@@ -192,23 +169,25 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
         (wanted, reason) = look(lease.as_deref());
     }
 
-    if lease.is_none() && is_discovered(&object) {
-        discovery::delete(&scope, &*object, None).await?;
+    if discovery::delete_if_obsolete(&object, lease.is_some(), &scope).await? {
         return Ok(Action::await_change());
     }
-    if let Some(lease) = lease.as_ref().filter(|_| !is_discovered(&object)) {
-        discovery::delete_duplicate(&object, lease, &scope).await?;
+    let key = ObjectRef::from_obj(&*object);
+    if reason.is_some() {
+        lock(&operator.budget).reserve(&key, &mut wanted);
     }
+    // A refresh has nothing to write if the budget leaves the status without an `expirationTime`.
+    let reason =
+        reason.filter(|reason| *reason == Reason::Change || wanted.expiration_time != before.expiration_time);
     let mut shown = before.clone();
     if let Some(reason) = reason {
         let turn = (reason == Reason::Refresh).then(|| operator.refreshes.try_acquire());
         if matches!(turn, Some(Err(_))) {
+            scope.update_budget(&key);
             return Ok(Action::requeue(random_below(REFRESH_AGAIN)));
         }
-        if wanted.expiration_time.is_some() && !may_refresh(&object, &wanted, &scope) {
-            wanted.expiration_time = None;
-        }
-        write(&scope, &object, &wanted, reason).await?;
+        let written = write(&scope, &object, &wanted, reason).await;
+        written.inspect_err(|_| scope.update_budget(&key))?;
         if reason == Reason::Change {
             change::tell(operator, &object, &before, &wanted).await;
         }
@@ -249,27 +228,6 @@ async fn read(
         }
         None => Arc::new(lease),
     }))
-}
-
-/// Whether the status may show an `expirationTime`. Each one has to be kept in the future, and the sum of these writes is limited.
-fn may_refresh(object: &ChangeStreamLeader, wanted: &ChangeStreamLeaderStatus, scope: &Scope) -> bool {
-    let others = scope.objects.state();
-    let others = others
-        .iter()
-        .filter(|other| other.metadata.uid != object.metadata.uid);
-    let refreshes: f64 = others
-        .filter_map(|other| other.status.as_ref())
-        .map(refreshes_per_second)
-        .sum();
-    refreshes + refreshes_per_second(wanted) <= f64::from(scope.operator.settings.refreshes_per_second)
-}
-
-/// The operator's writes own their fields under its name.
-pub(crate) fn write_params() -> PostParams {
-    PostParams {
-        field_manager: Some(MANAGER.to_owned()),
-        ..PostParams::default()
-    }
 }
 
 async fn write(

@@ -1,7 +1,7 @@
 //! Starts and stops the operator. If there are several replicas, one of them writes, and the others stand by.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     future::Future,
     path::PathBuf,
     pin::pin,
@@ -19,11 +19,14 @@ use kube::{
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
+    budget::Budget,
+    collector::Streams,
+    context::{MANAGER, Operator, REFRESHES, Settings},
     metrics::Metrics,
     observed::{HIDDEN, shorten},
-    reconcile::{MANAGER, Operator, REFRESHES, Settings, run},
+    reconcile::run,
     requests::Requests,
-    watch::Scope,
+    scope::Scope,
 };
 use crate::{
     LeaderElector, LeaseLockService, Ttl,
@@ -41,6 +44,7 @@ const INSTANCE_MAX: usize = 128;
 pub(crate) struct Options {
     /// All namespaces if empty.
     pub(crate) namespaces: Vec<String>,
+    pub(crate) crash_takeover_namespaces: Vec<String>,
     pub(crate) settings: Settings,
     pub(crate) events: bool,
     pub(crate) election: Option<Election>,
@@ -84,14 +88,21 @@ pub(crate) async fn run_operator(
     let operator = Arc::new(Operator {
         events: options.events.then(|| Recorder::new(client.clone(), reporter)),
         client,
+        budget: Mutex::new(Budget::new(options.settings.refreshes_per_second)),
         settings: options.settings,
         requests: Arc::clone(&requests),
         metrics: Arc::clone(&metrics),
         failures: Mutex::new(HashMap::new()),
         refreshes: Semaphore::new(REFRESHES),
+        exits: options
+            .crash_takeover_namespaces
+            .into_iter()
+            .map(|namespace| (namespace, Mutex::default()))
+            .collect(),
     });
-    let namespaces: Vec<_> = match options.namespaces.as_slice() {
-        [] => vec![None],
+    // A namespace that is given twice would have each of its metrics twice.
+    let namespaces: BTreeSet<_> = match options.namespaces.as_slice() {
+        [] => [None].into(),
         some => some.iter().cloned().map(Some).collect(),
     };
     // All tasks end when this is dropped.
@@ -117,7 +128,11 @@ pub(crate) async fn run_operator(
     }
     if let Some(address) = &options.metrics {
         let listener = address.listen("/metrics", "--metrics-bind-address").await?;
-        let pages = pages::metrics(metrics.registry(&requests, Arc::clone(&scopes)));
+        let streams = Streams {
+            requests: Arc::clone(&requests),
+            scopes: Arc::clone(&scopes),
+        };
+        let pages = pages::metrics(metrics.registry(&requests, streams));
         match options.secure {
             None => drop(tasks.spawn(pages::serve(listener, pages))),
             Some(Secure { cert_dir }) => {

@@ -22,6 +22,16 @@ expressions aggregate them. {{ "{{" }} … }} writes the double braces of Promet
     description: >-
       The stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}) has changed its leader
       {{ "{{ $value | printf \"%.0f\" }}" }} times in 10 minutes.
+- alert: LeasewardenTTLTooLong
+  expr: max by (namespace, name, stream) (leasewarden_stream_ttl_too_long{ {{- . -}} }) == 1
+  for: 5m
+  labels:
+    severity: warning
+  annotations:
+    summary: The lock of the stream {{ "{{ $labels.stream }}" }} has a TTL of more than a day
+    description: >-
+      If the holder of the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}) has crashed,
+      no instance takes over until the TTL has passed.
 - alert: LeasewardenOperatorDown
   expr: absent(leasewarden_operator_leader{ {{- . -}} } == 1)
   for: 5m

@@ -6,7 +6,7 @@
 
 {{/* A DNS label of at most 52 characters. So names with a suffix are still valid, and it can be the name of a Lease. */}}
 {{- define "leasewarden.fullname" -}}
-{{- $name := default .Chart.Name .Values.nameOverride -}}
+{{- $name := default (lower .Chart.Name) .Values.nameOverride -}}
 {{- $full := ternary .Release.Name (printf "%s-%s" .Release.Name $name) (contains $name .Release.Name) -}}
 {{- default $full .Values.fullnameOverride | replace "." "-" | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
@@ -25,8 +25,8 @@
 {{- end -}}
 
 {{- define "leasewarden.selectorLabels" -}}
-app.kubernetes.io/name: {{ include "leasewarden.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/name: {{ include "leasewarden.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: operator
 {{- end -}}
 
@@ -72,18 +72,18 @@ annotations:
 {{- end -}}
 
 {{/* The workers' ClusterRole, which can be bound in any namespace. Empty if each namespace has its own Role instead: with
-`scope: Namespaced`, and with `worker.leases`, because each namespace has other Leases. */}}
+`scope: Namespaced`, with `worker.namespaces`, and with `worker.leases`, because each namespace has other Leases. */}}
 {{- define "leasewarden.workerClusterRole" -}}
-{{- if and (eq .Values.scope "Cluster") (not .Values.worker.leases) -}}
+{{- if and (eq .Values.scope "Cluster") (not .Values.worker.namespaces) (not .Values.worker.leases) -}}
 {{- printf "%s-worker.%s" (include "leasewarden.fullname" .) .Release.Namespace -}}
 {{- end -}}
 {{- end -}}
 
 {{/* The namespaces of the workers, as a sorted JSON list. */}}
 {{- define "leasewarden.workerNamespaces" -}}
-{{- $all := list -}}
-{{- /* Without `worker.leases`, workers may run in all namespaces that the operator serves. */ -}}
-{{- if and (eq .Values.scope "Namespaced") (not .Values.worker.leases) -}}
+{{- $all := default list .Values.worker.namespaces -}}
+{{- /* Without `worker.namespaces` and `worker.leases`, workers may run in all namespaces that the operator serves. */ -}}
+{{- if and (eq .Values.scope "Namespaced") (not $all) (not .Values.worker.leases) -}}
 {{- $all = include "leasewarden.namespaces" . | fromJsonArray -}}
 {{- end -}}
 {{- range concat .Values.worker.serviceAccounts .Values.worker.leases -}}

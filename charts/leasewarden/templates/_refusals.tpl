@@ -4,6 +4,9 @@ misspelt names are refused by values.schema.json. */}}
 {{- $v := .Values -}}
 {{- $no := list -}}
 {{- $monitored := or $v.metrics.serviceMonitor.enabled $v.metrics.podMonitor.enabled -}}
+{{- if not $v.enabled -}}
+{{- $no = append $no "enabled: false has no effect here. In the parent's Chart.yaml, add `condition: leasewarden.enabled` to the dependency" -}}
+{{- end -}}
 {{- if and (eq $v.scope "Cluster") $v.namespaces -}}
 {{- $no = append $no "namespaces: needs scope=Namespaced; with scope=Cluster the operator serves all namespaces" -}}
 {{- end -}}
@@ -12,6 +15,14 @@ misspelt names are refused by values.schema.json. */}}
 {{- end -}}
 {{- if and (eq $v.scope "Namespaced") $v.rbac.aggregate -}}
 {{- $no = append $no "rbac.aggregate: needs scope=Cluster, because only ClusterRoles can be aggregated" -}}
+{{- end -}}
+{{- range $v.operator.crashTakeover.namespaces -}}
+{{- if and (eq $v.scope "Namespaced") (not (has . (include "leasewarden.namespaces" $ | fromJsonArray))) -}}
+{{- $no = append $no (printf "operator.crashTakeover.namespaces: the operator does not serve %s. Add it to `namespaces`" .) -}}
+{{- end -}}
+{{- end -}}
+{{- if and $v.operator.crashTakeover.podSelector (not $v.operator.crashTakeover.namespaces) -}}
+{{- $no = append $no "operator.crashTakeover.podSelector: needs operator.crashTakeover.namespaces" -}}
 {{- end -}}
 {{- if and (include "leasewarden.several" .) (not $v.operator.leaderElection.enabled) -}}
 {{- $no = append $no "replicaCount: must be 0 or 1 with operator.leaderElection.enabled=false, or all replicas would write" -}}
@@ -65,6 +76,9 @@ misspelt names are refused by values.schema.json. */}}
 {{- end -}}
 {{- end -}}
 {{- if not $v.worker.role.create -}}
+{{- if $v.worker.namespaces -}}
+{{- $no = append $no "worker.namespaces: needs worker.role.create=true" -}}
+{{- end -}}
 {{- if $v.worker.serviceAccounts -}}
 {{- $no = append $no "worker.serviceAccounts: needs worker.role.create=true" -}}
 {{- end -}}
@@ -85,7 +99,9 @@ misspelt names are refused by values.schema.json. */}}
 {{- end -}}
 {{- if and $v.worker.leases $v.worker.role.create -}}
 {{- range include "leasewarden.workerNamespaces" . | fromJsonArray -}}
-{{- if not (hasKey $inNamespace .) -}}
+{{- if and (not (hasKey $inNamespace .)) (has . $v.worker.namespaces) -}}
+{{- $no = append $no (printf "worker.leases: add a Lease in namespace %s, or remove it from worker.namespaces" .) -}}
+{{- else if not (hasKey $inNamespace .) -}}
 {{- $no = append $no (printf "worker.leases: add a Lease in namespace %s, or remove its service accounts, which could lock nothing" .) -}}
 {{- end -}}
 {{- end -}}
@@ -98,7 +114,7 @@ misspelt names are refused by values.schema.json. */}}
 {{- end -}}
 {{- range $v.extraArgs -}}
 {{- $flag := regexFind "^-(-[a-z-]+|[a-z])" . -}}
-{{- if has $flag (list "--namespace" "-n" "--discovery" "--delete-unused-leases-after" "--status-policy" "--status-writes-per-second" "--leader-election" "--leader-election-lease-name" "--leader-election-namespace" "--leader-election-ttl" "--metrics-bind-address" "--metrics-secure" "--metrics-cert-dir" "--health-probe-bind-address" "--events" "--log" "--log-format") -}}
+{{- if has $flag (list "--namespace" "-n" "--discovery" "--crash-takeover-namespace" "--crash-takeover-pod-selector" "--delete-unused-leases-after" "--status-policy" "--status-writes-per-second" "--leader-election" "--leader-election-lease-name" "--leader-election-namespace" "--leader-election-ttl" "--metrics-bind-address" "--metrics-secure" "--metrics-cert-dir" "--health-probe-bind-address" "--events" "--log" "--log-format") -}}
 {{- $no = append $no (printf "extraArgs: %s is set by the chart. Use its values instead" $flag) -}}
 {{- end -}}
 {{- end -}}

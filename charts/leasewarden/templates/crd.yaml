@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.crds.enabled }}
 {{- /* The output of `leasewarden crd`. It is a template, because Helm does not upgrade CRDs in the folder crds/. */}}
 {{- $crd := .Files.Get "files/crd.yaml" | fromYaml }}

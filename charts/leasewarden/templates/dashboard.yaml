@@ -1,10 +1,11 @@
+{{- include "leasewarden.normalize" . -}}
 {{- with .Values.metrics.dashboard }}
 {{- if .enabled }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "leasewarden.fullname" $ }}-dashboard
-  namespace: {{ default $.Release.Namespace .namespace }}
+  namespace: {{ default $.Release.Namespace .namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "metrics" .labels) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ .annotations) }}

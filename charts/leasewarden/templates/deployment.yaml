@@ -1,9 +1,10 @@
+{{- include "leasewarden.normalize" . -}}
 {{- include "leasewarden.refusals" . -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ include "leasewarden.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "leasewarden.fullname" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . .Values.deploymentAnnotations) }}
@@ -38,7 +39,7 @@ spec:
       {{- . | nindent 6 }}
       {{- end }}
     spec:
-      serviceAccountName: {{ include "leasewarden.serviceAccountName" . }}
+      serviceAccountName: {{ include "leasewarden.serviceAccountName" . | quote }}
       automountServiceAccountToken: true
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
@@ -46,7 +47,7 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       securityContext:
@@ -69,6 +70,12 @@ spec:
             {{- with .deleteUnusedLeasesAfter }}
             - --delete-unused-leases-after={{ . }}
             {{- end }}
+            {{- range .crashTakeover.namespaces }}
+            - --crash-takeover-namespace={{ . }}
+            {{- end }}
+            {{- with .crashTakeover.podSelector }}
+            - {{ printf "--crash-takeover-pod-selector=%s" . | quote }}
+            {{- end }}
             - --events={{ .events }}
             - --leader-election={{ .leaderElection.enabled }}
             {{- if .leaderElection.enabled }}
@@ -77,7 +84,7 @@ spec:
             {{- end }}
             - --log-format={{ .log.format }}
             {{- with .log.filter }}
-            - --log={{ . }}
+            - {{ printf "--log=%s" . | quote }}
             {{- end }}
             {{- end }}
             - --health-probe-bind-address={{ .Values.bindAddress }}:{{ .Values.health.port }}
@@ -144,7 +151,7 @@ spec:
         {{- if $certificate }}
         - name: metrics-tls
           secret:
-            secretName: {{ .Values.metrics.secure.certificateSecret }}
+            secretName: {{ .Values.metrics.secure.certificateSecret | quote }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

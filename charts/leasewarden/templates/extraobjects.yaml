@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- range .Values.extraObjects }}
 ---
 {{ tpl (kindIs "string" . | ternary . (toYaml .)) $ }}

@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- with .Values.flowControl }}
 {{- if .enabled }}
 {{- $name := include "leasewarden.globalName" $ }}
@@ -9,7 +10,7 @@
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: PriorityLevelConfiguration
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "flow-control" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ dict) }}
@@ -33,7 +34,7 @@ spec:
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "flow-control" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ dict) }}
@@ -41,7 +42,7 @@ metadata:
   {{- end }}
 spec:
   priorityLevelConfiguration:
-    name: {{ $name }}
+    name: {{ $name | quote }}
   matchingPrecedence: {{ .matchingPrecedence }}
   distinguisherMethod:
     type: ByUser
@@ -51,7 +52,7 @@ spec:
         - kind: ServiceAccount
           serviceAccount:
             name: {{ .name | quote }}
-            namespace: {{ .namespace }}
+            namespace: {{ .namespace | quote }}
         {{- end }}
       resourceRules:
         - apiGroups: [coordination.k8s.io]

@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- /* Free Leases for `worker.leases`. They are created by a hook, because Helm overwrites the label managed-by of all other
 objects, and the watches for locks select by it. A hook fails if its object exists, so look up the Lease first. The Leases are
 never deleted, because a program may hold them. */}}
@@ -15,8 +16,8 @@ never deleted, because a program may hold them. */}}
 apiVersion: coordination.k8s.io/v1
 kind: Lease
 metadata:
-  name: {{ .name }}
-  namespace: {{ $namespace }}
+  name: {{ .name | quote }}
+  namespace: {{ $namespace | quote }}
   labels:
     app.kubernetes.io/managed-by: leasewarden
     app.kubernetes.io/component: stream-lock

@@ -1,9 +1,10 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "leasewarden.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "leasewarden.fullname" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}
@@ -12,8 +13,8 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      app.kubernetes.io/name: {{ include "leasewarden.name" . }}
-      app.kubernetes.io/instance: {{ .Release.Name }}
+      app.kubernetes.io/name: {{ include "leasewarden.name" . | quote }}
+      app.kubernetes.io/instance: {{ .Release.Name | quote }}
     # The Pod of `helm test` needs the API server too.
     matchExpressions:
       - key: app.kubernetes.io/component
@@ -36,7 +37,7 @@ spec:
     {{- toYaml . | nindent 4 }}
     {{- end }}
   egress:
-    # The API server. Policies apply to the port behind its Service. Without addresses, this also works with Cilium, which does not
+    # The API server. Policies apply to the port behind its Service. Without addresses, this should also suit Cilium, which does not
     # match the API server by address.
     - ports:
         {{- range .Values.networkPolicy.apiServerPorts }}

@@ -1,9 +1,10 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if and .Values.podDisruptionBudget.enabled (include "leasewarden.several" .) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "leasewarden.fullname" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "leasewarden.fullname" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}

@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- with .Values.metrics.prometheusRule }}
 {{- if .enabled }}
 {{- $job := printf "job=%q" (include "leasewarden.job" $) }}
@@ -5,8 +6,8 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ include "leasewarden.fullname" $ }}
-  namespace: {{ default $.Release.Namespace .namespace }}
+  name: {{ include "leasewarden.fullname" $ | quote }}
+  namespace: {{ default $.Release.Namespace .namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "metrics" .labels) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ dict) }}

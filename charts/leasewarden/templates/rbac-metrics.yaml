@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.metrics.secure.enabled }}
 {{- $auth := printf "%s-metrics-auth.%s" (include "leasewarden.fullname" .) .Release.Namespace }}
 {{- $reader := printf "%s-metrics-reader.%s" (include "leasewarden.fullname" .) .Release.Namespace }}
@@ -7,7 +8,7 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ $auth }}
+  name: {{ $auth | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}
@@ -24,7 +25,7 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ $auth }}
+  name: {{ $auth | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}
@@ -33,18 +34,18 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: {{ $auth }}
+  name: {{ $auth | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "leasewarden.serviceAccountName" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "leasewarden.serviceAccountName" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}
 ---
 # For clients that read the metrics, such as Prometheus.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ $reader }}
+  name: {{ $reader | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "metrics" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}
@@ -58,7 +59,7 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ $reader }}
+  name: {{ $reader | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "metrics" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ dict) }}
@@ -67,12 +68,12 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
-  name: {{ $reader }}
+  name: {{ $reader | quote }}
 subjects:
   {{- range . }}
   - kind: ServiceAccount
-    name: {{ .name }}
-    namespace: {{ .namespace }}
+    name: {{ .name | quote }}
+    namespace: {{ .namespace | quote }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.rbac.create }}
 {{- $role := include "leasewarden.globalName" . }}
 {{- $kind := ternary "ClusterRole" "Role" (eq .Values.scope "Cluster") }}
@@ -7,9 +8,9 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}
 metadata:
-  name: {{ $role }}
+  name: {{ $role | quote }}
   {{- with $namespace }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   {{- end }}
   labels:
     {{- include "leasewarden.labels" (list $ "operator" dict) | nindent 4 }}
@@ -22,9 +23,9 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding
 metadata:
-  name: {{ $role }}
+  name: {{ $role | quote }}
   {{- with $namespace }}
-  namespace: {{ . }}
+  namespace: {{ . | quote }}
   {{- end }}
   labels:
     {{- include "leasewarden.labels" (list $ "operator" dict) | nindent 4 }}
@@ -34,11 +35,11 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: {{ $kind }}
-  name: {{ $role }}
+  name: {{ $role | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ include "leasewarden.serviceAccountName" $ }}
-    namespace: {{ $.Release.Namespace }}
+    name: {{ include "leasewarden.serviceAccountName" $ | quote }}
+    namespace: {{ $.Release.Namespace | quote }}
 {{- end }}
 {{- if .Values.operator.leaderElection.enabled }}
 ---
@@ -47,7 +48,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ include "leasewarden.fullname" . }}-election
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}
@@ -59,14 +60,14 @@ rules:
     verbs: [get, list, watch, create]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    resourceNames: [{{ include "leasewarden.electionLease" . }}]
+    resourceNames: [{{ include "leasewarden.electionLease" . | quote }}]
     verbs: [update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "leasewarden.fullname" . }}-election
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . dict) }}
@@ -78,7 +79,7 @@ roleRef:
   name: {{ include "leasewarden.fullname" . }}-election
 subjects:
   - kind: ServiceAccount
-    name: {{ include "leasewarden.serviceAccountName" . }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "leasewarden.serviceAccountName" . | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}
 {{- end }}

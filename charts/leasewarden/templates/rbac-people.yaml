@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if include "leasewarden.aggregates" . }}
 {{- /* The built-in roles view, edit and admin include ChangeStreamLeaders, but only the operator can change the status. */}}
 {{- range $name, $verbs := dict "view" (list "get" "list" "watch") "edit" (list "create" "delete" "deletecollection" "patch" "update") }}
@@ -5,7 +6,7 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ printf "%s-%s.%s" (include "leasewarden.fullname" $) $name $.Release.Namespace }}
+  name: {{ printf "%s-%s.%s" (include "leasewarden.fullname" $) $name $.Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "rbac" dict) | nindent 4 }}
     {{- if eq $name "view" }}

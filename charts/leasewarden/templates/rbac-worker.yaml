@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.worker.role.create }}
 {{- /* Keep the role when the release is uninstalled. Programs whose service accounts are bound to it would lose their locks. */}}
 {{- $keep := dict "helm.sh/resource-policy" "keep" }}
@@ -8,7 +9,7 @@
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ $role }}
+  name: {{ $role | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "worker" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . $keep) }}
@@ -35,8 +36,8 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
-  namespace: {{ $namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ $namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "worker" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ $keep) }}
@@ -56,8 +57,8 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
-  namespace: {{ $namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ $namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "worker" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ dict) }}
@@ -66,12 +67,12 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: {{ ternary "ClusterRole" "Role" (ne $role "") }}
-  name: {{ default $name $role }}
+  name: {{ default $name $role | quote }}
 subjects:
   {{- range . | uniq | sortAlpha }}
   - kind: ServiceAccount
-    name: {{ . }}
-    namespace: {{ $namespace }}
+    name: {{ . | quote }}
+    namespace: {{ $namespace | quote }}
   {{- end }}
 {{- end }}
 {{- end }}

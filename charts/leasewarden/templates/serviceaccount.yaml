@@ -1,9 +1,10 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ include "leasewarden.serviceAccountName" . }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ include "leasewarden.serviceAccountName" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "operator" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . .Values.serviceAccount.annotations) }}

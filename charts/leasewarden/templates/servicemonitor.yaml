@@ -1,10 +1,11 @@
+{{- include "leasewarden.normalize" . -}}
 {{- with .Values.metrics.serviceMonitor }}
 {{- if .enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "leasewarden.fullname" $ }}
-  namespace: {{ default $.Release.Namespace .namespace }}
+  name: {{ include "leasewarden.fullname" $ | quote }}
+  namespace: {{ default $.Release.Namespace .namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "metrics" .labels) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list $ dict) }}
@@ -12,7 +13,7 @@ metadata:
   {{- end }}
 spec:
   namespaceSelector:
-    matchNames: [{{ $.Release.Namespace }}]
+    matchNames: [{{ $.Release.Namespace | quote }}]
   selector:
     matchLabels:
       {{- include "leasewarden.selectorLabels" $ | nindent 6 }}

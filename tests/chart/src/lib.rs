@@ -4,6 +4,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod lenient;
 mod schema;
 
 pub use schema::{Error as SchemaError, schema};

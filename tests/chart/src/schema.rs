@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use crate::lenient::allow_ordinary_values;
+
 /// The reason why no schema could be generated.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -39,13 +41,20 @@ struct Comment {
 
 /// The JSON schema of a `values.yaml`, as text.
 pub fn schema(values: &str) -> Result<String, Error> {
+    let mut schema = strict(values)?;
+    allow_ordinary_values(&mut schema);
+    // Sort the keys, because another crate of the same build may enable a feature of serde_json that keeps their order.
+    let text = serde_json::to_string_pretty(&sorted(schema));
+    Ok(text.map_err(|error| Error::Values(error.to_string()))? + "\n")
+}
+
+/// The schema in which each value has only its own type.
+fn strict(values: &str) -> Result<Value, Error> {
     let comments = comments(values);
     let values: Value = serde_saphyr::from_str(values).map_err(|error| Error::Values(error.to_string()))?;
     let mut schema = object(&comments, "", values.as_object().unwrap_or(&Map::new()))?;
     schema.insert("$schema".into(), "http://json-schema.org/draft-07/schema#".into());
-    // Sort the keys, because another crate of the same build may enable a feature of serde_json that keeps their order.
-    let text = serde_json::to_string_pretty(&sorted(Value::Object(schema)));
-    Ok(text.map_err(|error| Error::Values(error.to_string()))? + "\n")
+    Ok(Value::Object(schema))
 }
 
 /// The comments, by the path of the value below them, such as `metrics.port`.
@@ -173,7 +182,7 @@ mod tests {
     use super::*;
 
     fn made(values: &str) -> Value {
-        serde_json::from_str(&schema(values).unwrap()).unwrap()
+        strict(values).unwrap()
     }
 
     #[test]

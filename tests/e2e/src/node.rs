@@ -66,8 +66,8 @@ pub struct Node {
     plane: ControlPlane,
     folder: PathBuf,
     containerd: Mutex<Child>,
-    /// The other processes. They are never stopped.
-    _others: Vec<Child>,
+    kubelet: Mutex<Child>,
+    _scheduler: Child,
 }
 
 impl Node {
@@ -88,6 +88,9 @@ impl Node {
             .apiserver_arg("--authorization-mode=Node")
             .apiserver_arg("--enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement")
             .apiserver_arg("--kubelet-preferred-address-types=InternalIP")
+            // The rules of strict platforms need these policies, which are off by default in Kubernetes 1.34.
+            .apiserver_arg("--feature-gates=MutatingAdmissionPolicy=true")
+            .apiserver_arg("--runtime-config=admissionregistration.k8s.io/v1beta1=true")
             .start_blocking()?;
         let port = plane.kube_config().cluster_url.port_u16().unwrap_or(443);
         for chain in ["PREROUTING", "OUTPUT"] {
@@ -110,7 +113,8 @@ impl Node {
             plane,
             folder,
             containerd: Mutex::new(containerd),
-            _others: vec![scheduler, kubelet],
+            kubelet: Mutex::new(kubelet),
+            _scheduler: scheduler,
         };
         let log = node.folder.join("kubelet.log");
         ready("kubelet", &log, || {
@@ -184,6 +188,22 @@ impl Node {
         containerd.kill().map_err(io_error("killing containerd"))?;
         containerd.wait().map_err(io_error("containerd"))?;
         *containerd = start_containerd(&self.folder)?;
+        Ok(())
+    }
+
+    /// Kills the kubelet, calls `meanwhile`, and starts it again. The Pods keep running.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub fn restart_kubelet(&self, meanwhile: impl FnOnce()) -> Result<(), Error> {
+        let mut kubelet = self
+            .kubelet
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        kubelet.kill().map_err(io_error("killing the kubelet"))?;
+        kubelet.wait().map_err(io_error("kubelet"))?;
+        meanwhile();
+        *kubelet = start_kubelet(&self.folder, &self.plane)?;
         Ok(())
     }
 
@@ -342,7 +362,7 @@ fn start_kubelet(folder: &Path, plane: &ControlPlane) -> Result<Child, Error> {
         "podLogsDir": path("pod-logs"),
         "readOnlyPort": 0, "serverTLSBootstrap": false, "clusterDNS": [], "clusterDomain": "cluster.local",
         "evictionHard": {"memory.available": "50Mi", "nodefs.available": "1%", "imagefs.available": "1%"},
-        "nodeStatusUpdateFrequency": "2s", "syncFrequency": "5s",
+        "nodeStatusUpdateFrequency": "2s", "syncFrequency": "5s", "volumeStatsAggPeriod": "5s",
     });
     let file = folder.join("kubelet.json");
     fs::write(&file, config.to_string()).map_err(io_error("kubelet.json"))?;

@@ -1,3 +1,4 @@
+{{- include "leasewarden.normalize" . -}}
 {{- if .Values.tests.enabled }}
 {{- $name := printf "%s-selftest" (include "leasewarden.fullname" .) }}
 {{- $gone := "before-hook-creation,hook-succeeded" }}
@@ -6,8 +7,8 @@ After a failure, the Pod stays, so that you can read its log. */}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "selftest" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . (dict "helm.sh/hook" "test" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $gone)) }}
@@ -18,8 +19,8 @@ automountServiceAccountToken: false
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "selftest" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . (dict "helm.sh/hook" "test" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $gone)) }}
@@ -38,8 +39,8 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "selftest" dict) | nindent 4 }}
   {{- with include "leasewarden.annotations" (list . (dict "helm.sh/hook" "test" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $gone)) }}
@@ -48,17 +49,17 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ $name }}
+  name: {{ $name | quote }}
 subjects:
   - kind: ServiceAccount
-    name: {{ $name }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ $name | quote }}
+    namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: v1
 kind: Pod
 metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace }}
+  name: {{ $name | quote }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list . "selftest" (merge (dict) .Values.tests.podLabels .Values.podLabels)) | nindent 4 }}
   {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" $gone }}
@@ -67,7 +68,7 @@ metadata:
   {{- end }}
 spec:
   restartPolicy: Never
-  serviceAccountName: {{ $name }}
+  serviceAccountName: {{ $name | quote }}
   automountServiceAccountToken: true
   enableServiceLinks: false
   {{- with .Values.imagePullSecrets }}
@@ -75,7 +76,7 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   {{- with .Values.priorityClassName }}
-  priorityClassName: {{ . }}
+  priorityClassName: {{ . | quote }}
   {{- end }}
   securityContext:
     {{- toYaml .Values.podSecurityContext | nindent 4 }}

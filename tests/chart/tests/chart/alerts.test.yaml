@@ -2,14 +2,13 @@
 # leasewarden-system; series have the labels that Prometheus gives them by the chart's monitors.
 rule_files: [rules.yaml]
 evaluation_interval: 1m
-fuzzy_compare: true
 tests:
   - name: a stream without a leader
     interval: 1m
     input_series:
       # The replica that led has stopped; its series end, and the other's go on.
       - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
-        values: '1 1 1 _x30'
+        values: '1 1 1 stale'
       - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="orders",stream="orders"}'
         values: '_ _ _ 0x30'
       - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="returns",stream="Returns"}'
@@ -67,6 +66,24 @@ tests:
               description: The stream orders (ChangeStreamLeader shop/orders) has changed its leader 10 times in 10 minutes.
               runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenLeaderFlapping.md
 
+  - name: a lock with a TTL of decades
+    interval: 1m
+    input_series:
+      - series: 'leasewarden_stream_ttl_too_long{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+        values: '1x10 stale'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: LeasewardenTTLTooLong
+        exp_alerts:
+          - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
+            exp_annotations:
+              summary: The lock of the stream orders has a TTL of more than a day
+              description: If the holder of the stream orders (ChangeStreamLeader shop/orders) has crashed, no instance takes over until the TTL has passed.
+              runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenTTLTooLong.md
+      - eval_time: 12m
+        alertname: LeasewardenTTLTooLong
+        exp_alerts: []
+
   - name: no operator is scraped at all
     interval: 1m
     input_series:
@@ -115,7 +132,7 @@ tests:
       - series: 'leasewarden_request_failing{job="leasewarden-system/lw-leasewarden",instance="a",verb="watch",resource="leases.coordination.k8s.io"}'
         values: '_x9 1x20'
       - series: 'leasewarden_request_failing{job="leasewarden-system/lw-leasewarden",instance="a",verb="update",resource="changestreamleaders/status.leasewarden.dev"}'
-        values: '_x9 1 _x20'
+        values: '_x9 1 stale'
     alert_rule_test:
       - eval_time: 9m
         alertname: LeasewardenOperatorBlind

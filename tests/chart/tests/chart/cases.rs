@@ -42,7 +42,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
         case("full name", json!({"fullnameOverride": "a-name.with.dots"})),
         case(
             "globals of a parent chart",
-            json!({"global": {"imageRegistry": "example.com", "x": {"y": 1}}}),
+            json!({"enabled": null, "global": {"imageRegistry": "example.com", "x": {"y": 1}}}),
         ),
         case(
             "labels and annotations everywhere",
@@ -76,6 +76,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
             json!({"operator": {
                 "discovery": false, "statusPolicy": "TransitionsOnly", "statusWritesPerSecond": 5, "events": false,
                 "deleteUnusedLeasesAfter": "24h",
+                "crashTakeover": {"namespaces": [other], "podSelector": "app in (a, b)"},
                 "leaderElection": {"leaseName": "elected", "ttl": "30s"},
                 "log": {"format": "text", "filter": "leasewarden=debug,info"},
             }}),
@@ -99,6 +100,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
                 "serviceAccounts": [{"name": "w"}, {"name": "v", "namespace": other}],
             }}),
         ),
+        case("worker namespaces", json!({"worker": {"namespaces": [other]}})),
         case(
             "named leases",
             json!({"worker": {

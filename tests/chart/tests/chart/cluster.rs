@@ -5,41 +5,18 @@ use std::{path::Path, process::Command};
 
 use leasewarden_controlplane::ControlPlane;
 use serde_json::Value;
-use tokio::sync::{Mutex, MutexGuard, OnceCell};
 
 use crate::support::{chart, helm, output, values_file};
 
 pub(crate) const CRD: &str = "changestreamleaders.leasewarden.dev";
 
-/// The control plane. The tests take turns on it.
-pub(crate) struct Cluster(
-    pub(crate) &'static ControlPlane,
-    #[allow(dead_code, reason = "held")] MutexGuard<'static, ()>,
-);
+/// The control plane of one test.
+pub(crate) struct Cluster(pub(crate) ControlPlane);
 
 impl Cluster {
-    /// Removes everything that earlier tests have installed.
     pub(crate) async fn empty() -> Self {
-        static PLANE: OnceCell<ControlPlane> = OnceCell::const_new();
-        static TURN: Mutex<()> = Mutex::const_new(());
-        let turn = TURN.lock().await;
-        let start = || async {
-            ControlPlane::builder()
-                .without_controller_manager()
-                .start()
-                .await
-                .unwrap()
-        };
-        let cluster = Self(PLANE.get_or_init(start).await, turn);
-        for namespace in ["one", "two", "shop"] {
-            let mut uninstall = helm(cluster.0);
-            uninstall.args(["uninstall", "lw", "--ignore-not-found", "--namespace", namespace]);
-            output(&mut uninstall).unwrap();
-        }
-        cluster
-            .kubectl(&["delete", "crd", CRD, "--ignore-not-found"])
-            .unwrap();
-        cluster
+        let plane = ControlPlane::builder().without_controller_manager();
+        Self(plane.start().await.unwrap())
     }
 
     pub(crate) fn release(&self, verb: &[&str], namespace: &str, values: &Value) -> Result<String, String> {
@@ -54,7 +31,7 @@ impl Cluster {
         values: &Value,
     ) -> Result<String, String> {
         let file = values_file(values);
-        let mut helm = helm(self.0);
+        let mut helm = helm(&self.0);
         helm.args(verb)
             .arg("lw")
             .arg(chart)
@@ -64,7 +41,7 @@ impl Cluster {
     }
 
     pub(crate) fn uninstall(&self, namespace: &str) -> String {
-        output(helm(self.0).args(["uninstall", "lw", "--namespace", namespace])).unwrap()
+        output(helm(&self.0).args(["uninstall", "lw", "--namespace", namespace])).unwrap()
     }
 
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> Result<String, String> {

@@ -4,10 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use crate::support::{one, output, program, render, root};
+use crate::support::{one, output, program, render, root, values_file};
 
 /// The operator's metrics and their labels, as it serves them.
-pub(crate) const METRICS: [(&str, &[&str]); 11] = [
+pub(crate) const METRICS: [(&str, &[&str]); 13] = [
+    ("leasewarden_crash_releases_total", &["namespace", "reason"]),
+    (
+        "leasewarden_stream_ttl_too_long",
+        &["namespace", "name", "stream"],
+    ),
     ("leasewarden_stream_held", &["namespace", "name", "stream"]),
     (
         "leasewarden_stream_expiration_timestamp_seconds",
@@ -119,8 +124,8 @@ fn the_dashboard_uses_existing_metrics_and_labels() {
 
 #[test]
 fn the_operator_registers_the_listed_metrics() {
-    let code = ["metrics", "requests"].map(|file| {
-        let path = root().join(format!("src/operator/{file}.rs"));
+    let code = ["operator/collector", "operator/metrics", "streams/requests"].map(|file| {
+        let path = root().join(format!("src/{file}.rs"));
         std::fs::read_to_string(path).unwrap()
     });
     let code = code.concat();
@@ -158,6 +163,7 @@ fn alerts_use_existing_metrics_and_labels() {
 
 #[test]
 fn prometheus_understands_every_query() {
+    let mut rules = Vec::new();
     for expression in expressions(&dashboard()) {
         let expression = [
             ("$__rate_interval", "5m"),
@@ -170,10 +176,12 @@ fn prometheus_understands_every_query() {
             text.replace(variable, value)
         });
         assert!(!expression.contains('$'), "{expression}");
-        let mut promtool = program("promtool");
-        promtool.args(["--experimental", "promql", "format", &expression]);
-        output(&mut promtool).unwrap_or_else(|said| panic!("{expression}: {said}"));
+        rules.push(json!({"record": format!("query_{}", rules.len()), "expr": expression}));
     }
+    let file = values_file(&json!({"groups": [{"name": "dashboard", "rules": rules}]}));
+    let checked = output(program("promtool").args(["check", "rules"]).arg(file.path()));
+    let said = checked.unwrap_or_else(|said| panic!("{said}\n{rules:#?}"));
+    assert!(said.contains(&format!(" {} rules found", rules.len())), "{said}");
 }
 
 #[test]

@@ -26,12 +26,14 @@ pub(crate) fn leasewarden() -> PathBuf {
 }
 
 /// The options that the chart may pass to `leasewarden operator`.
-const AGREED: [&str; 16] = [
+const AGREED: [&str; 18] = [
     "--namespace",
     "--discovery",
     "--status-policy",
     "--status-writes-per-second",
     "--delete-unused-leases-after",
+    "--crash-takeover-namespace",
+    "--crash-takeover-pod-selector",
     "--events",
     "--leader-election",
     "--leader-election-lease-name",

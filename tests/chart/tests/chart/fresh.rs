@@ -7,7 +7,7 @@ fn the_schema_is_up_to_date() {
     let schema = leasewarden_chart::schema(&read("charts/leasewarden/values.yaml")).unwrap();
     let file = read("charts/leasewarden/values.schema.json");
     assert!(
-        file == schema,
+        file == schema && read("charts/leasewarden/files/values.schema.json") == schema,
         "values.schema.json differs from values.yaml; run: make chart"
     );
 }

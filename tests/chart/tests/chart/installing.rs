@@ -42,7 +42,7 @@ async fn leases_of_the_chart_keep_their_holder_when_it_is_upgraded_or_uninstalle
             "leasewarden"
         );
     }
-    output(helm(cluster.0).args(["rollback", "lw", "1", "--namespace", "shop"])).unwrap();
+    output(helm(&cluster.0).args(["rollback", "lw", "1", "--namespace", "shop"])).unwrap();
     cluster.uninstall("shop");
     for lease in ["lease/orders", "lease/returns"] {
         cluster.get("shop", lease);
@@ -90,7 +90,7 @@ async fn an_upgrade_updates_the_crd_and_a_rollback_restores_it() {
     assert!(!has_policy(&cluster));
     cluster.release(&["upgrade"], "one", &json!({})).unwrap();
     assert!(has_policy(&cluster));
-    output(helm(cluster.0).args(["rollback", "lw", "1", "--namespace", "one"])).unwrap();
+    output(helm(&cluster.0).args(["rollback", "lw", "1", "--namespace", "one"])).unwrap();
     assert!(!has_policy(&cluster));
 }
 
@@ -250,7 +250,7 @@ async fn a_failed_helm_test_leaves_its_pod_but_no_permissions() {
     cluster
         .release(&["install", "--create-namespace"], "one", &json!({}))
         .unwrap();
-    let mut test = helm(cluster.0);
+    let mut test = helm(&cluster.0);
     test.args(["test", "lw", "--namespace", "one", "--timeout=2s"]);
     output(&mut test).unwrap_err();
     let name = "lw-leasewarden-selftest";

@@ -12,6 +12,7 @@ mod flow;
 mod fresh;
 mod gitops;
 mod installing;
+mod ordinary;
 mod others;
 mod page;
 mod permissions;

@@ -76,7 +76,7 @@ async fn leases_can_be_created_without_helm_and_again_while_they_are_held() {
         .replace("values.yaml", values.path().to_str().unwrap())
         .replace("oci://ghcr.io/leasewarden/charts/", "charts/");
     // The page calls both by their names.
-    let programs = [helm(cluster.0), cluster.0.kubectl()];
+    let programs = [helm(&cluster.0), cluster.0.kubectl()];
     let system = std::env::var_os("PATH").unwrap();
     let folders = programs
         .iter()

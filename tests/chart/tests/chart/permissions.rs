@@ -7,7 +7,7 @@ use kube::{Api, Client, api::PostParams};
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
 use serde_json::{Value, json};
 
-use crate::support::{FULLNAME, RELEASE, apply, eventually, kind, output, render_in, values_file};
+use crate::support::{FULLNAME, RELEASE, apply, eventually, kind, objects_file, output, render_in};
 
 pub(crate) struct Installed {
     pub(crate) control_plane: &'static ControlPlane,
@@ -43,7 +43,7 @@ impl Drop for Installed {
             .filter(|object| kind(object).starts_with("Cluster"))
             .collect();
         if !of_the_cluster.is_empty() {
-            let file = values_file(&json!({"apiVersion": "v1", "kind": "List", "items": of_the_cluster}));
+            let file = objects_file(of_the_cluster);
             let _ = output(
                 self.control_plane
                     .kubectl()
@@ -188,6 +188,19 @@ async fn an_operator_for_another_namespace_can_only_elect_in_its_own() {
     installed.may_exactly(FULLNAME, own, other, &OPERATOR).await;
     installed.may_exactly(FULLNAME, own, own, &ELECTION).await;
     installed.may_exactly(FULLNAME, own, "default", &[]).await;
+}
+
+#[tokio::test]
+async fn crash_takeover_adds_permissions_only_in_its_namespaces() {
+    let installed = install(|other| json!({"operator": {"crashTakeover": {"namespaces": [other]}}})).await;
+    let (own, other) = (installed.own.name(), installed.other.name());
+    let more = ["list,watch pods", "update leases.coordination.k8s.io"];
+    installed
+        .may_exactly(FULLNAME, own, other, &both(&OPERATOR, &more))
+        .await;
+    installed
+        .may_exactly(FULLNAME, own, "kube-system", &OPERATOR)
+        .await;
 }
 
 #[tokio::test]

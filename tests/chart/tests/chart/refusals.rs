@@ -9,7 +9,16 @@ use crate::support::{NAMESPACE, read, render, template};
 fn values_that_cannot_work_together_are_refused_with_a_reason() {
     let authorization = json!({"credentials": {"name": "t", "key": "k"}});
     let table = [
+        (json!({"enabled": false}), "add `condition: leasewarden.enabled`"),
         (json!({"namespaces": ["a"]}), "namespaces: needs scope=Namespaced"),
+        (
+            json!({"scope": "Namespaced", "operator": {"crashTakeover": {"namespaces": ["shop"]}}}),
+            "operator.crashTakeover.namespaces: the operator does not serve shop",
+        ),
+        (
+            json!({"operator": {"crashTakeover": {"podSelector": "app=a"}}}),
+            "operator.crashTakeover.podSelector: needs",
+        ),
         (
             json!({"scope": "Namespaced", "metrics": {"secure": {"enabled": true}}}),
             "metrics.secure.enabled: needs scope=Cluster",
@@ -101,6 +110,14 @@ fn values_that_cannot_work_together_are_refused_with_a_reason() {
         (
             json!({"worker": {"role": {"create": false}, "serviceAccounts": [{"name": "w"}]}}),
             "worker.serviceAccounts: needs worker.role.create=true",
+        ),
+        (
+            json!({"worker": {"role": {"create": false}, "namespaces": ["shop"]}}),
+            "worker.namespaces: needs worker.role.create=true",
+        ),
+        (
+            json!({"worker": {"leases": [{"name": "a"}], "namespaces": ["shop"]}}),
+            "add a Lease in namespace shop, or remove it from worker.namespaces",
         ),
         (
             json!({"worker": {"leases": [{"name": "a"}, {"name": "a"}]}}),

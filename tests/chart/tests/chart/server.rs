@@ -8,7 +8,7 @@ use tokio::sync::OnceCell;
 
 use crate::{
     cases::cases,
-    support::{all, eventually, output, render_in, values_file},
+    support::{APPLY, all, eventually, objects_file, output, render_in, values_file},
 };
 
 /// Accepts that the object exists already.
@@ -58,16 +58,11 @@ async fn the_api_server_accepts_everything_that_the_chart_renders() {
             create.args(["create", "serviceaccount", account, "-n", own.name()]);
             exists(output(&mut create));
         }
-        let file = values_file(&json!({"apiVersion": "v1", "kind": "List", "items": objects}));
+        let file = objects_file(&objects);
         let mut apply = control_plane.kubectl();
         apply
-            .args([
-                "apply",
-                "--server-side",
-                "--dry-run=server",
-                "--validate=strict",
-                "--force-conflicts",
-            ])
+            .args(APPLY)
+            .args(["--dry-run=server", "--force-conflicts"])
             .args(["-o", "name", "-f"])
             .arg(file.path());
         let said = output(&mut apply).unwrap_or_else(|said| panic!("{}: {said}", case.name));
@@ -90,13 +85,8 @@ async fn a_monitor_with_an_unknown_field_or_a_wrong_value_is_refused() {
         let file = values_file(&monitor);
         let mut apply = control_plane.kubectl();
         apply
-            .args([
-                "apply",
-                "--server-side",
-                "--dry-run=server",
-                "--validate=strict",
-                "-f",
-            ])
+            .args(APPLY)
+            .args(["--dry-run=server", "-f"])
             .arg(file.path());
         let said = output(&mut apply).unwrap_err();
         assert!(said.contains(field), "{said}");

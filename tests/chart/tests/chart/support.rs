@@ -3,12 +3,11 @@
 use std::{
     path::{Path, PathBuf},
     process::{Command, Output},
-    sync::OnceLock,
     time::Duration,
 };
 
 use leasewarden_controlplane::{ControlPlane, locate};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// How long to wait for a condition. This is generous on purpose, because a busy machine is slow.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -33,10 +32,13 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
 
 /// Runs a program, and builds it first if necessary.
 pub(crate) fn program(name: &'static str) -> Command {
-    // Use an empty home folder, so that the machine's own helm repositories and plugins do not matter.
-    static HOME: OnceLock<tempfile::TempDir> = OnceLock::new();
-    let home = HOME.get_or_init(|| tempfile::tempdir().unwrap()).path();
-    let mut command = Command::new(locate(name).unwrap_or_else(|error| panic!("{error}")));
+    // Use another home folder, so that the machine's own helm repositories and plugins do not matter.
+    let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join("helm");
+    let mut command = Command::new(match name {
+        // `make test` puts it into PATH.
+        "helm3" => name.into(),
+        _ => locate(name).unwrap_or_else(|error| panic!("{error}")),
+    });
     for (variable, folder) in [
         ("HELM_CACHE_HOME", "cache"),
         ("HELM_CONFIG_HOME", "config"),
@@ -76,11 +78,23 @@ pub(crate) fn values_file(values: &Value) -> tempfile::NamedTempFile {
     file
 }
 
+/// Server-side apply refuses unknown fields by itself. For its own validation, kubectl would download all schemas, and a busy API server
+/// can miss its time limit for that.
+pub(crate) const APPLY: [&str; 3] = ["apply", "--server-side", "--validate=false"];
+
+/// Writes objects to a file for kubectl.
+pub(crate) fn objects_file(objects: impl IntoIterator<Item = impl ToString>) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let lines: Vec<_> = objects.into_iter().map(|object| object.to_string()).collect();
+    std::fs::write(file.path(), lines.join("\n")).unwrap();
+    file
+}
+
 /// Creates rendered objects. Returns the file that lists them.
 pub(crate) fn apply(control_plane: &ControlPlane, objects: &[Value]) -> tempfile::NamedTempFile {
-    let file = values_file(&json!({"apiVersion": "v1", "kind": "List", "items": objects}));
+    let file = objects_file(objects);
     let mut kubectl = control_plane.kubectl();
-    output(kubectl.args(["apply", "--server-side", "-f"]).arg(file.path())).unwrap();
+    output(kubectl.args(APPLY).arg("-f").arg(file.path())).unwrap();
     file
 }
 

@@ -51,6 +51,20 @@ impl Drop for CleanUp<'_> {
     }
 }
 
+/// Uses up the memory of this process's container, until the kernel kills the process.
+fn exhaust_memory(process: u32) {
+    let groups = std::fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap();
+    let v1 = groups
+        .lines()
+        .find_map(|line| Some(format!("/memory{}", line.split_once(":memory:")?.1)));
+    let group = v1.unwrap_or_else(|| groups.trim().trim_start_matches("0::").to_owned());
+    // With cgroup v1, the kernel kills only one process of the container.
+    std::fs::write(format!("/proc/{process}/oom_score_adj"), "1000").unwrap();
+    let script =
+        r#"echo $$ > "/sys/fs/cgroup$0/cgroup.procs" && exec dd if=/dev/zero of=/dev/null bs=256M count=1"#;
+    Command::new("sh").args(["-c", script, &group]).status().unwrap();
+}
+
 #[test]
 fn the_commands_of_the_tutorial_show_a_takeover() {
     let page =
@@ -69,17 +83,34 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
                 .find(|line| line.starts_with("orders "))?
                 .split_whitespace()
                 .nth(1)?;
-            (holder.starts_with("worker-") && pod_of(holder) != other).then(|| pod_of(holder))
+            (holder.starts_with("worker-") && holder != other).then(|| holder.to_owned())
         })
     };
     let first = leader("");
     run(&page, "4. Stop the leader");
-    leader(&first);
+    let second = leader(&first);
+    assert_ne!(pod_of(&second), pod_of(&first));
     let described = run(&page, "5. See what happened");
     assert!(
         described.contains("Released") && described.contains(&first),
         "{described}"
     );
+
+    let process = eventually("the leader's Pod runs", || {
+        node().process_of("default", &pod_of(&second)).ok()
+    });
+    exhaust_memory(process);
+    // On a busy node, the restarted container may be quicker than the other Pod.
+    leader(&second);
+    eventually("the history and an Event say why", || {
+        let described = run(&page, "5. See what happened");
+        let says = |what| {
+            described
+                .lines()
+                .any(|line| line.contains(what) && line.contains("OOMKilled"))
+        };
+        (says("Crash Reason:") && says("LeaderCrashed")).then_some(())
+    });
     drop(clean_up);
     let left = node().json(&["get", "pods", "--namespace", "default"]).unwrap();
     assert_eq!(living(&left), Vec::<String>::new());

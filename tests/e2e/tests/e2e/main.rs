@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod holders;
 mod second;
 mod support;
 
@@ -13,3 +14,4 @@ mod namespaced;
 mod policy;
 mod programs;
 mod replacing;
+mod takeover;

@@ -1,11 +1,11 @@
-//! Measures how long no replica leads during a rollout of the operator.
+//! A rollout of the operator waits for no TTL. `make bench-operator` measures how quick the hand-over is.
 
 use std::{
     io::{BufRead as _, BufReader},
     process::Stdio,
     sync::{Arc, Mutex},
     thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use leasewarden_e2e::{eventually, handovers};
@@ -51,9 +51,10 @@ fn follow(namespace: &str, lease: &str) -> (std::process::Child, Seen) {
 }
 
 #[test]
-fn a_rollout_hands_the_operators_lock_over_within_a_second() {
+fn a_rollout_hands_the_operators_lock_over_without_waiting_for_its_ttl() {
     let namespace = Namespace::new("rollout");
-    let release = Release::install("lw", &namespace, &[]);
+    // A standby that missed the release would wait for longer than this test does.
+    let release = Release::install("lw", &namespace, &[r#"operator.leaderElection.ttl="60m""#]);
     let lease = "lw-leasewarden";
     let holder = || {
         namespace.lease(lease)["spec"]["holderIdentity"]
@@ -87,5 +88,4 @@ fn a_rollout_hands_the_operators_lock_over_within_a_second() {
     let gaps = handovers(&seen).unwrap_or_else(|error| panic!("{error}: {seen:?}"));
     println!("from {first} to {last}; without a holder: {gaps:?}");
     assert!(!gaps.is_empty(), "nobody released it: {seen:?}");
-    assert!(gaps.iter().all(|gap| *gap <= Duration::from_secs(1)), "{gaps:?}");
 }

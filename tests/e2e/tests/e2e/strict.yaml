@@ -1,7 +1,7 @@
 # The rules of strict platforms for a namespace. The test replaces NAMESPACE with its name.
 #
 # OpenShift assigns a user and a group to each namespace, and refuses Pods that want others.
-apiVersion: admissionregistration.k8s.io/v1
+apiVersion: admissionregistration.k8s.io/v1beta1
 kind: MutatingAdmissionPolicy
 metadata: { name: assigned-user }
 spec:
@@ -19,7 +19,7 @@ spec:
         expression: >
           Object{spec: Object.spec{securityContext: Object.spec.securityContext{runAsUser: 1000650000, fsGroup: 1000650000}}}
 ---
-apiVersion: admissionregistration.k8s.io/v1
+apiVersion: admissionregistration.k8s.io/v1beta1
 kind: MutatingAdmissionPolicyBinding
 metadata: { name: assigned-user }
 spec: { policyName: assigned-user }
@@ -43,7 +43,7 @@ metadata: { name: assigned-user }
 spec: { policyName: assigned-user, validationActions: [Deny] }
 ---
 # Service meshes add a container that never ends.
-apiVersion: admissionregistration.k8s.io/v1
+apiVersion: admissionregistration.k8s.io/v1beta1
 kind: MutatingAdmissionPolicy
 metadata: { name: sidecar }
 spec:
@@ -69,7 +69,7 @@ spec:
             }
           }}]
 ---
-apiVersion: admissionregistration.k8s.io/v1
+apiVersion: admissionregistration.k8s.io/v1beta1
 kind: MutatingAdmissionPolicyBinding
 metadata: { name: sidecar }
 spec: { policyName: sidecar }

@@ -1,0 +1,120 @@
+//! Decides whether a Pod's status proves that a marked container has ended, and remembers those that have.
+//!
+//! Phase, conditions, `restartCount`, container ids and a deleted Pod prove nothing. Each can say "ended" while the process runs on.
+
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+use k8s_openapi::{
+    api::core::v1::{ContainerStateTerminated, Pod, PodStatus},
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
+use kube::{Resource, ResourceExt, runtime::watcher::Event};
+use serde::Deserialize;
+
+use crate::lease::mark::{MarkHash, hash_in};
+
+/// How long an exit is remembered after its Pod last showed it. The kubelet deletes a Pod right after its last status, which may be
+/// before the release has succeeded.
+const KEEP: Duration = Duration::from_secs(60);
+
+/// A Pod without its spec.
+#[derive(Debug, Clone, Deserialize, Resource)]
+#[resource(inherit = "Pod")]
+pub(crate) struct ObservedPod {
+    metadata: ObjectMeta,
+    #[serde(default)]
+    status: PodStatus,
+}
+
+/// The end of a marked container.
+#[derive(Debug, Clone)]
+pub(crate) struct Exit {
+    pub(crate) pod: String,
+    pub(crate) reason: &'static str,
+    pub(crate) code: i32,
+    /// `None` while the Pod shows it.
+    forget_at: Option<Instant>,
+}
+
+/// The containers whose end this status proves.
+fn proven_exits(pod: &ObservedPod) -> impl Iterator<Item = (MarkHash, Exit)> {
+    let proof = |end: &ContainerStateTerminated| {
+        // If a runtime loses track of a process, which may live on, it reports another reason, or 255 (containerd) or -1 (CRI-O).
+        let reason = ["Completed", "Error", "OOMKilled"]
+            .into_iter()
+            .find(|reason| end.reason.as_deref() == Some(reason))?;
+        let code = Some(end.exit_code).filter(|code| (0..255).contains(code))?;
+        let hash = hash_in(end.message.as_ref()?)?;
+        Some((
+            hash,
+            Exit {
+                pod: pod.name_any(),
+                reason,
+                code,
+                forget_at: None,
+            },
+        ))
+    };
+    let status = &pod.status;
+    [
+        &status.container_statuses,
+        &status.init_container_statuses,
+        &status.ephemeral_container_statuses,
+    ]
+    .into_iter()
+    .flatten()
+    .flatten()
+    .flat_map(|container| [&container.state, &container.last_state])
+    .filter_map(move |state| proof(state.as_ref()?.terminated.as_ref()?))
+}
+
+/// The exits in one namespace.
+#[derive(Default)]
+pub(crate) struct Exits(HashMap<MarkHash, Exit>);
+
+impl Exits {
+    pub(crate) fn get(&self, container: &str) -> Option<&Exit> {
+        self.0.get(container)
+    }
+
+    /// Learns from the watch. Returns whether the Leases need to be compared again.
+    pub(crate) fn apply(&mut self, event: &Event<ObservedPod>, now: Instant) -> bool {
+        let known = self.0.len();
+        match event {
+            Event::Init => self.forget_later(None, now),
+            Event::InitApply(pod) => {
+                self.0.extend(proven_exits(pod));
+                return false;
+            }
+            Event::InitDone => return true,
+            Event::Apply(pod) => {
+                self.forget_later(Some(&pod.name_any()), now);
+                self.0.extend(proven_exits(pod));
+            }
+            Event::Delete(pod) => {
+                self.0.extend(proven_exits(pod));
+                self.forget_later(Some(&pod.name_any()), now);
+            }
+        }
+        let is_new = self.0.len() > known;
+        self.0.retain(|_, exit| exit.forget_at.is_none_or(|at| now < at));
+        is_new
+    }
+
+    /// For one Pod, or for all.
+    fn forget_later(&mut self, pod: Option<&str>, now: Instant) {
+        for exit in self
+            .0
+            .values_mut()
+            .filter(|exit| pod.is_none_or(|pod| pod == exit.pod))
+        {
+            exit.forget_at.get_or_insert(now + KEEP);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
