@@ -17,7 +17,9 @@ spec:
           image: ghcr.io/leasewarden/leasewarden:0.1.0
           # Everything after `--` runs only while this replica leads the stream `orders`. Put your own program there. This image contains
           # only leasewarden, so the example runs a command that prints who leads.
-          args: [run, orders, --, /usr/local/bin/leasewarden, status, orders, --watch]
+          args: [run, orders, --crash-takeover, --ttl=2m, --, /usr/local/bin/leasewarden, status, orders, --watch]
+          resources:
+            limits: {memory: 128Mi}
 ---
 # The permission to use locks.
 apiVersion: v1

@@ -1,3 +1,5 @@
+package dev.leasewarden;
+
 import io.flamingock.internal.core.external.store.lock.LockAcquisition;
 import io.flamingock.internal.core.external.store.lock.LockKey;
 import io.flamingock.internal.core.external.store.lock.LockServiceException;
@@ -8,7 +10,7 @@ import java.time.Duration;
 import java.time.Instant;
 
 /**
- * Flamingock's locks, on Kubernetes Leases. Copy this class and {@code Leasewarden.java} into your program, and return it from the
+ * Flamingock's locks, through {@code leasewarden serve}. Return this from the
  * {@code getLockService} of your audit store.
  */
 public final class FlamingockLocks implements CommunityLockService {

@@ -1,3 +1,5 @@
+package dev.leasewarden;
+
 import io.flowwarden.stream.spi.LockService;
 import io.flowwarden.stream.spi.LockState;
 import java.io.IOException;
@@ -9,7 +11,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * FlowWarden's locks, on Kubernetes Leases. Copy this class and {@code Leasewarden.java} into your program, and declare it as a bean:
+ * FlowWarden's locks, through {@code leasewarden serve}. Declare this as a bean:
  *
  * <pre>
  * &#64;Bean LockService lockService() { return new FlowWardenLocks(new Leasewarden()); }

@@ -1,0 +1,276 @@
+# shellcheck shell=bash
+# Leader election and locks, through `leasewarden serve`. Source this file in your script. It needs bash 5 and curl.
+#
+#   lead orders ./process-orders      # runs the command once this process leads
+#
+# The command gets its fencing token in LEASEWARDEN_TOKEN. It runs in a process group of its own, so it cannot read from a terminal.
+# SIGTERM asks that group to stop, and the lock stays held until it is empty. After a loss, SIGKILL follows within a second.
+#
+# The command may be a function, which sees our variables. So their names begin with lw_.
+
+# lead STREAM COMMAND...: returns the exit code of the command, or 76 if the lock was lost or the server stopped the command.
+# LEASEWARDEN_TTL_MS sets the TTL.
+lead() { leasewarden_supervise leasewarden_once "$@"; }
+
+# lead_until_shutdown STREAM COMMAND...: leads again and again, until the script gets SIGTERM, SIGINT or SIGHUP, or the command fails.
+lead_until_shutdown() { leasewarden_supervise leasewarden_repeat "$@"; }
+
+# acquire STREAM INSTANCE [TTL_MS]: takes the lock, or fails. Prints {"token":…,"valid_ms":…}, or why it failed.
+acquire() { leasewarden_hold acquire "$@"; }
+
+# renew STREAM INSTANCE [TTL_MS]: extends the lock. Call this every third of the TTL.
+renew() { leasewarden_hold renew "$@"; }
+
+# release STREAM INSTANCE: frees the lock, if INSTANCE holds it.
+release() { (leasewarden_request release "$1" "{\"instance\":$(leasewarden_quote "$2")}" --max-time 65); }
+
+# leasewarden_number FIELD JSON: prints a number of an answer.
+leasewarden_number() { [[ $2 =~ \"$1\":([0-9]+) ]] && echo "${BASH_REMATCH[1]}"; }
+
+# Runs a function in a supervisor process, and delays the script's signals until that has ended.
+leasewarden_supervise() { # function stream command...
+    (($# > 2)) || leasewarden_fail "give the name of a stream, and a command" || return
+    local - lw_script=$BASHPID lw_supervisor='' lw_signal='' lw_traps lw_status
+    trap - URG # until a subshell changes a trap, it lists those of its parent
+    lw_traps=$(trap -p TERM INT HUP)
+    trap 'leasewarden_forward TERM' TERM
+    trap 'leasewarden_forward INT' INT
+    trap 'leasewarden_forward HUP' HUP
+    # In a group of its own, the supervisor survives whatever kills the script, and can stop the command.
+    set -m
+    leasewarden_supervisor "$@" <&0 &
+    lw_supervisor=$!
+    set +m
+    [ -z "$lw_signal" ] || leasewarden_forward "$lw_signal"
+    while kill -0 "$lw_supervisor" 2>/dev/null; do wait "$lw_supervisor" || true; done
+    wait "$lw_supervisor" && lw_status=0 || lw_status=$?
+    trap - TERM INT HUP
+    eval "$lw_traps"
+    [ -z "$lw_signal" ] || kill -s "$lw_signal" "$lw_script"
+    return "$lw_status"
+}
+
+leasewarden_forward() {
+    lw_signal=$1
+    kill "$lw_supervisor" 2>/dev/null || true
+}
+
+leasewarden_supervisor() { # function stream command...
+    set +em
+    trap - ERR
+    trap lw_signal=TERM TERM INT HUP PIPE
+    [ ! -t 0 ] || exec </dev/null
+    local lw_stream=$2 lw_ttl=${LEASEWARDEN_TTL_MS:-15000}
+    leasewarden_check_ttl "$lw_ttl" && "$1" "${@:3}"
+}
+
+leasewarden_is_shut_down() {
+    local lw_state=''
+    # A script that was killed stays as a zombie until its parent waits for it.
+    { IFS='' read -r lw_state <"/proc/$lw_script/stat"; } 2>/dev/null
+    [[ -n $lw_signal || $lw_state = *') Z '* ]] || ! kill -0 "$lw_script" 2>/dev/null
+}
+
+leasewarden_repeat() {
+    while true; do
+        leasewarden_once "$@"
+        lw_status=$?
+        ! leasewarden_is_shut_down || return 0
+        ((lw_status == 0 || lw_status == 76)) || return "$lw_status"
+        # A command that ends at once must not flood the store.
+        [ -n "$lw_was_stopped" ] || sleep 1
+    done
+}
+
+# Asks until the command has run, or the server refuses for good.
+leasewarden_once() {
+    local lw_reported='' lw_result='' lw_lines lw_curl lw_now lw_base lw_bearer
+    until leasewarden_is_shut_down; do
+        leasewarden_settings || return
+        leasewarden_clock
+        local lw_asked=$lw_now lw_heard=$lw_now lw_until=0 lw_event=waiting lw_part='' lw_reason='' lw_code='' lw_token=''
+        lw_was_stopped=''
+        # The end of curl releases the lock, so it ignores signals to all processes of a service.
+        exec {lw_lines}< <(
+            trap '' TERM INT HUP
+            leasewarden_request lead "$lw_stream" "{\"ttl_ms\":$lw_ttl}" --no-buffer --write-out '\nstatus %{http_code}\n' 2>&1
+        )
+        lw_curl=$!
+        if leasewarden_wait; then
+            leasewarden_work "$@"
+            lw_result=$?
+        fi
+        [ -z "$lw_curl" ] || kill -KILL "$lw_curl" 2>/dev/null
+        exec {lw_lines}<&-
+        [ -z "$lw_result" ] || return "$lw_result"
+        case $lw_code in
+            # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
+            '' | 000 | 200 | 409 | 502 | 503 | 504) ;;
+            *) leasewarden_fail "cannot lead ${lw_stream@Q} through $lw_base: $lw_reason" || return ;;
+        esac
+        ! leasewarden_is_shut_down || break
+        # curl says how long it has tried, which is no new reason.
+        [ "${lw_reason//[0-9]/}" = "$lw_reported" ] ||
+            leasewarden_fail "cannot lead ${lw_stream@Q} through $lw_base: $lw_reason. Trying again"
+        lw_reported=${lw_reason//[0-9]/}
+        sleep 1
+    done
+    return 143
+}
+
+# Succeeds when we lead. Fails if this connection will not get us there.
+leasewarden_wait() {
+    while leasewarden_read && ! leasewarden_is_shut_down && [[ $lw_event = waiting || $lw_event = leading ]]; do
+        ((lw_now >= lw_until)) || return 0
+        # The server sends a line at least every 5 s.
+        ((lw_now - lw_heard < 15000)) || lw_event=ended lw_reason='the server does not answer'
+    done
+    return 1
+}
+
+# Runs the command until all its processes have ended.
+leasewarden_work() {
+    local lw_work lw_is_asked='' lw_kill_at='' lw_exit lw_id="<$BASHPID-$lw_now>"
+    set -m
+    LEASEWARDEN_WORK=${LEASEWARDEN_WORK:-}$lw_id LEASEWARDEN_TOKEN=$lw_token "$@" <&0 &
+    lw_work=$!
+    set +m
+    while leasewarden_group_runs "$lw_work" || leasewarden_signal_strays 0; do
+        leasewarden_read
+        if [ "$lw_event" = ended ]; then
+            # The lock outlasts our time by almost a tenth of the TTL. The command gets half of that.
+            : "${lw_kill_at:=$((lw_now + (lw_ttl < 20000 ? lw_ttl / 20 : 1000)))}"
+        fi
+        [ "$lw_event" = leading ] || lw_was_stopped=yes
+        if [ -z "$lw_is_asked" ] && { [ -n "$lw_was_stopped" ] || leasewarden_is_shut_down || ! kill -0 "$lw_work"; }; then
+            lw_is_asked=yes
+            leasewarden_signal TERM
+        fi
+        [ -z "$lw_kill_at" ] || ((lw_now < lw_kill_at)) || leasewarden_signal KILL
+    done 2>/dev/null
+    # A process may have started while we searched the group.
+    leasewarden_signal KILL 2>/dev/null
+    wait "$lw_work" 2>/dev/null
+    lw_exit=$?
+    [ -z "$lw_was_stopped" ] || leasewarden_fail "no longer leading ${lw_stream@Q}: $lw_reason" || return 76
+    return "$lw_exit"
+}
+
+leasewarden_signal() {
+    kill "-$1" -- "-$lw_work"
+    leasewarden_signal_strays "$1"
+}
+
+# Finds by their environment the processes that have left the group, as `timeout` does. Fails if there is none.
+leasewarden_signal_strays() {
+    local - lw_pid lw_none=1
+    set +f
+    while IFS=/ read -r _ _ lw_pid _ && [ -n "$lw_pid" ]; do
+        grep -qsE "\) . [0-9]+ $lw_work " "/proc/$lw_pid/stat" || { kill "-$1" "$lw_pid" && lw_none=0; }
+    done <<<"$(grep -lsz "^LEASEWARDEN_WORK=.*$lw_id" /proc/[0-9]*/environ)"
+    return "$lw_none"
+}
+
+leasewarden_group_runs() {
+    ! kill -0 "$1" || return 0
+    kill -0 -- "-$1" || return 1
+    [ -r /proc/self/stat ] || return 0
+    # In a container without an init process, orphans stay in their group as zombies.
+    local -
+    set +f
+    grep -qsE "\) [^Z] [0-9]+ $1 " /proc/[0-9]*/stat
+}
+
+# Waits a moment for a line, and updates lw_now, lw_event and lw_until. The event `ended` is final.
+leasewarden_read() {
+    local lw_line='' lw_read=0 lw_sent
+    if [ "$lw_event" = ended ]; then sleep 0.05; else IFS='' read -r -t 0.1 -u "$lw_lines" lw_line || lw_read=$?; fi
+    leasewarden_clock
+    [ "$lw_event" != ended ] || return 0
+    lw_part+=$lw_line
+    if [ -n "${lw_work:-}" ] && ((lw_now >= lw_until)); then
+        lw_event=ended lw_reason='the lock was not renewed in time'
+        return
+    fi
+    # The time limit can interrupt a line anywhere, even after its line break.
+    ((lw_read <= 128)) || [[ $lw_part = *'}' ]] || return 0
+    lw_line=$lw_part lw_part='' lw_heard=$lw_now
+    case $lw_line in
+        *'"event":"leading"'*'}' | *'"event":"stopping"'*'}')
+            lw_event=leading
+            [[ $lw_line != *'"event":"stopping"'* ]] || lw_event=stopping lw_reason='the server has asked us to stop'
+            # We may read this line late, so count the time from the request.
+            lw_sent=$(leasewarden_number sent_ms "$lw_line")
+            ((lw_now - lw_sent >= lw_asked)) || lw_asked=$((lw_now - lw_sent))
+            lw_until=$((lw_asked + lw_sent + $(leasewarden_number valid_ms "$lw_line") + 0))
+            lw_token=$(leasewarden_number token "$lw_line")
+            ;;
+        *'"code":"'*'"detail":"'*) lw_event=ended lw_reason=$lw_line lw_code=$(leasewarden_number status "$lw_line") ;;
+        *'"event":"'* | '') ;;
+        'status '[0-9][0-9][0-9]) lw_code=${lw_line#status } ;;
+        'curl: '*) : "${lw_reason:=$lw_line}" ;;
+        *) lw_reason="it does not answer like \`leasewarden serve\`. Check LEASEWARDEN_URL" ;;
+    esac
+    ((lw_read != 1)) || lw_curl='' lw_event=ended lw_reason=${lw_reason:-the connection has ended}
+}
+
+# Sets lw_now, in milliseconds. Unlike the time of day, the uptime never jumps.
+leasewarden_clock() {
+    if [ -r /proc/uptime ]; then
+        IFS=' ' read -r lw_now _ </proc/uptime
+        lw_now=$((10#${lw_now/./} * 10))
+    else
+        lw_now=$((${EPOCHREALTIME/[.,]/} / 1000))
+    fi
+}
+
+leasewarden_hold() ( # action stream instance ttl
+    lw_ttl=${4:-${LEASEWARDEN_TTL_MS:-15000}}
+    leasewarden_check_ttl "$lw_ttl" || exit
+    lw_reply=$(leasewarden_request "$1" "$2" "{\"instance\":$(leasewarden_quote "$3"),\"ttl_ms\":$lw_ttl}" --max-time 65) &&
+        lw_status=0 || lw_status=$?
+    printf %s "$lw_reply"
+    ((lw_status == 0)) || exit "$lw_status"
+    [[ $lw_reply = *'"valid_ms":'* ]] || leasewarden_fail "the server does not answer like \`leasewarden serve\`. Check LEASEWARDEN_URL"
+)
+
+# Replaces this process by curl. The bearer token goes to no proxy, and shows neither in `ps` nor in a trace.
+leasewarden_request() { # action stream body options...
+    { set +x; } 2>/dev/null
+    leasewarden_settings || exit
+    # Encodes all bytes of the stream's name, so that it may have any characters.
+    lw_name=$(printf %s "$2" | od -An -v -tx1 | tr -d ' \n' | sed 's/../%&/g')
+    exec curl --disable --silent --show-error --fail-with-body --noproxy '*' --globoff --path-as-is --header @- --data-raw "$3" "${@:4}" \
+        --url "$lw_base/v1/streams/$lw_name/$1" < <(echo "${lw_bearer:+Authorization: Bearer $lw_bearer}")
+}
+
+# Sets lw_base to the server's address, and lw_bearer to the token as it is now.
+leasewarden_settings() {
+    local - LC_ALL=C lw_pattern='^([Hh][Tt][Tt][Pp][Ss]?://)?([[:alnum:]_.-]+|\[[[:xdigit:]:.]+\])(:([0-9]{1,5}))?(/[[:alnum:]_.~%/-]*)?$'
+    set +xa
+    type -P curl >/dev/null || leasewarden_fail "curl is missing. Install it" || return
+    IFS=$' \t\r' read -r lw_base <<<"${LEASEWARDEN_URL:-http://127.0.0.1:7070}"
+    if [[ ! $lw_base =~ $lw_pattern ]] || ((10#0${BASH_REMATCH[4]} > 65535)); then
+        leasewarden_fail "the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070" || return
+    fi
+    [[ $lw_base = *://* ]] || lw_base=http://$lw_base
+    lw_base=${lw_base%"${lw_base##*[!/]}"} lw_bearer=''
+    [ -n "${LEASEWARDEN_TOKEN_FILE:-}" ] || return 0
+    lw_pattern='^[[:space:]]*([ -~]*[!-~])[[:space:]]*$'
+    [[ $(cat -- "$LEASEWARDEN_TOKEN_FILE") =~ $lw_pattern ]] ||
+        leasewarden_fail "the token file $LEASEWARDEN_TOKEN_FILE must have one line of ASCII text" || return
+    lw_bearer=${BASH_REMATCH[1]}
+}
+
+leasewarden_check_ttl() { [[ $1 =~ ^(0|[1-9][0-9]*)$ ]] || leasewarden_fail "the TTL must be a number of milliseconds, but is ${1@Q}"; }
+
+# Prints a string of JSON. The server refuses control characters.
+leasewarden_quote() {
+    local lw_text=${1//\\/\\\\}
+    printf '"%s"' "${lw_text//\"/\\\"}"
+}
+
+leasewarden_fail() {
+    printf 'leasewarden: %s\n' "$1" >&2
+    return 1
+}

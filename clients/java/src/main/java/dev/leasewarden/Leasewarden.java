@@ -1,0 +1,342 @@
+package dev.leasewarden;
+
+import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse.BodyHandlers;
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Leader election and locks, through {@code leasewarden serve}. Threads can share one client.
+ *
+ * <pre>
+ * try (var leadership = new Leasewarden().lead("orders")) { // waits until this process leads
+ *     while (leadership.isValid()) {
+ *         processNextOrder(leadership.token()); // send the token with each write
+ *     }
+ * }
+ * </pre>
+ */
+public final class Leasewarden implements AutoCloseable {
+    private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
+    private static final Duration TTL = Duration.ofSeconds(15);
+    /** The server answers within a minute, even if its store does not. */
+    static final Duration TIMEOUT = Duration.ofSeconds(65);
+    /** The server sends a line at least every 5 s. After this time without one, a standby connects again. */
+    private static final Duration SILENCE = Duration.ofSeconds(15);
+    /** A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway. */
+    private static final Set<Integer> PASSING = Set.of(409, 502, 503, 504);
+
+    private final Server server;
+    private final CountDownLatch shutdown = new CountDownLatch(1);
+    /** Those that lead, and those that still wait. */
+    private final Set<Leadership> open = ConcurrentHashMap.newKeySet();
+
+    /** Uses the server at {@code LEASEWARDEN_URL}, or at http://127.0.0.1:7070. */
+    public Leasewarden() {
+        this(System.getenv().getOrDefault("LEASEWARDEN_URL", ""));
+    }
+
+    public Leasewarden(String url) {
+        server = new Server(url);
+    }
+
+    /** Why a request failed. {@code code} is "held", "not-held", "expired", "unknown" or another one. */
+    public static final class LockException extends IOException {
+        private static final long serialVersionUID = 1;
+
+        public final String code;
+        public final int status;
+
+        private LockException(int status, String code, String detail) {
+            super(detail);
+            this.code = code;
+            this.status = status;
+        }
+    }
+
+    /** You hold the lock until {@link System#nanoTime} reaches {@code until}. Send the token with each write. */
+    public record Grant(long token, long until) {
+        private static Grant parse(String json, long from) {
+            return new Grant(Json.number(json, "token"), from + TimeUnit.MILLISECONDS.toNanos(Json.number(json, "valid_ms")));
+        }
+
+        public boolean isValid() {
+            return System.nanoTime() - until < 0;
+        }
+    }
+
+    /** The work of a leader. It returns when {@link Leadership#isValid} is false. */
+    @FunctionalInterface
+    public interface Work<E extends Exception> {
+        void run(Leadership leadership) throws E;
+    }
+
+    /** Work while {@link #isValid} is true. Only {@link #close} releases the lock, so call it after a loss too. */
+    public final class Leadership implements AutoCloseable {
+        private final CompletableFuture<Void> stopping = new CompletableFuture<>();
+        private final CompletableFuture<Void> lost = new CompletableFuture<>();
+        private final CompletableFuture<Void> closed = new CompletableFuture<>();
+        private final Lines lines;
+        private long asked = System.nanoTime();
+        /** Null during the wait. */
+        private Grant grant;
+        private boolean isStopping;
+        private volatile boolean isClosed;
+
+        private Leadership(HttpRequest request) {
+            lines = new Lines(server.http, request);
+        }
+
+        /** Whether to go on: you lead, and nobody has asked you to stop. */
+        public synchronized boolean isValid() {
+            return !isStopping && !remaining().isZero();
+        }
+
+        /** How long you still lead without a renewal, also after a request to stop. Zero after a loss. */
+        public synchronized Duration remaining() {
+            return isClosed || lost.isDone() ? Duration.ZERO : Duration.ofNanos(Math.max(0, grant.until() - System.nanoTime()));
+        }
+
+        /** The fencing token. */
+        public synchronized long token() {
+            return grant.token();
+        }
+
+        /** Completes when you should finish your work: the server asks for it, the client shuts down, or the lock is lost. */
+        public CompletableFuture<Void> stopping() {
+            return stopping;
+        }
+
+        /** Completes when you no longer lead, also after {@link #close}. Stop at once. */
+        public CompletableFuture<Void> lost() {
+            return lost;
+        }
+
+        @Override
+        public void close() throws IOException {
+            isClosed = true;
+            lines.close();
+            open.remove(this);
+            closed.complete(null);
+            // Last, because a callback may call System.exit, which waits for a shutdown hook that waits for us.
+            end();
+        }
+
+        /** Returns false if somebody asks for a stop before the work can begin. */
+        private boolean awaitElection() throws IOException, InterruptedException {
+            var first = nextGrant(SILENCE);
+            while (first == null || !first.isValid()) {
+                first = nextGrant(SILENCE);
+            }
+            synchronized (this) {
+                grant = first;
+                return !isStopping;
+            }
+        }
+
+        /** Reads one line. Returns null if it grants nothing. */
+        private Grant nextGrant(Duration limit) throws IOException, InterruptedException {
+            var line = lines.next(limit);
+            var event = Json.text(line, "event");
+            if (event == null || event.equals("ended")) {
+                throw refusal(lines.status(), line);
+            } else if (event.equals("stopping")) {
+                askToStop();
+            } else if (!event.equals("leading")) {
+                return null;
+            }
+            // We may read this line late, so count the time from the request.
+            var sent = TimeUnit.MILLISECONDS.toNanos(Json.number(line, "sent_ms"));
+            asked = Math.min(asked, System.nanoTime() - sent);
+            return Grant.parse(line, asked + sent);
+        }
+
+        private void follow(String stream) {
+            try {
+                while (true) {
+                    extend(nextGrant(remaining()));
+                }
+            } catch (IOException | InterruptedException | RuntimeException e) {
+                if (!isClosed && end()) {
+                    LOG.log(Level.WARNING, "no longer leading " + Json.quote(stream) + ": " + e);
+                }
+            }
+        }
+
+        private synchronized void extend(Grant next) throws IOException {
+            // This process was paused. The work may have seen the end, so the leadership must not come back.
+            if (!grant.isValid()) {
+                throw new IOException("the lock was not renewed in time");
+            }
+            if (next != null) {
+                grant = next;
+            }
+        }
+
+        /** Returns false if it had already ended. */
+        private boolean end() {
+            var isFirst = lost.complete(null);
+            askToStop();
+            return isFirst;
+        }
+
+        private synchronized void askToStop() {
+            if (grant == null) {
+                lines.close();
+            } else if (!isStopping) {
+                // A callback may wait for the work, and must not keep us from reading renewals.
+                startDaemon(() -> stopping.complete(null));
+            }
+            isStopping = true;
+        }
+    }
+
+    /** Waits until this process leads the stream, with a TTL of 15 s. */
+    public Leadership lead(String stream) throws IOException, InterruptedException {
+        return lead(stream, TTL);
+    }
+
+    /** Waits until this process leads the stream. An interrupt ends the wait, and so does {@link #shutdown}, with a CancellationException. */
+    public Leadership lead(String stream, Duration ttl) throws IOException, InterruptedException {
+        var reported = "";
+        while (!isShutDown()) {
+            var leadership = new Leadership(server.request(stream, "/lead", "{\"ttl_ms\":" + ttl.toMillis() + "}").build());
+            open.add(leadership);
+            var leads = false;
+            try {
+                if (!isShutDown() && leadership.awaitElection()) {
+                    startDaemon(() -> leadership.follow(stream));
+                    leads = true;
+                    return leadership;
+                }
+            } catch (IOException e) {
+                if (e instanceof LockException refusal && !PASSING.contains(refusal.status)) {
+                    throw e;
+                }
+                if (!isShutDown() && !e.toString().equals(reported)) {
+                    reported = e.toString();
+                    LOG.log(Level.WARNING, "cannot lead " + Json.quote(stream) + " through " + server.url + ": " + e + ". Trying again");
+                }
+            } finally {
+                if (!leads) {
+                    leadership.close();
+                }
+            }
+            pause();
+        }
+        throw new CancellationException("the client was shut down before it could lead");
+    }
+
+    /** Runs {@code work} each time this process leads, until {@link #shutdown}, an interrupt, or an exception of {@code work}. */
+    public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Work<E> work)
+            throws E, IOException, InterruptedException {
+        while (true) {
+            Leadership leadership;
+            try {
+                leadership = lead(stream, ttl);
+            } catch (CancellationException e) {
+                return;
+            }
+            boolean isEarly;
+            try (leadership) {
+                work.run(leadership);
+                isEarly = leadership.isValid();
+            }
+            if (isEarly) {
+                pause(); // work that returns at once must not flood the store
+            }
+        }
+    }
+
+    /** Ends all waits for a leadership, and asks all leaders to stop. Returns at once. */
+    public void shutdown() {
+        shutdown.countDown();
+        open.forEach(Leadership::askToStop);
+    }
+
+    /**
+     * Shuts down, and waits until all leaderships are closed. In a shutdown hook, this lets your work finish after SIGTERM. The work must
+     * then not call {@code System.exit}, which waits for the hook.
+     */
+    @Override
+    public void close() {
+        shutdown();
+        open.forEach(leadership -> leadership.closed.join());
+    }
+
+    /** Takes the lock. Throws a {@link LockException} if another instance holds it. */
+    public Grant acquire(String stream, String instance, Duration ttl) throws IOException, InterruptedException {
+        return hold(stream, "/acquire", instance, ttl, TIMEOUT);
+    }
+
+    /** Extends the lock. Call this every third of the TTL. It waits at most {@code limit} for an answer. */
+    public Grant renew(String stream, String instance, Duration ttl, Duration limit)
+            throws IOException, InterruptedException {
+        return hold(stream, "/renew", instance, ttl, limit);
+    }
+
+    /** Frees the lock, if the instance holds it. */
+    public void release(String stream, String instance) throws IOException, InterruptedException {
+        send(stream, "/release", "{\"instance\":" + Json.quote(instance) + "}", TIMEOUT);
+    }
+
+    /** Reads the lock, as JSON. Get its fields with {@link #text}. */
+    public String read(String stream) throws IOException, InterruptedException {
+        return send(stream, "", null, Duration.ofSeconds(15));
+    }
+
+    /** A field of a JSON object, or null. */
+    public static String text(String json, String field) {
+        return Json.text(json, field);
+    }
+
+    private Grant hold(String stream, String action, String instance, Duration ttl, Duration limit)
+            throws IOException, InterruptedException {
+        var sent = System.nanoTime(); // count the time from before the request
+        var claim = "{\"instance\":" + Json.quote(instance) + ",\"ttl_ms\":" + ttl.toMillis() + "}";
+        var reply = send(stream, action, claim, limit);
+        if (!reply.contains("\"valid_ms\":")) {
+            throw refusal(200, reply);
+        }
+        return Grant.parse(reply, sent);
+    }
+
+    private String send(String stream, String action, String json, Duration limit) throws IOException, InterruptedException {
+        var reply = server.http.send(server.request(stream, action, json).timeout(limit).build(), BodyHandlers.ofString());
+        if (reply.statusCode() >= 300) {
+            throw refusal(reply.statusCode(), reply.body());
+        }
+        return reply.body();
+    }
+
+    private LockException refusal(int status, String body) {
+        var code = Json.text(body, "code");
+        var detail = Json.text(body, "detail");
+        if (code == null || detail == null) {
+            return new LockException(status, "unknown",
+                    server.url + " does not answer like `leasewarden serve` (status " + status + "). Check LEASEWARDEN_URL");
+        }
+        return new LockException((int) Json.number(body, "status"), code, detail);
+    }
+
+    private boolean isShutDown() {
+        return shutdown.getCount() == 0;
+    }
+
+    private void pause() throws InterruptedException {
+        shutdown.await(1, TimeUnit.SECONDS);
+    }
+
+    private static void startDaemon(Runnable task) {
+        var thread = new Thread(task, "leasewarden");
+        thread.setDaemon(true);
+        thread.start();
+    }
+}

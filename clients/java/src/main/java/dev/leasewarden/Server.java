@@ -1,0 +1,47 @@
+package dev.leasewarden;
+
+import java.io.IOException;
+import java.net.URI;
+import java.net.URLEncoder;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.regex.Pattern;
+
+/** Requests to the server. They use no proxy and follow no redirect, so only the server sees the bearer token. */
+final class Server {
+    private static final Pattern ADDRESS =
+            Pattern.compile("(?i)(https?://)?(?:[\\w.-]+|\\[[\\da-f:.]+])(?::(\\d{1,5}))?(?:/[\\w.~%/-]*)?");
+
+    final String url;
+    final HttpClient http;
+
+    Server(String address) {
+        var parts = ADDRESS.matcher(address.isEmpty() ? "http://127.0.0.1:7070" : address.strip());
+        if (!parts.matches() || parts.group(2) != null && Integer.parseInt(parts.group(2)) > 65535) {
+            throw new IllegalArgumentException("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");
+        }
+        url = (parts.group(1) == null ? "http://" : "") + parts.group().replaceAll("/+$", "");
+        http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY).build();
+    }
+
+    /** A request with the bearer token as it is now. Without {@code json}, it is a GET. */
+    HttpRequest.Builder request(String stream, String action, String json) throws IOException {
+        var name = URLEncoder.encode(stream, StandardCharsets.UTF_8).replace("+", "%20");
+        var request = HttpRequest.newBuilder(URI.create(url + "/v1/streams/" + name + action));
+        if (json != null) {
+            request.header("Content-Type", "application/json").POST(HttpRequest.BodyPublishers.ofString(json));
+        }
+        var file = System.getenv().getOrDefault("LEASEWARDEN_TOKEN_FILE", "");
+        if (!file.isEmpty()) {
+            var token = Files.readString(Path.of(file), StandardCharsets.ISO_8859_1).strip();
+            if (!token.matches("[ -~]+")) {
+                throw new IOException("the token file " + file + " must have one line of ASCII text");
+            }
+            request.header("Authorization", "Bearer " + token);
+        }
+        return request;
+    }
+}

@@ -1,0 +1,22 @@
+package io.flowwarden.stream.spi;
+
+import java.time.Duration;
+import java.util.Optional;
+
+public interface LockService {
+    boolean tryAcquire(String streamName, String instanceId, Duration ttl);
+
+    boolean renew(String streamName, String instanceId, Duration ttl);
+
+    void release(String streamName, String instanceId);
+
+    Optional<LockState> getLockState(String streamName);
+
+    default Optional<String> getCurrentLeader(String streamName) {
+        return getLockState(streamName).map(LockState::instanceId);
+    }
+
+    default String backendDescription() {
+        return getClass().getSimpleName();
+    }
+}

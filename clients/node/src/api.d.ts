@@ -1,0 +1,67 @@
+// Leader election and locks, through `leasewarden serve`. tsc checks the sources against these declarations.
+
+export interface ServerOptions {
+  /** The server's address. Default: `LEASEWARDEN_URL`, or http://127.0.0.1:7070. */
+  url?: string;
+}
+
+export interface LockOptions extends ServerOptions {
+  /** How long the lock stays held without a renewal. Default: 15000. */
+  ttlMs?: number;
+}
+
+export interface LeadOptions extends LockOptions {
+  /** Ends the wait, or asks the work to stop. It never releases a lock that your work has. */
+  signal?: AbortSignal;
+}
+
+export interface Leadership {
+  /** The fencing token. Send it with each write. */
+  readonly token: number;
+  /** Aborted when you should finish your work: the server asks for it, your signal is aborted, or the lock is lost. */
+  readonly stopping: AbortSignal;
+  /** Aborted when you no longer lead. Stop at once. */
+  readonly lost: AbortSignal;
+  /** Whether to go on: you lead, and nobody has asked you to stop. */
+  isValid(): boolean;
+  /** For how many milliseconds you still lead without a renewal, also after a request to stop. 0 after a loss. */
+  remaining(): number;
+  /** Lets another process lead. Call it when your work has ended, also after a loss. */
+  release(): void;
+}
+
+/** You hold the lock until `performance.now()` reaches `until`. Send `token` with each write. */
+export interface Grant {
+  token: number;
+  until: number;
+}
+
+/** Why a request failed. */
+export class LockError extends Error {
+  constructor(problem: { detail: string; code: string; status: number });
+  /** "held", "not-held", "expired", "unknown" or another one. */
+  code: string;
+  status: number;
+}
+
+/** Waits until this process leads the stream, or throws the reason of `signal`. A number as `options` is `ttlMs`. */
+export function lead(stream: string, options?: number | LeadOptions): Promise<Leadership>;
+
+/**
+ * Awaits `work` each time this process leads, and then releases the lock. Ends when `signal` is aborted, or when `work` throws. An abort
+ * by `stopping` or `lost` is no error.
+ */
+export function leadUntilShutdown(
+  stream: string,
+  work: (leadership: Leadership) => Promise<void> | void,
+  options?: LeadOptions,
+): Promise<void>;
+
+/** Takes the lock. Throws a `LockError` if another instance holds it. */
+export function acquire(stream: string, instance: string, options?: number | LockOptions): Promise<Grant>;
+
+/** Extends the lock. Call this every third of the TTL. */
+export function renew(stream: string, instance: string, options?: number | LockOptions): Promise<Grant>;
+
+/** Frees the lock, if `instance` holds it. */
+export function release(stream: string, instance: string, options?: ServerOptions): Promise<void>;

@@ -1,0 +1,81 @@
+// Follows the server's lines while you lead. Closing the connection releases the lock, so only `release` does that.
+
+/** @import * as api from "./api.js" */
+/** @typedef {api.Grant & {stopping: boolean}} Term */
+
+// A longer timer would fire at once.
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
+
+/** @implements {api.Leadership} */
+export class Leadership {
+  #stopping = new AbortController();
+  #lost = new AbortController();
+  stopping = this.#stopping.signal;
+  lost = this.#lost.signal;
+  #stream;
+  #until;
+  #connection;
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+
+  /**
+   * @param {string} stream
+   * @param {Term} first
+   * @param {AsyncIterable<Term>} terms
+   * @param {AbortController} connection
+   * @param {AbortSignal} [shutdown]
+   */
+  constructor(stream, first, terms, connection, shutdown) {
+    this.token = first.token;
+    this.#stream = stream;
+    this.#until = first.until;
+    this.#connection = connection;
+    const stop = () => this.#stopping.abort();
+    shutdown?.addEventListener("abort", stop);
+    this.stopping.addEventListener("abort", () => shutdown?.removeEventListener("abort", stop));
+    this.#watchDeadline();
+    this.#follow(terms).catch((error) => this.#lose(error));
+  }
+
+  isValid() {
+    return !this.stopping.aborted && this.remaining() > 0;
+  }
+
+  remaining() {
+    return this.lost.aborted ? 0 : Math.max(0, this.#until - performance.now());
+  }
+
+  release() {
+    this.#end();
+    this.#connection.abort();
+  }
+
+  /** @param {AsyncIterable<Term>} terms */
+  async #follow(terms) {
+    for await (const { until, stopping } of terms) {
+      // If this process was busy or paused, the work may have seen the end, so the leadership must not come back.
+      if (this.remaining() > 0) this.#until = until;
+      this.#watchDeadline();
+      if (stopping) this.#stopping.abort();
+    }
+  }
+
+  #watchDeadline() {
+    clearTimeout(this.#timer);
+    const left = this.remaining();
+    if (left > 0) this.#timer = setTimeout(() => this.#watchDeadline(), Math.min(left, LONGEST_TIMER_MS));
+    else this.#lose("the lock was not renewed in time");
+  }
+
+  /** @param {unknown} reason */
+  #lose(reason) {
+    if (!this.lost.aborted) process.emitWarning(`no longer leading ${JSON.stringify(this.#stream)}: ${reason}`, "Leasewarden");
+    this.#end();
+  }
+
+  #end() {
+    clearTimeout(this.#timer);
+    this.#lost.abort();
+    this.#stopping.abort();
+  }
+}

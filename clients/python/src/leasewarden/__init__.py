@@ -1,0 +1,15 @@
+"""Leader election and locks, through `leasewarden serve`. For asyncio, see `leasewarden.aio`.
+
+    with lead("orders") as leadership:  # waits until this process leads
+        while leadership.is_valid():
+            process_next_order(leadership.token)  # send the token with each write
+
+Times are in seconds. `url` is the server's address, by default `LEASEWARDEN_URL` or http://127.0.0.1:7070.
+"""
+
+from ._campaign import Cancelled
+from ._leadership import Leadership, lead, lead_until_shutdown
+from ._locks import acquire, release, renew
+from ._server import LockError
+
+__all__ = ["Cancelled", "Leadership", "LockError", "acquire", "lead", "lead_until_shutdown", "release", "renew"]

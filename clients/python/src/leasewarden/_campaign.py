@@ -1,0 +1,174 @@
+"""One wait for a lock, and the leadership that follows.
+
+A thread reads the server's lines, so neither the work nor a blocked event loop delays them. Closing the connection
+releases the lock. So once the work may have begun, only `close` does that.
+"""
+
+import logging
+import os
+import socket
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from threading import Event, Lock, Thread
+from typing import Protocol
+
+from ._server import LockError, Server
+
+RETRY_PAUSE = 1
+# The server sends a line at least every 5 s. After this time without one, a standby connects again.
+_SILENCE = 15
+# A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
+_PASSING = {409, 502, 503, 504}
+
+_log = logging.getLogger("leasewarden")
+
+
+class Cancelled(Exception):
+    """`shutdown` was set before this process could lead."""
+
+
+class Flag(Protocol):
+    """An event of `threading` or `asyncio`."""
+
+    def is_set(self) -> bool: ...
+
+
+class Campaign:
+    """After it has set one of its events, it calls `notify`, from any thread."""
+
+    def __init__(self, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
+        self.decided, self.stopping, self.lost, self._closed = Event(), Event(), Event(), Event()
+        self._shutdown, self._notify = shutdown, notify
+        self._outcome: int | Exception = Cancelled()
+        self._until = 0.0
+        self._until_lock = Lock()
+        self._socket: socket.socket | None = None
+
+    def start(self, stream: str, ttl: float, url: str | None) -> None:
+        if self._is_shut_down():
+            raise Cancelled
+        _open.add(self)
+        Thread(target=self._run, args=(stream, ttl, url), name="leasewarden", daemon=True).start()
+        if self._shutdown:
+            Thread(target=self._relay_shutdown, name="leasewarden-shutdown", daemon=True).start()
+
+    def token(self) -> int:
+        """Returns the fencing token, or raises why there is none. Wait for `decided` first."""
+        if isinstance(self._outcome, Exception):
+            raise self._outcome
+        return self._outcome
+
+    def remaining(self) -> float:
+        if self.lost.is_set():
+            return 0
+        with self._until_lock:
+            return max(0, self._until - time.monotonic())
+
+    def is_valid(self) -> bool:
+        return not self.stopping.is_set() and not self._is_shut_down() and self.remaining() > 0
+
+    def close(self) -> None:
+        self._set(self._closed, self.lost, self.stopping)
+        if self._socket:
+            with suppress(OSError):
+                # The method of SSLSocket would switch off TLS while the thread may still send.
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+        _open.discard(self)
+
+    def leave_to_parent(self) -> None:
+        """Closes a forked child's copy of the connection, which would keep the lock after the parent's death."""
+        if self._socket:
+            with suppress(OSError):
+                os.close(self._socket.detach())
+        # The old events may be locked by threads that do not exist in the child.
+        self.stopping = self.lost = self._closed = Event()
+        self.lost.set()
+
+    def _set(self, *events: Event) -> None:
+        for event in events:
+            event.set()
+        self._notify()
+
+    def _is_shut_down(self) -> bool:
+        return self._shutdown is not None and self._shutdown.is_set()
+
+    def _relay_shutdown(self) -> None:
+        # A thread cannot wait for two events at once.
+        while not self.stopping.wait(0.1):
+            if self._is_shut_down():
+                self._set(self.stopping, self.decided)
+
+    def _run(self, stream: str, ttl: float, url: str | None) -> None:
+        reported = None
+        try:
+            while not self._closed.is_set():
+                server = Server(url)
+                try:
+                    with closing(server.connect(_SILENCE)) as connection:
+                        self._socket = connection.sock
+                        if not self._closed.is_set():
+                            self._lead(stream, connection.sock, _terms(server, connection, stream, ttl))
+                except (OSError, HTTPException, LockError) as error:
+                    if isinstance(error, LockError) and error.status not in _PASSING:
+                        raise
+                    if repr(error) != reported and not self._closed.is_set():
+                        reported = repr(error)
+                        _log.warning("cannot lead %r through %s: %r. Trying again", stream, server.url, error)
+                self._closed.wait(RETRY_PAUSE)
+        except Exception as error:
+            self._outcome = error
+            self._set(self.decided)
+
+    def _lead(self, stream: str, connection: socket.socket, terms: Iterator[tuple[int, float, bool]]) -> None:
+        token, self._until, stopping = next(term for term in terms if time.monotonic() < term[1])
+        if stopping:
+            return
+        self._outcome = token
+        self._set(self.decided)
+        try:
+            while True:
+                connection.settimeout(max(self.remaining(), 0.001))
+                _, until, stopping = next(terms)
+                with self._until_lock:
+                    # This process was paused. The work may have seen the end, so the leadership must not come back.
+                    if time.monotonic() >= self._until:
+                        raise TimeoutError("the lock was not renewed in time")
+                    self._until = until
+                if stopping:
+                    self._set(self.stopping)
+        except Exception as error:
+            is_released = self._closed.is_set()
+            self._set(self.lost, self.stopping)
+            if not is_released:
+                _log.warning("no longer leading %r: %r", stream, error)
+        self._closed.wait()
+
+
+def _terms(server: Server, connection: HTTPConnection, stream: str, ttl: float) -> Iterator[tuple[int, float, bool]]:
+    """Yields the token, the end of its validity, and whether the server asks us to stop. Ends only with an error."""
+    asked = time.monotonic()
+    reply = server.post(connection, stream, "lead", {"ttl_ms": round(ttl * 1000)})
+    while (text := reply.readline()).endswith(b"\n"):
+        line = server.parse(text, "event")
+        if line["event"] == "ended":
+            raise LockError(line)
+        if line["event"] in ("leading", "stopping"):
+            # We may read this line late, so count the time from the request.
+            sent = line["sent_ms"] / 1000
+            asked = min(asked, time.monotonic() - sent)
+            yield line["token"], asked + sent + line["valid_ms"] / 1000, line["event"] == "stopping"
+    raise ConnectionError("the connection has ended")
+
+
+_open: set[Campaign] = set()
+
+
+def _after_fork() -> None:
+    while _open:
+        _open.pop().leave_to_parent()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

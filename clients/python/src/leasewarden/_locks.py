@@ -1,0 +1,37 @@
+"""Locks that you renew yourself."""
+
+import time
+from contextlib import closing
+
+from ._server import Server
+
+# The server answers within a minute, even if its store does not.
+_TIMEOUT = 65
+
+
+def acquire(stream: str, instance: str, ttl: float = 15, *, url: str | None = None) -> tuple[int, float]:
+    """Takes the lock. Returns the fencing token, and the `time.monotonic()` until which you hold the lock.
+
+    Raises `LockError` if another instance holds the lock.
+    """
+    return _hold(Server(url), stream, "acquire", instance, ttl)
+
+
+def renew(stream: str, instance: str, ttl: float = 15, *, url: str | None = None) -> tuple[int, float]:
+    """Extends the lock. Call this every third of the TTL. Returns the same as `acquire`."""
+    return _hold(Server(url), stream, "renew", instance, ttl)
+
+
+def release(stream: str, instance: str, *, url: str | None = None) -> None:
+    """Frees the lock, if `instance` holds it."""
+    server = Server(url)
+    with closing(server.connect(_TIMEOUT)) as connection:
+        server.post(connection, stream, "release", {"instance": instance})
+
+
+def _hold(server: Server, stream: str, action: str, instance: str, ttl: float) -> tuple[int, float]:
+    sent = time.monotonic()  # count the time from before the request
+    with closing(server.connect(_TIMEOUT)) as connection:
+        reply = server.post(connection, stream, action, {"instance": instance, "ttl_ms": round(ttl * 1000)})
+        grant = server.parse(reply.read(), "token", "valid_ms")
+    return grant["token"], sent + grant["valid_ms"] / 1000

@@ -1,0 +1,133 @@
+#!/usr/bin/env bash
+# Builds, installs and lints the packages in clients/. It works on copies, so it leaves nothing in the checkout.
+#
+#   hack/clients.sh build FOLDER       builds all packages into FOLDER
+#   hack/clients.sh install LANGUAGE   installs one package beside the programs of tests/clients, and prints their folder. It is in
+#                                      ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}, and is used again until a source changes
+#   hack/clients.sh lint               lints the packages, and the other Python and JavaScript files
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+cache=${LEASEWARDEN_CACHE:-$HOME/.cache/leasewarden}/clients
+mkdir -p "$cache"
+cache=$(cd "$cache" && pwd)
+work=$(mktemp -d "$cache/work.XXXXXX")
+trap 'rm -rf "$work"' EXIT
+# The same commit gives the same wheel.
+export SOURCE_DATE_EPOCH=946684800
+export PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore
+export npm_config_audit=false npm_config_fund=false npm_config_update_notifier=false npm_config_loglevel=error
+
+sources() { git ls-files --cached --others --exclude-standard -- "$@"; }
+
+need() { # tool of hack/tools.sh, its programs...
+    local file
+    type -P "${@:2}" >/dev/null && return
+    file=$(hack/tools.sh "$1")
+    PATH=${file%/*}:$PATH
+}
+
+copy() { # language
+    sources "clients/$1" | tar -c -T - | tar -x -C "$work" --strip-components=1
+}
+
+maven() { mvn --quiet --batch-mode --file "$work/java/pom.xml" "$@"; }
+
+build() { # language, folder, further arguments for Maven...
+    copy "$1"
+    case $1 in
+        python)
+            cp LICENSE "$work/python"
+            python3 -m pip wheel --quiet --wheel-dir "$2" "$work/python"
+            ;;
+        node)
+            need node node npm
+            cp LICENSE "$work/node"
+            (cd "$work/node" && npm pack --pack-destination "$2" >/dev/null)
+            ;;
+        java)
+            need mvn mvn javac
+            mkdir -p "$work/java/src/main/resources/META-INF"
+            cp LICENSE "$work/java/src/main/resources/META-INF"
+            maven package "${@:3}"
+            cp "$work"/java/target/*.jar "$2"
+            ;;
+        bash) cp "$work/bash/leasewarden.sh" "$2" ;;
+    esac
+}
+
+install() { # language, folder
+    cp -R tests/clients/programs "$2"
+    build "$1" "$2" dependency:copy-dependencies "-DoutputDirectory=$2/libraries"
+    cd "$2"
+    case $1 in
+        python) python3 -m pip install --quiet --no-index --target . ./*.whl ;;
+        node) npm install --offline --prefix . ./*.tgz ;;
+        java)
+            mv leasewarden-*.jar leasewarden.jar
+            javac=(javac --release 17 -Xlint:all -Werror -encoding UTF-8)
+            "${javac[@]}" -cp leasewarden.jar -d client Client.java
+            "${javac[@]}" -cp "leasewarden.jar:libraries/*" -sourcepath "$work/java/src/stand-ins" -d adapters Contract.java
+            ;;
+    esac
+}
+
+install_python_linters() { python3 -m pip install --quiet --no-compile --target "$1" --requirement hack/lint-requirements.txt; }
+
+install_node_linters() {
+    mkdir "$1"
+    cp clients/node/package{,-lock}.json "$1"
+    cd "$1"
+    npm ci --ignore-scripts
+}
+
+# Sets `folder`. If the cache does not have it for these inputs, a command makes it.
+cached() { # name, inputs, command...
+    folder=$cache/$1-$(git hash-object --stdin <<<"$2")
+    (
+        ! type -P flock >/dev/null || flock 9
+        [ ! -d "$folder" ] || exit 0
+        "${@:3}" "$work/new"
+        [ -d "$folder" ] || mv "$work/new" "$folder"
+    ) 9>"$cache/.lock-$1" >&2
+}
+
+lint() {
+    local files
+    cached python-linters "$(python3 --version && cat hack/lint-requirements.txt)" install_python_linters
+    mapfile -t files < <(sources '*.py' ':!hack/recording.py' ':!tests/integration/run/recorder.py')
+    "$folder/bin/ruff" check --no-cache "${files[@]}"
+    "$folder/bin/ruff" format --no-cache --diff "${files[@]}"
+    PYTHONPATH=$folder python3 -m mypy --strict --cache-dir "$work/mypy" "${files[@]}"
+
+    need node node npm
+    cached node-linters "$(cat clients/node/package-lock.json)" install_node_linters
+    copy node
+    # Inside the package, programs find it by its name.
+    sources '*.mjs' | tar -c -T - | tar -x -C "$work/node"
+    ln -s "$folder/node_modules" "$work/node"
+    (cd "$work/node" && node_modules/.bin/eslint --max-warnings 0 && node_modules/.bin/tsc)
+
+    # This compiles the package and the tests with -Xlint:all -Werror.
+    hack/clients.sh install java >/dev/null
+}
+
+case ${1:-} in
+    build)
+        mkdir -p "${2:?the folder that the packages are put into}"
+        for language in python node java bash; do
+            build "$language" "$(cd "$2" && pwd)"
+        done
+        ;;
+    install)
+        names=$(sources "clients/${2:?python, node, java or bash}" tests/clients/programs hack/clients.sh)
+        inputs=$names$(git hash-object --stdin-paths <<<"$names")
+        cached "$2" "$inputs" install "$2"
+        echo "$folder"
+        ;;
+    lint) lint ;;
+    *)
+        echo "clients: use build FOLDER, install LANGUAGE or lint" >&2
+        exit 2
+        ;;
+esac

@@ -1,0 +1,90 @@
+//! Starts the programs in `programs/`. Each language has the same one, with the arguments MODE STREAM TTL_MS.
+//!
+//! - `once` leads once, and `again` leads until SIGTERM. The work prints `leads TOKEN`, and fails if the file `fail` exists. When it is
+//!   asked to stop, it prints `finishing` ten times a second, until the file `finish` exists (`finished`) or the lock is `lost`.
+//! - `locks` acquires, renews and releases the lock under the stream's name, and then acquires it as `STREAM2`.
+//!
+//! At the end, it prints `done`.
+
+use std::path::PathBuf;
+
+use tokio::process::Command;
+
+use crate::process::Process;
+
+/// Longer than a test waits. So a lock that becomes free was released, and did not expire.
+pub(crate) const LONG: u64 = 600_000;
+
+/// The folder with the installed package and the programs.
+pub(crate) fn installed(language: &str) -> PathBuf {
+    let mut script = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hack/clients.sh"));
+    let output = script.args(["install", language]).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8(output.stdout).unwrap().trim_end().into()
+}
+
+pub(crate) fn java(class_path: &[PathBuf], class: &str) -> Command {
+    let mut command = Command::new("java");
+    command.args([
+        "-enableassertions",
+        "-XX:+UseSerialGC",
+        "-XX:TieredStopAtLevel=1",
+        "-cp",
+    ]);
+    command.arg(std::env::join_paths(class_path).unwrap()).arg(class);
+    command
+}
+
+pub(crate) struct Client {
+    language: &'static str,
+    program: &'static str,
+    folder: PathBuf,
+}
+
+impl Client {
+    pub(crate) fn new(language: &'static str, program: &'static str) -> Self {
+        Self {
+            language,
+            program,
+            folder: installed(language),
+        }
+    }
+
+    pub(crate) fn command(&self, url: &str, mode: &str, stream: &str, ttl_ms: u64) -> Command {
+        let script = |interpreter| {
+            let mut command = Command::new(interpreter);
+            command.arg(self.folder.join(self.program));
+            command
+        };
+        let mut command = match self.language {
+            "java" => java(
+                &["leasewarden.jar", "client"].map(|part| self.folder.join(part)),
+                self.program,
+            ),
+            "python" => script("python3"),
+            other => script(other),
+        };
+        command.args([mode, stream, &ttl_ms.to_string()]);
+        command.envs([
+            ("LEASEWARDEN_URL", url),
+            ("PYTHONUNBUFFERED", "1"),
+            ("LC_ALL", "C.UTF-8"),
+        ]);
+        command
+    }
+
+    pub(crate) fn start(&self, url: &str, mode: &str) -> Process {
+        Process::start(&mut self.command(url, mode, "orders", LONG))
+    }
+}
+
+/// Lets the work go on for a second after the request to stop, in which a faulty client would release the lock.
+pub(crate) async fn keeps_finishing(program: &mut Process) {
+    for _ in 0..10 {
+        program.prints("finishing").await;
+    }
+}

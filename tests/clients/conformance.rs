@@ -1,0 +1,271 @@
+//! The faults that each client must handle in the same way.
+
+use std::fs;
+
+use kube::api::{Patch, PatchParams};
+use rustix::process::Signal;
+use serde_json::json;
+use tokio::io::AsyncReadExt;
+
+use crate::{
+    client::{Client, LONG, keeps_finishing},
+    process::Process,
+    scripted::Scripted,
+    server::Server,
+};
+
+macro_rules! suite {
+    ($module:ident: $language:literal, $program:literal $(, $more:ident)*) => {
+        mod $module {
+            suite!(@tests $language, $program,
+                the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
+                a_stolen_lock_is_a_loss,
+                a_crash_of_the_server_is_a_loss,
+                it_asks_again_after_a_move_and_after_each_fault,
+                it_leads_only_for_the_time_that_counts_from_its_request,
+                a_shutdown_ends_the_wait,
+                failed_work_and_wrong_settings_are_errors,
+                only_the_server_sees_the_bearer_token
+                $(, $more)*
+            );
+        }
+    };
+    (@tests $language:literal, $program:literal, $($case:ident),*) => {$(
+        #[tokio::test]
+        async fn $case() {
+            super::$case(super::Client::new($language, $program)).await;
+        }
+    )*};
+}
+
+suite!(python: "python", "client.py", locks_may_have_any_name);
+suite!(python_asyncio: "python", "client_asyncio.py");
+suite!(node_js: "node", "client.mjs", locks_may_have_any_name);
+suite!(java: "java", "Client", locks_may_have_any_name);
+suite!(bash: "bash", "client.sh", locks_may_have_any_name);
+
+async fn the_lock_outlasts_the_work_when_the_server_or_the_program_stops(client: Client) {
+    let server = Server::new().await;
+    let mut program = client.start(&server.url, "again");
+    // Nobody listens yet, as on a wrong port.
+    program.logs(&server.url).await;
+    let mut tokens = Vec::<i64>::new();
+    for stops_server in [true, false] {
+        let mut sidecar = server.start().await;
+        tokens.push(program.prints("leads").await.parse().unwrap());
+        if stops_server { &sidecar } else { &program }.signal(Signal::TERM);
+        keeps_finishing(&mut program).await;
+        assert!(server.is_held().await);
+        program.touch("finish");
+        program.prints("finished").await;
+        fs::remove_file(program.file("finish")).unwrap();
+        server.releases().await;
+        if stops_server { &mut sidecar } else { &mut program }
+            .ends()
+            .await;
+    }
+    program.prints("done").await;
+    assert!(tokens[0] < tokens[1], "{tokens:?}");
+}
+
+async fn a_stolen_lock_is_a_loss(client: Client) {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let mut program = Process::start(&mut client.command(&server.url, "once", "orders", 45_000));
+    program.prints("leads").await;
+    let theft = Patch::Merge(json!({"spec": {"holderIdentity": "thief"}}));
+    server
+        .leases
+        .patch("orders", &PatchParams::default(), &theft)
+        .await
+        .unwrap();
+    program.prints("lost").await;
+    assert!(program.ends().await.success());
+}
+
+async fn a_crash_of_the_server_is_a_loss(client: Client) {
+    let server = Server::new().await;
+    let sidecar = server.start().await;
+    // An address needs no scheme, and may end with a slash.
+    let mut program = client.start(&format!("{}/", server.address), "once");
+    program.prints("leads").await;
+    sidecar.signal(Signal::KILL);
+    program.prints("lost").await;
+}
+
+async fn it_asks_again_after_a_move_and_after_each_fault(client: Client) {
+    const ENDED: &str = r#"{"event":"ended","status":409,"code":"held","detail":"held by another"}"#;
+    let server = Scripted::start().await;
+    let mut program = client.start(&server.url, "again");
+    server.reply(502).await.end_with("<h1>Bad Gateway</h1>").await;
+    server
+        .reply(503)
+        .await
+        .end_with(r#"{"status":503,"code":"busy","detail":"later"}"#)
+        .await;
+    server.reply(200).await.end_with(ENDED).await;
+    server.reply(200).await.send(r#"{"event":"lead"#).await;
+    server.reply(200).await.until_closed().await; // because nothing arrives
+
+    let mut moved_before_work = server.reply(200).await;
+    moved_before_work.grant("stopping", 1, LONG).await;
+    moved_before_work.until_closed().await;
+
+    let mut lost = server.reply(200).await;
+    assert!(lost.request.ends_with(&format!("{LONG}}}")), "{}", lost.request);
+    lost.grant("leading", 2, LONG).await;
+    assert_eq!(program.prints("leads").await, "2");
+    lost.end_with(ENDED).await;
+
+    let mut moved = server.reply(200).await;
+    moved.grant("leading", 3, LONG).await;
+    assert_eq!(program.prints("leads").await, "3");
+    moved.send("{\"event\":\"of-a-later-version\"}\n").await;
+    moved.grant("stopping", 3, LONG).await;
+    keeps_finishing(&mut program).await;
+    moved.stays_open().await;
+    program.touch("finish");
+    moved.until_closed().await;
+
+    let mut last = server.reply(200).await;
+    last.grant("leading", 4, LONG).await;
+    assert_eq!(program.prints("leads").await, "4");
+    program.signal(Signal::KILL);
+    last.until_closed().await;
+}
+
+async fn it_leads_only_for_the_time_that_counts_from_its_request(client: Client) {
+    let server = Scripted::start().await;
+    let mut program = client.start(&server.url, "once");
+    let mut exchange = server.reply(200).await;
+    exchange.stays_open().await;
+    exchange.grant("leading", 1, 900).await; // is over when it arrives
+    exchange
+        .send(r#"{"event":"leading","sent_ms":0,"token":2,"valid_ms":6"#)
+        .await;
+    exchange.stays_open().await;
+    exchange.send("00000}\n").await;
+    assert_eq!(program.prints("leads").await, "2");
+    // After this line, the server hangs.
+    exchange.grant("leading", 2, 4000).await;
+    program.prints("lost").await;
+}
+
+async fn a_shutdown_ends_the_wait(client: Client) {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let mut leader = server
+        .send("POST", "orders/lead", &json!({"ttl_ms": LONG}).to_string())
+        .await;
+    leader.next_with("token").await;
+    // The relay tells us when the client waits.
+    let relay = Scripted::start().await;
+    let mut program = client.start(&relay.url, "again");
+    let mut inbound = relay.accept().await;
+    let mut outbound = tokio::net::TcpStream::connect(&server.address).await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut inbound, &mut outbound).await });
+    leader.next_with("token").await;
+    program.signal(Signal::TERM);
+    assert_eq!(program.prints("").await, "done");
+    program.ends().await;
+}
+
+async fn failed_work_and_wrong_settings_are_errors(client: Client) {
+    let server = Server::new().await;
+    let mut program = client.start(&server.url, "again");
+    program.touch("fail");
+    let _sidecar = server.start().await;
+    program.fails_with("the work has failed").await;
+    server.releases().await;
+
+    Process::start(&mut client.command(&server.url, "again", "orders", 0))
+        .fails_with("more than zero")
+        .await;
+    client
+        .start(&server.url.replace("http", "tcp"), "again")
+        .fails_with("LEASEWARDEN_URL")
+        .await;
+
+    let other_service = Scripted::start().await;
+    let mut program = client.start(&other_service.url, "again");
+    other_service
+        .reply(404)
+        .await
+        .end_with("<h1>Not Found</h1>")
+        .await;
+    program.fails_with("LEASEWARDEN_URL").await;
+}
+
+async fn only_the_server_sees_the_bearer_token(client: Client) {
+    const TLS_HANDSHAKE: u8 = 22;
+    let (server, proxy) = (Scripted::start().await, Scripted::start().await);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let start = |url: &str| {
+        let mut command = client.command(url, "once", "orders", LONG);
+        let java = format!(
+            "-Dhttp.proxyHost=127.0.0.1 -Dhttp.proxyPort={} -Dhttp.nonProxyHosts=",
+            proxy.port
+        );
+        command.envs(["http_proxy", "HTTP_PROXY", "https_proxy", "ALL_PROXY"].map(|name| (name, &proxy.url)));
+        command.envs([
+            ("no_proxy", ""),
+            ("NO_PROXY", ""),
+            ("NODE_USE_ENV_PROXY", "1"),
+            ("JAVA_TOOL_OPTIONS", &java),
+        ]);
+        Process::start(command.env("LEASEWARDEN_TOKEN_FILE", file.path()))
+    };
+    fs::write(&file, "first-secret\r\n").unwrap();
+    let mut program = start(&server.url);
+    // The proxy forwards nothing, so this request has come directly.
+    let first = server.reply(200).await;
+    assert!(
+        first.request.contains(": Bearer first-secret\r\n"),
+        "{}",
+        first.request
+    );
+    let arguments = arguments_in_tree(&program.id().to_string());
+    assert!(
+        arguments.contains("orders") && !arguments.contains("-secret"),
+        "{arguments}"
+    );
+
+    fs::write(&file, "next-secret").unwrap();
+    drop(first);
+    let next = server.reply(200).await;
+    assert!(
+        next.request.contains(": Bearer next-secret\r\n"),
+        "{}",
+        next.request
+    );
+
+    fs::write(&file, "two-secret\nlines").unwrap();
+    drop(next);
+    program.fails_with("must have one line").await;
+    assert!(!program.log().contains("-secret"));
+
+    fs::write(&file, "last-secret").unwrap();
+    let _program = start(&server.url.replace("http", "https"));
+    assert_eq!(server.accept().await.read_u8().await.unwrap(), TLS_HANDSHAKE);
+}
+
+/// The output of `ps` for a process and its descendants.
+fn arguments_in_tree(id: &str) -> String {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{id}/task/{id}/{file}")).unwrap_or_default();
+    let descendants: String = read("children")
+        .split_whitespace()
+        .map(arguments_in_tree)
+        .collect();
+    read("cmdline") + &descendants
+}
+
+async fn locks_may_have_any_name(client: Client) {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    for name in [r#"a/b ü+%41?#[1-2] "c\" & $(d)\n"#, ".."] {
+        let mut program = Process::start(&mut client.command(&server.url, "locks", name, LONG));
+        program.prints("held").await;
+        assert!(program.ends().await.success());
+        assert_eq!(server.holder(name).await, format!("{name}2"));
+    }
+}

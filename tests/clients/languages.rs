@@ -1,0 +1,100 @@
+//! What only one language has: forks, process groups and adapters.
+
+use std::{fs, os::unix::process::ExitStatusExt};
+
+use rustix::process::Signal;
+use tokio::process::Command;
+
+use crate::{
+    client::{Client, LONG, installed, java, keeps_finishing},
+    process::Process,
+    scripted::Scripted,
+    server::Server,
+};
+
+#[tokio::test]
+async fn forked_python_workers_neither_keep_nor_release_the_lock() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let mut program = Client::new("python", "forks.py").start(&server.url, "once");
+    assert_eq!(program.prints("parent leads:").await, "True");
+    assert_eq!(program.prints("worker leads:").await, "False");
+    assert!(server.is_held().await);
+    program.signal(Signal::KILL);
+    server.releases().await;
+}
+
+fn worker_runs(script: &Process) -> bool {
+    let id = fs::read_to_string(script.file("worker")).unwrap();
+    fs::read_to_string(format!("/proc/{}/stat", id.trim())).is_ok_and(|state| !state.contains(") Z "))
+}
+
+#[tokio::test]
+async fn bash_ends_the_children_of_its_command_first() {
+    let (server, client) = (Scripted::start().await, Client::new("bash", "client.sh"));
+    for signal in [Some(Signal::TERM), Some(Signal::KILL), None] {
+        let mut script = client.start(&server.url, "plain");
+        let mut exchange = server.reply(200).await;
+        exchange.grant("leading", 1, LONG).await;
+        script.prints("leads").await;
+        assert!(worker_runs(&script));
+        if let Some(signal) = signal {
+            script.signal(signal);
+            keeps_finishing(&mut script).await;
+            exchange.stays_open().await;
+            script.touch("finish");
+            exchange.until_closed().await;
+            assert_eq!(script.ends().await.signal(), Some(signal.as_raw()));
+        } else {
+            drop(exchange);
+            script.prints("lost").await;
+        }
+        assert!(!worker_runs(&script), "{signal:?}");
+    }
+}
+
+#[tokio::test]
+async fn bash_passes_on_input_output_and_the_exit_code_and_counts_milliseconds() {
+    const SCRIPT: &str = r#"
+        source "$0"
+        # A process that survived would keep the output open.
+        shout() { sleep 1000 & timeout 1000 sleep 1000 & sleep 1; tr a-z A-Z; return 3; }
+        output=$(echo hello | lead orders shout)
+        echo "$output $?"
+        until leasewarden_clock && ((lw_now % 1000)); do :; done
+    "#;
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let mut bash = Command::new("bash");
+    bash.args(["-c", SCRIPT])
+        .arg(installed("bash").join("leasewarden.sh"));
+    let mut script = Process::start(
+        bash.env("LEASEWARDEN_URL", &server.url)
+            .env("LEASEWARDEN_TTL_MS", LONG.to_string()),
+    );
+    assert_eq!(script.prints("").await, "HELLO 3");
+    assert!(script.ends().await.success());
+    server.releases().await;
+}
+
+#[tokio::test]
+async fn java_frameworks_get_the_locks_that_they_expect() {
+    let folder = installed("java");
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
+    let mut program = Process::start(java(&class_path, "Contract").env("LEASEWARDEN_URL", &server.url));
+    for _ in 0..33 {
+        program.prints("kept: ").await;
+    }
+    assert!(program.ends().await.success());
+}
+
+#[test]
+fn the_java_package_has_no_stand_ins() {
+    // A jar has the names of its files in plain text.
+    let jar = fs::read(installed("java").join("leasewarden.jar")).unwrap();
+    let names = String::from_utf8_lossy(&jar);
+    assert!(names.contains("dev/leasewarden/FlowWardenLocks.class"));
+    assert!(!names.contains("io/flowwarden") && !names.contains("io/flamingock"));
+}

@@ -1,0 +1,12 @@
+//! The packages in `clients/`, installed as their users install them, and what they rely on in `leasewarden serve`.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
+
+mod client;
+mod conformance;
+mod languages;
+mod process;
+mod protocol;
+mod scripted;
+mod server;

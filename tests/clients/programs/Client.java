@@ -1,0 +1,61 @@
+import dev.leasewarden.Leasewarden;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/** The program that ../client.rs describes. */
+final class Client {
+    public static void main(String[] args) throws Exception {
+        var stream = args[1];
+        var ttl = Duration.ofMillis(Long.parseLong(args[2]));
+        var client = new Leasewarden();
+        var ended = new CompletableFuture<Void>();
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+            client.close();
+            ended.join();
+        }));
+        try {
+            switch (args[0]) {
+                case "once" -> {
+                    try (var leadership = client.lead(stream, ttl)) {
+                        assert leadership.isValid();
+                        work(leadership);
+                    }
+                }
+                case "again" -> client.leadUntilShutdown(stream, ttl, Client::work);
+                default -> lock(client, stream, ttl);
+            }
+            System.out.println("done");
+        } finally {
+            ended.complete(null);
+        }
+    }
+
+    private static void work(Leasewarden.Leadership leadership) throws InterruptedException {
+        System.out.println("leads " + leadership.token());
+        if (Files.exists(Path.of("fail"))) {
+            throw new IllegalStateException("the work has failed");
+        }
+        leadership.stopping().join();
+        assert !leadership.isValid();
+        while (!Files.exists(Path.of("finish")) && !leadership.lost().isDone()) {
+            System.out.println("finishing");
+            Thread.sleep(100);
+        }
+        System.out.println(leadership.remaining().isZero() ? "lost" : "finished");
+    }
+
+    private static void lock(Leasewarden client, String name, Duration ttl) throws Exception {
+        var grant = client.acquire(name, name, ttl);
+        assert client.renew(name, name, ttl, ttl).token() == grant.token() && grant.isValid();
+        assert Leasewarden.text(client.read(name), "holder").equals(name);
+        try {
+            client.acquire(name, "other", ttl);
+        } catch (Leasewarden.LockException e) {
+            System.out.println(e.code);
+        }
+        client.release(name, name);
+        assert client.acquire(name, name + "2", ttl).token() > grant.token();
+    }
+}

@@ -1,0 +1,43 @@
+// The program that ../client.rs describes.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { LockError, acquire, lead, leadUntilShutdown, release, renew } from "leasewarden";
+
+const [mode, stream] = process.argv.slice(2);
+const ttlMs = Number(process.argv[4]);
+const shutdown = new AbortController();
+process.on("SIGTERM", () => shutdown.abort());
+
+/** @param {import("leasewarden").Leadership} leadership */
+async function work(leadership) {
+  console.log(`leads ${leadership.token}`);
+  if (existsSync("fail")) throw new Error("the work has failed");
+  if (!leadership.stopping.aborted) await once(leadership.stopping, "abort");
+  assert(!leadership.isValid());
+  while (!existsSync("finish") && !leadership.lost.aborted) {
+    console.log("finishing");
+    await sleep(100);
+  }
+  console.log(leadership.remaining() > 0 ? "finished" : "lost");
+  // Real work often ends with such an AbortError.
+  if (mode === "again") await sleep(1, undefined, { signal: leadership.stopping });
+}
+
+if (mode === "once") {
+  const leadership = await lead(stream, ttlMs);
+  assert(leadership.isValid());
+  await work(leadership);
+  leadership.release();
+} else if (mode === "again") {
+  await leadUntilShutdown(stream, work, { ttlMs, signal: shutdown.signal });
+} else {
+  const { token, until } = await acquire(stream, stream, ttlMs);
+  assert((await renew(stream, stream, ttlMs)).token === token && until > performance.now());
+  await acquire(stream, "other").catch((error) => console.log(error instanceof LockError && error.code));
+  await release(stream, stream);
+  assert((await acquire(stream, `${stream}2`, { ttlMs })).token > token);
+}
+console.log("done");

@@ -1,0 +1,35 @@
+"""The program that ../client.rs describes, with asyncio."""
+
+import asyncio
+import signal
+import sys
+from pathlib import Path
+
+from leasewarden.aio import Leadership, lead, lead_until_shutdown
+
+
+async def work(leadership: Leadership) -> None:
+    print("leads", leadership.token)
+    if Path("fail").exists():
+        raise RuntimeError("the work has failed")
+    await leadership.stopping.wait()
+    assert not leadership.is_valid()
+    while not Path("finish").exists() and not leadership.lost.is_set():
+        print("finishing")
+        await asyncio.sleep(0.1)
+    print("finished" if leadership.remaining() else "lost")
+
+
+async def main(mode: str, stream: str, ttl: float) -> None:
+    shutdown = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, shutdown.set)
+    if mode == "once":
+        async with lead(stream, ttl) as leadership:
+            assert leadership.is_valid()
+            await work(leadership)
+    else:
+        await lead_until_shutdown(stream, work, ttl, shutdown=shutdown)
+    print("done")
+
+
+asyncio.run(main(sys.argv[1], sys.argv[2], int(sys.argv[3]) / 1000))
