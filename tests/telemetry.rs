@@ -146,7 +146,7 @@ async fn a_subscriber_that_blocks_delays_no_renewal() {
     let capture = &*CAPTURE;
     let (unblock, blocked) = channel();
     *capture.blocked.lock().unwrap() = Some(blocked);
-    let ttl = Ttl::from_secs(2).unwrap();
+    let ttl = Ttl::from_secs(4).unwrap();
     let elector = LeaderElector::new(InMemoryLockService::new()).ttl(ttl);
     let leadership = elector.lead("blocks").await.unwrap();
     eventually("the log hangs", || capture.blocked.lock().unwrap().is_none()).await;
@@ -180,7 +180,11 @@ fn column(heading: &str) -> BTreeSet<&'static str> {
 #[test]
 fn the_page_lists_all_targets_of_the_library() {
     let source = include_str!("../src/telemetry.rs");
-    let targets: BTreeSet<_> = source.split('"').skip(1).step_by(2).collect();
+    let targets: BTreeSet<_> = source
+        .lines()
+        .filter(|line| line.contains("const "))
+        .filter_map(|line| line.split('"').nth(1))
+        .collect();
     assert_eq!(column("## Targets"), targets);
 }
 

@@ -1,15 +1,20 @@
 //! An election needs few requests and notices changes at once, and dropped calls leave nothing behind.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{
+    StreamExt,
+    future::{join_all, try_join_all},
+    stream::FuturesUnordered,
 };
+use leasewarden::{LockError, LockService, election::ElectionEvent, lock::NotHeld};
+use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, StatusCode};
+use tokio::time;
 
-use futures_util::future::join_all;
-use leasewarden::{LockError, lock::NotHeld};
-use leasewarden_faultproxy::{Fault, FaultProxy, Match};
-
-use crate::support::{LIMIT, Replica, Store, World, eventually, is_watch, is_write};
+use crate::support::{
+    LIMIT, Replica, STEADY_TTL, Store, World, acquire, granted, instance, is_watch, is_write, refused_by,
+    release, secs, stream,
+};
 
 /// A TTL that is longer than any test. If a test had to wait for it, it would fail.
 const HOUR: u64 = 3600;
@@ -22,9 +27,9 @@ fn requests(proxy: &FaultProxy) -> usize {
 async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
     let world = World::new("idle").await;
     let (of_leader, of_standby) = (world.proxy(), world.proxy());
-    let leader = Replica::new(world.locks_behind(&of_leader), "a", 9);
+    let leader = Replica::new(world.locks_behind(&of_leader), "a", STEADY_TTL);
     let leadership = leader.leads().await;
-    let standby = Replica::new(world.locks_behind(&of_standby), "b", 9)
+    let standby = Replica::new(world.locks_behind(&of_standby), "b", HOUR)
         .stands_by()
         .await;
     leader.renews(1).await;
@@ -33,43 +38,81 @@ async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
     // For longer than a TTL.
     leader.renews(5).await;
     let sent = requests(&of_leader);
-    assert!((5..=6).contains(&sent), "{:?}", of_leader.seen());
+    // A slow renewal is sent up to twice more, and then needs a read to learn which copy was applied.
+    let slow = leader
+        .told(|event| matches!(event, ElectionEvent::Request { duration, .. } if duration.as_secs() >= 1));
+    assert!((5..=6 + 3 * slow).contains(&sent), "{:?}", of_leader.seen());
     assert_eq!(requests(&of_standby), 0, "{:?}", of_standby.seen());
 
     // It is the only standby, so it writes at once, based on the version that the watch brought.
     leadership.release().await;
-    drop(standby.leads().await);
+    let _leadership = standby.leads().await;
     assert_eq!(requests(&of_standby), 1, "{:?}", of_standby.seen());
 }
 
 #[tokio::test]
-async fn a_release_before_forty_standbys_soon_causes_a_handful_of_writes() {
+async fn a_release_before_forty_standbys_that_have_lost_races_causes_a_handful_of_writes() {
+    /// How long it takes until the others know the winner. The test pauses its clock, so the speed of the machine does not matter.
+    const RACE: Duration = Duration::from_millis(10);
     let world = World::new("forty").await;
-    let mut leadership = Replica::new(world.locks(), "leader", HOUR).leads().await;
+    let (leader, orders, ttl) = (world.locks(), &stream("orders"), secs(HOUR));
+    granted(&leader, "orders", "leader", ttl).await;
+    release(&leader, "orders", "leader").await;
     // One proxy counts for all. Each standby has connections of its own.
     let proxy = world.proxy();
-    let replica = |n| Replica::new(world.locks_behind(&proxy), &format!("standby-{n}"), HOUR);
-    let replicas: Vec<_> = (0..40).map(replica).collect();
-    let mut standbys: Vec<_> = replicas.iter().map(Replica::competes).collect();
-    join_all(replicas.iter().map(Replica::was_refused)).await;
-    // After some lost races, the standbys wait for random times. How many races that takes depends on the machine.
-    let (begun, mut writes) = (Instant::now(), Vec::new());
-    while writes.last().is_none_or(|last| *last > 8) {
-        assert!(begun.elapsed() < LIMIT, "writes after each release: {writes:?}");
-        proxy.forget_seen();
-        leadership.release().await;
-        let next = eventually("one leads", || async {
-            standbys.iter().position(|standby| !standby.is_waiting())
-        })
-        .await;
-        // It stands by again.
-        let again = replicas[next].competes();
-        leadership = std::mem::replace(&mut standbys[next], again).leads().await;
-        // Some standbys notice the release late, and so write late.
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        writes.push(proxy.count(is_write));
+    let standby = |n| (world.locks_behind(&proxy), format!("standby-{n}"));
+    let standbys: Vec<_> = (0..40).map(standby).collect();
+    let all_read = async || {
+        try_join_all(standbys.iter().map(|(locks, _)| locks.lock_state(orders)))
+            .await
+            .unwrap();
+    };
+
+    let conflict = Fault::Respond(Canned::status(StatusCode::CONFLICT, "Conflict"));
+    let lost_races = proxy.rule(Match::put(world.path("orders")), conflict);
+    join_all(
+        standbys
+            .iter()
+            .map(|(locks, id)| acquire(locks, "orders", id, ttl)),
+    )
+    .await;
+    lost_races.remove();
+    granted(&leader, "orders", "leader", ttl).await;
+    join_all(
+        standbys
+            .iter()
+            .map(|(locks, id)| refused_by(locks, "orders", id, ttl)),
+    )
+    .await;
+    let mut waiting = FuturesUnordered::new();
+    for (locks, id) in &standbys {
+        let mut turn = Box::pin(async move {
+            locks.changed(orders, &instance(id), false).await;
+            (locks, id)
+        });
+        assert!(futures_util::poll!(&mut turn).is_pending());
+        waiting.push(turn);
     }
-    println!("writes after each release: {writes:?}");
+
+    proxy.forget_seen();
+    release(&leader, "orders", "leader").await;
+    all_read().await;
+    time::pause();
+    let mut racers = vec![waiting.next().await.unwrap()];
+    racers.extend(
+        waiting
+            .by_ref()
+            .take_until(time::sleep(RACE))
+            .collect::<Vec<_>>()
+            .await,
+    );
+    time::resume();
+    let answers = join_all(racers.iter().map(|(locks, id)| acquire(locks, "orders", id, ttl))).await;
+    assert_eq!(answers.iter().flatten().count(), 1, "{answers:?}");
+    assert!(proxy.count(is_write) <= 8, "{:?}", proxy.seen());
+    all_read().await;
+    let late = time::timeout(Duration::from_secs(1), waiting.next()).await;
+    assert!(late.is_err(), "a standby competes although it knows the winner");
 }
 
 #[tokio::test]
@@ -95,7 +138,7 @@ async fn a_stream_whose_requests_are_not_answered_delays_no_other_streams_renewa
     let world = World::new("one-slow").await;
     let proxy = world.proxy();
     let locks = world.locks_behind(&proxy);
-    let [slow, orders] = ["slow", "orders"].map(|stream| Replica::of(stream, locks.clone(), "a", 6));
+    let [slow, orders] = ["slow", "orders"].map(|stream| Replica::of(stream, locks.clone(), "a", STEADY_TTL));
     let (lost, kept) = (slow.leads().await, orders.leads().await);
     let held = proxy.rule(Match::any().path(world.path("slow")), Fault::Hold);
     held.wait_fired(1, LIMIT).await.unwrap();
@@ -109,7 +152,7 @@ async fn a_leader_notices_at_once_that_its_lease_was_deleted() {
     let world = World::new("hears").await;
     let leadership = Replica::new(world.locks(), "a", HOUR).leads().await;
     world.delete("orders").await;
-    let lost = tokio::time::timeout(LIMIT, leadership.lost()).await;
+    let lost = time::timeout(LIMIT, leadership.lost()).await;
     assert_eq!(
         lost.expect("the leader notices").reason,
         LockError::NotHeld(NotHeld::Deleted)
@@ -135,12 +178,12 @@ async fn two_thousand_dropped_calls_of_lead_leave_no_overlap_and_no_lock_behind(
                 let task = tokio::spawn(async move {
                     let leadership = elector.lead("orders").await.unwrap();
                     while store.write(&leadership) {
-                        tokio::time::sleep(Duration::from_millis(1)).await;
+                        time::sleep(Duration::from_millis(1)).await;
                     }
                 });
                 // Drop each call at a different time, up to 20 ms after its start.
                 let micros = (call * PROCESSES + process) * 7919 % 20_000;
-                tokio::time::sleep(Duration::from_micros(micros)).await;
+                time::sleep(Duration::from_micros(micros)).await;
                 task.abort();
             }
         });

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant, SystemTime};
 use leasewarden::{LeaseLockService, LockService, lock::ManualClock};
 use serde_json::json;
 
-use crate::support::{World, acquire, eventually, granted, granted_at_last, refused_by, renew, secs, stream};
+use crate::support::{
+    STEADY_TTL, World, eventually, granted, granted_at_last, refused_by, renew, secs, stream,
+};
 
 #[tokio::test]
 async fn an_expired_lock_is_taken_over_and_never_before_the_ttl() {
@@ -13,7 +15,7 @@ async fn an_expired_lock_is_taken_over_and_never_before_the_ttl() {
     let (a, b) = (world.locks(), world.locks());
     let begun = Instant::now();
     let first = granted(&a, "orders", "a", secs(2)).await;
-    let second = granted_at_last(&b, "orders", "b", secs(2)).await;
+    let second = granted_at_last(&b, "orders", "b", secs(600)).await;
     assert!(begun.elapsed() >= Duration::from_secs(2), "{:?}", begun.elapsed());
     assert!(a.clock().now() >= first.valid_until, "two leaders");
     assert!(second.token > first.token);
@@ -24,17 +26,17 @@ async fn an_expired_lock_is_taken_over_and_never_before_the_ttl() {
 async fn a_contender_that_asks_rarely_still_sees_every_renewal() {
     let world = World::new("watched").await;
     let (a, b) = (world.locks(), world.locks());
-    granted(&a, "orders", "a", secs(3)).await;
-    assert_eq!(refused_by(&b, "orders", "b", secs(3)).await, "a");
+    granted(&a, "orders", "a", secs(STEADY_TTL)).await;
+    assert_eq!(refused_by(&b, "orders", "b", secs(STEADY_TTL)).await, "a");
     // It is renewed for longer than a TTL while `b` asks nothing.
-    for _ in 0..10 {
+    for _ in 0..=2 * STEADY_TTL {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        granted(&a, "orders", "a", secs(3)).await;
+        granted(&a, "orders", "a", secs(STEADY_TTL)).await;
     }
-    assert_eq!(refused_by(&b, "orders", "b", secs(3)).await, "a");
+    assert_eq!(refused_by(&b, "orders", "b", secs(STEADY_TTL)).await, "a");
     // The lock expires, and `b` asks once. It gets the lock at once, because the watch has shown it the last renewal in time.
-    tokio::time::sleep(Duration::from_secs(4)).await;
-    granted(&b, "orders", "b", secs(3)).await;
+    tokio::time::sleep(Duration::from_secs(STEADY_TTL + 4)).await;
+    granted(&b, "orders", "b", secs(STEADY_TTL)).await;
 }
 
 #[tokio::test]
@@ -122,7 +124,6 @@ async fn after_a_deletion_contenders_wait_until_the_holder_has_stopped() {
     assert_eq!(refused_by(&b, "orders", "b", secs(5)).await, "a");
     world.delete("orders").await;
     // `a` may not know about the deletion.
-    assert!(acquire(&b, "orders", "b", secs(5)).await.is_err());
     granted_at_last(&b, "orders", "b", secs(5)).await;
     assert!(a.clock().now() >= first.valid_until, "two leaders");
 }

@@ -4,8 +4,8 @@ use leasewarden::{LeaseLockService, LockError, LockService};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, StatusCode};
 
 use crate::support::{
-    World, acquire, eventually, granted, granted_at_last, is_conflict, refused_by, release, renew, secs,
-    stream,
+    STEADY_TTL, World, acquire, eventually, granted, granted_at_last, is_conflict, refused_by, release,
+    renew, secs, stream,
 };
 
 struct Faulty {
@@ -70,10 +70,12 @@ async fn a_grant_expires_for_good_if_no_renewal_gets_a_reply() {
 #[tokio::test]
 async fn a_release_wins_against_an_acquisition_that_was_never_answered() {
     let Faulty { world, proxy, locks } = faulty("settle").await;
-    granted(&locks, "orders", "a", secs(1)).await;
+    granted(&locks, "orders", "a", secs(STEADY_TTL)).await;
     release(&locks, "orders", "a").await;
     let held = proxy.rule(Match::put(world.path("orders")), Fault::Hold);
-    let error = acquire(&locks, "orders", "a", secs(1)).await.unwrap_err();
+    let error = acquire(&locks, "orders", "a", secs(STEADY_TTL))
+        .await
+        .unwrap_err();
     assert!(matches!(error, LockError::Unknown(_)), "{error}");
     held.remove();
     release(&locks, "orders", "a").await;

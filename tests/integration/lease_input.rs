@@ -13,8 +13,8 @@ fn nowhere() -> kube::Config {
 async fn without_an_api_server_each_call_says_so() {
     let locks = LeaseLockService::builder(nowhere()).build().unwrap();
     let errors = [
-        acquire(&locks, "s", "a", secs(1)).await.unwrap_err(),
-        renew(&locks, "s", "a", secs(1)).await.unwrap_err(),
+        acquire(&locks, "s", "a", secs(15)).await.unwrap_err(),
+        renew(&locks, "s", "a", secs(15)).await.unwrap_err(),
         locks.lock_state(&stream("s")).await.unwrap_err(),
     ];
     for error in errors {

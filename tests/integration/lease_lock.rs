@@ -1,13 +1,16 @@
 //! The content of the Lease after an acquisition, a renewal and a release.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use leasewarden::{LeaseLockService, LockError, LockService, lock::NotHeld};
+use leasewarden::{
+    LeaseLockService, LockError, LockService,
+    lock::{ManualClock, NotHeld},
+};
 use leasewarden_controlplane::ControlPlane;
 use serde_json::json;
 
 use crate::support::{
-    LIMIT, World, acquire, eventually, granted, granted_at_last, refused_by, release, renew, secs, stream,
+    World, acquire, eventually, granted, granted_at_last, refused_by, release, renew, secs, stream,
 };
 
 #[tokio::test]
@@ -127,13 +130,11 @@ async fn fields_of_others_in_a_lease_are_kept() {
 /// Kubernetes versions do not have them.
 #[tokio::test]
 async fn fields_that_a_client_library_may_not_know_are_kept() {
-    if leasewarden_controlplane::is_existing_cluster() {
-        return; // On an existing cluster, we cannot choose the feature gates.
-    }
     let plane = ControlPlane::builder()
         .without_controller_manager()
         .apiserver_arg("--feature-gates=CoordinatedLeaderElection=true")
-        .apiserver_arg("--runtime-config=coordination.k8s.io/v1beta1=true")
+        // The gate needs an API whose version differs between releases of Kubernetes.
+        .apiserver_arg("--runtime-config=api/all=true")
         .start()
         .await
         .unwrap();
@@ -181,21 +182,16 @@ async fn labels_that_somebody_removed_are_put_back_by_the_next_write() {
 #[tokio::test]
 async fn scenario_25_two_renewals_within_a_millisecond_both_succeed() {
     let world = World::new("twice").await;
-    let locks = world.locks();
+    // This clock stands still, so all calls have the same time.
+    let builder = LeaseLockService::builder(world.config.clone()).namespace(world.ns());
+    let locks = builder.clock(ManualClock::new()).build().unwrap();
     granted(&locks, "orders", "a", secs(600)).await;
-    let (mut within, begun) = (0, Instant::now());
-    while within < 5 {
-        assert!(
-            begun.elapsed() < LIMIT,
-            "only {within} pairs within a millisecond"
-        );
-        let ((first, one), (second, two)) = tokio::join!(
-            async { (Instant::now(), renew(&locks, "orders", "a", secs(600)).await) },
-            async { (Instant::now(), acquire(&locks, "orders", "a", secs(600)).await) },
+    for _ in 0..5 {
+        let (one, two) = tokio::join!(
+            renew(&locks, "orders", "a", secs(600)),
+            acquire(&locks, "orders", "a", secs(600)),
         );
         assert!(one.is_ok() && two.is_ok(), "{one:?} {two:?}");
-        // On a busy machine, the two may be further apart. Then the pair does not count.
-        within += u32::from(second.max(first) - first.min(second) < Duration::from_millis(1));
     }
 }
 
@@ -231,7 +227,7 @@ async fn an_expired_lock_cannot_be_renewed_and_its_next_token_is_higher() {
         (locks.clock().now() >= first.valid_until).then_some(())
     })
     .await;
-    let error = renew(&locks, "orders", "a", secs(1)).await.unwrap_err();
+    let error = renew(&locks, "orders", "a", secs(15)).await.unwrap_err();
     assert_eq!(error, LockError::NotHeld(NotHeld::Expired));
     let again = granted(&locks, "orders", "a", secs(15)).await;
     assert!(again.token > first.token);

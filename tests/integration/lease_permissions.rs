@@ -6,7 +6,7 @@ use leasewarden::{LockError, election::ElectionEvent};
 
 use crate::{
     log,
-    support::{Replica, World, acquire, eventually, granted, secs},
+    support::{Replica, STEADY_TTL, World, acquire, eventually, granted, secs},
 };
 
 const ALL: [&str; 5] = ["get", "create", "update", "list", "watch"];
@@ -82,26 +82,26 @@ async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
 async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
     let world = World::new("replaced").await;
     let locks = world.locks_with(world.user("worker", &ALL).await);
-    let leader = Replica::new(locks.clone(), "a", 15);
+    let leader = Replica::new(locks.clone(), "a", 30);
     let leadership = eventually("the role is in force", || async {
         let leading = tokio::time::timeout(Duration::from_secs(5), leader.elector.lead("orders"));
         leading.await.ok()?.ok()
     })
     .await;
-    let standby = Replica::new(locks.clone(), "b", 15).stands_by().await;
-    world.user("worker", &["list"]).await;
+    let standby = Replica::new(locks.clone(), "b", 30).stands_by().await;
+    world.permit("worker", &["list"]).await;
     eventually("a renewal is refused", || async {
         (leader.told(is_missing_permission) > 0).then_some(())
     })
     .await;
     // A standby that starts while the permission is missing.
-    let late = Replica::new(locks, "c", 15);
+    let late = Replica::new(locks, "c", 30);
     let late_standby = late.competes();
     eventually("it is refused", || async {
         (late.told(is_missing_permission) > 0).then_some(())
     })
     .await;
-    world.user("worker", &ALL).await;
+    world.permit("worker", &ALL).await;
     leader.renews(1).await;
     assert!(leadership.is_valid() && standby.is_waiting() && late_standby.is_waiting());
     leadership.release().await;
@@ -139,7 +139,7 @@ async fn a_quota_that_is_exceeded_is_not_called_a_missing_permission() {
 #[tokio::test]
 async fn a_namespace_that_is_deleted_under_a_leader_ends_its_leadership_and_is_named() {
     let world = World::new("vanishes").await;
-    let replica = Replica::new(world.locks(), "a", 4);
+    let replica = Replica::new(world.locks(), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let uri = format!("/api/v1/namespaces/{}", world.ns());
     let delete = http::Request::delete(&uri).body(Vec::new()).unwrap();

@@ -16,7 +16,9 @@ mod support;
 mod cluster;
 #[cfg(feature = "cli")]
 mod command_line;
+mod controller;
 mod election;
+mod giving_up;
 mod interop;
 mod lease_contract;
 mod lease_expiry;
@@ -24,7 +26,9 @@ mod lease_faults;
 mod lease_foreign;
 mod lease_input;
 mod lease_lock;
+mod lease_overload;
 mod lease_permissions;
+mod lease_watch;
 #[cfg(feature = "cli")]
 mod operator;
 #[cfg(all(feature = "cli", target_os = "linux"))]

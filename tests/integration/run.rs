@@ -1,10 +1,15 @@
 //! `leasewarden run`, as a user starts it.
 
+mod acquiring;
 mod exit_codes;
+mod job_control;
+mod outage;
 mod outlives;
+mod retry_after;
 mod signals;
+mod stopping;
 mod terminal;
-mod versions;
+mod transparency;
 
 use std::{
     os::unix::process::ExitStatusExt,
@@ -26,9 +31,8 @@ use tokio::{
 
 use crate::support::*;
 
-/// A program, a namespace, a kubeconfig, and a folder for the files that commands write.
+/// A namespace, a kubeconfig, and a folder for the files that commands write.
 struct Place {
-    program: PathBuf,
     world: World,
     kubeconfig: PathBuf,
     folder: tempfile::TempDir,
@@ -44,7 +48,6 @@ impl Place {
     async fn new(name: &str) -> Self {
         let world = World::new(name).await;
         Self {
-            program: env!("CARGO_BIN_EXE_leasewarden").into(),
             world,
             kubeconfig: ControlPlane::shared().await.kubeconfig_path().to_owned(),
             folder: tempfile::tempdir().unwrap(),
@@ -57,8 +60,14 @@ impl Place {
         let mut command = Command::new("env");
         command
             .arg("--default-signal")
-            .arg(&self.program)
-            .args(["run", "orders"])
+            .arg(env!("CARGO_BIN_EXE_leasewarden"))
+            .args(["run", "orders"]);
+        self.here(command, line)
+    }
+
+    /// Adds arguments to a command, and gives it this namespace and folder.
+    fn here(&self, mut command: Command, line: &[&str]) -> Command {
+        command
             .args(line)
             .env("KUBECONFIG", &self.kubeconfig)
             .env("LEASEWARDEN_NAMESPACE", self.world.ns())
@@ -76,6 +85,32 @@ impl Place {
     fn script(&self, options: &[&str], script: &str) -> Run {
         let command = ["--", "sh", "-c", script];
         self.start(&[options, &command].concat())
+    }
+
+    /// Like `start`, but standard error goes to the file `stderr`.
+    fn start_logged(&self, line: &[&str]) -> Run {
+        let log = std::fs::File::create(self.folder.path().join("stderr")).unwrap();
+        Run::new(self.command(line).stderr(log).spawn().unwrap())
+    }
+
+    /// From now on, commands reach the API server through this proxy.
+    fn behind_proxy(&mut self) -> leasewarden_faultproxy::FaultProxy {
+        let proxy = self.world.proxy();
+        self.kubeconfig = self.folder.path().join("kubeconfig");
+        proxy.write_kubeconfig(&self.kubeconfig).unwrap();
+        proxy
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.folder.path().join(file), text).unwrap();
+    }
+
+    /// Waits until a file has `part` in it at least this often.
+    async fn shows(&self, file: &str, part: &str, times: usize) {
+        eventually((file, "shows", part, times), || async {
+            (self.text(file).matches(part).count() >= times).then_some(())
+        })
+        .await;
     }
 
     /// The content of a file that a command writes. Empty if there is no such file.
@@ -225,27 +260,15 @@ async fn a_credential_plugin_is_not_reaped_with_the_orphans_of_the_command() {
 #[tokio::test]
 async fn a_command_that_ends_at_once_can_run_as_often_as_you_like() {
     let place = Place::new("run-often").await;
-    let script = "for n in $(seq 25); do $LEASEWARDEN run $0 --ttl=1h -- true || exit; done";
-    let mut loops: Vec<_> = (0..4)
-        .map(|n| {
-            let mut command = place.command(&[]);
-            let mut shell = Command::new("sh");
-            shell
-                .args(["-c", script, &format!("orders-{n}")])
-                .envs(
-                    command
-                        .as_std_mut()
-                        .get_envs()
-                        .filter_map(|(name, value)| Some((name, value?))),
-                )
-                .env("LEASEWARDEN", env!("CARGO_BIN_EXE_leasewarden"))
-                .kill_on_drop(true);
-            shell.spawn().unwrap()
-        })
-        .collect();
-    for shell in &mut loops {
-        assert!(timeout(LIMIT, shell.wait()).await.unwrap().unwrap().success());
-    }
+    let place = &place;
+    let loops = (0..4).map(|n| async move {
+        for _ in 0..25 {
+            let line = ["run", &format!("orders-{n}"), "--ttl=1h", "--", "true"];
+            let mut run = place.here(Command::new(env!("CARGO_BIN_EXE_leasewarden")), &line);
+            assert!(timeout(LIMIT, run.status()).await.unwrap().unwrap().success());
+        }
+    });
+    futures_util::future::join_all(loops).await;
 }
 
 #[tokio::test]

@@ -20,6 +20,10 @@ use tokio::{task::JoinHandle, time::timeout};
 /// How long to wait for a condition. This is generous on purpose, because a busy machine is slow.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
+/// The TTL in seconds of a leader that must keep its lock, in a test that also waits for renewals or an expiry. It leaves 5 s for each
+/// renewal. On a busy machine, one request can take 2 s.
+pub const STEADY_TTL: u64 = 9;
+
 /// A namespace of a test.
 pub struct World {
     pub namespace: TestNamespace,
@@ -121,7 +125,18 @@ impl World {
         self.client.request::<Value>(request).await.unwrap();
     }
 
-    /// Creates a user who has only these verbs on Leases of the namespace. A second call for the same user replaces the verbs.
+    /// Replaces the verbs of a [`user`](Self::user), with a single request.
+    pub async fn permit(&self, name: &str, verbs: &[&str]) {
+        let uri = format!(
+            "/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles/{name}",
+            self.ns()
+        );
+        let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
+        self.send(http::Request::patch(uri), "application/json-patch+json", &patch)
+            .await;
+    }
+
+    /// Creates a user who has only these verbs on Leases of the namespace.
     pub async fn user(&self, name: &str, verbs: &[&str]) -> kube::Config {
         let yaml = format!(
             "apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {{name: {name}, namespace: {ns}}}\nrules:\n\
@@ -304,14 +319,26 @@ pub async fn release(locks: &LeaseLockService, name: &str, id: &str) {
     locks.release(&stream(name), &instance(id)).await.unwrap();
 }
 
+/// Acquires, and asks again if the call ran out of time, which a short TTL makes likely. Any other answer is final.
+async fn answer(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> Result<Grant, LockError> {
+    eventually((id, "gets an answer about", name), || async {
+        let asked = Instant::now();
+        match acquire(locks, name, id, ttl).await {
+            Err(LockError::Unknown(_)) if asked.elapsed() >= ttl.holder_share() => None,
+            answer => Some(answer),
+        }
+    })
+    .await
+}
+
 pub async fn granted(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> Grant {
-    let answer = acquire(locks, name, id, ttl).await;
+    let answer = answer(locks, name, id, ttl).await;
     answer.unwrap_or_else(|error| panic!("{id} should have got {name}: {error}"))
 }
 
 /// Tries to acquire the lock, which must fail. Returns the holder.
 pub async fn refused_by(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> String {
-    match acquire(locks, name, id, ttl).await {
+    match answer(locks, name, id, ttl).await {
         Err(LockError::Held { holder, .. }) => holder,
         other => panic!("{id} should have been refused {name}: {other:?}"),
     }

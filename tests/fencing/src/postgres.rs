@@ -1,5 +1,4 @@
-//! The page's SQL on a real `PostgreSQL`, which the test starts itself. Without one the test does nothing, except in CI, where it
-//! fails.
+//! The page's SQL on a real `PostgreSQL`, which the test starts itself.
 
 use std::{
     fs,
@@ -125,12 +124,7 @@ impl Database for Client {
 
 #[test]
 fn postgresql_refuses_an_older_token() {
-    let Some(programs) = programs() else {
-        assert!(std::env::var_os("CI").is_none(), "PostgreSQL is not installed");
-        println!("PostgreSQL is not installed, so nothing was tested");
-        return;
-    };
-    let server = Server::start(programs);
+    let server = Server::start(programs().expect("PostgreSQL is installed"));
     let (mut old, mut new) = (server.connect(), server.connect());
     refuses_an_older_token(&mut old);
 

@@ -1,8 +1,11 @@
 //! Tests how a program reaches the cluster. kubectl and our program get the same kubeconfig and environment. Either both must
 //! work, or both must fail.
 
+mod certificates;
 mod credentials;
+mod formats;
 mod kubeconfigs;
+mod oidc;
 mod plugins;
 mod proxies;
 mod proxy;

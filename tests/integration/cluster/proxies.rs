@@ -5,7 +5,7 @@ use serde_json::json;
 use super::{Access, proxy::Proxy};
 
 /// The API server under an address for which programs use a proxy. They never do for 127.0.0.1.
-fn remote(access: &Access) -> (String, serde_json::Value) {
+pub(super) fn remote(access: &Access) -> (String, serde_json::Value) {
     let server: http::Uri = access.admin["cluster"]["server"]
         .as_str()
         .unwrap()

@@ -1,7 +1,10 @@
 //! The subcommands that people and scripts use, through the built program and a real API server.
 
+mod all_clear;
 mod doctor;
 mod names;
+mod near_misses;
+mod output;
 mod release;
 mod streams;
 

@@ -8,13 +8,13 @@ use leasewarden_electors::{Elector, Event, Span, What};
 use crate::support::{LIMIT, World, eventually};
 
 /// `LeaseDuration` of the quick electors, and the TTL of ours beside them. Contenders of both kinds wait for it.
-pub const LEASE_DURATION: u64 = 6;
+pub const LEASE_DURATION: u64 = 9;
 
-/// Quicker than client-go's defaults. Between `RenewDeadline` and `LeaseDuration`, an elector on a loaded machine has 3 s to
+/// Quicker than client-go's defaults. Between `RenewDeadline` and `LeaseDuration`, an elector on a loaded machine has 4 s to
 /// notice that it does not lead any more.
 pub const QUICK: &[&str] = &[
-    "--lease-duration=6s",
-    "--renew-deadline=3s",
+    "--lease-duration=9s",
+    "--renew-deadline=5s",
     "--retry-period=250ms",
     "--effect-every=2ms",
 ];

@@ -23,20 +23,24 @@ use super::{
 };
 use crate::support::{LIMIT, World, eventually};
 
-/// All versions of the Lease, and when the watch brought them.
+/// All new versions of the Lease, and when the watch brought them.
 type History = Arc<Mutex<Vec<(u64, Lease)>>>;
 
 async fn history(world: &World, name: &str) -> History {
     let history = History::default();
     let leases = Api::<Lease>::namespaced(world.client.clone(), world.ns());
     let params = WatchParams::default().fields(&format!("metadata.name={name}"));
-    let events = leases.watch(&params, "0").await.unwrap();
+    // From version "0", the API server would stream a list first. It refuses that if its etcd is old.
+    let version = leases.get(name).await.unwrap().metadata.resource_version.unwrap();
+    let events = leases.watch(&params, &version).await.unwrap();
     let all = Arc::clone(&history);
     tokio::spawn(async move {
         pin_mut!(events);
-        while let Some(Ok(event)) = events.next().await {
-            if let WatchEvent::Added(lease) | WatchEvent::Modified(lease) = event {
-                all.lock().unwrap().push((now(), lease));
+        while let Some(event) = events.next().await {
+            match event.unwrap() {
+                WatchEvent::Modified(lease) => all.lock().unwrap().push((now(), lease)),
+                WatchEvent::Error(status) => panic!("the watch failed: {status}"),
+                _ => {}
             }
         }
     });

@@ -52,6 +52,24 @@ async fn a_lease_whose_annotations_lie_is_shown_by_its_spec() {
 }
 
 #[tokio::test]
+async fn a_holder_that_would_control_the_terminal_is_escaped_and_stays_one_leadership() {
+    let stage = Stage::new("escapes").await;
+    stage.instance("a").acquire("orders", TTL).await;
+    stage.holder_is("orders", Some("a")).await;
+    let held_by = |holder: &str| json!({"spec": {"holderIdentity": holder}});
+    stage.patch_lease("orders", held_by("é\u{202e}\u{1b}[2J\n")).await;
+    let escaped = r"é\u202e\u001b[2J\u000a";
+    stage.holder_is("orders", Some(escaped)).await;
+    stage.patch_lease("orders", held_by("b")).await;
+    let history = stage.holder_is("orders", Some("b")).await.history;
+    let history: Vec<_> = history
+        .iter()
+        .map(|past| (&*past.holder_identity, past.ended))
+        .collect();
+    assert_eq!(history, [(escaped, Ended::TakenOver), ("a", Ended::TakenOver)]);
+}
+
+#[tokio::test]
 async fn an_object_that_is_edited_and_deleted_all_the_time_has_the_right_status_in_the_end() {
     let mut stage = Stage::empty("edited").await;
     let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();

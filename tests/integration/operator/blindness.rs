@@ -4,6 +4,7 @@ use leasewarden::crd::{Ended, HELD};
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 
 use super::{serving::SERVES, *};
+use crate::support::STEADY_TTL;
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -12,7 +13,7 @@ fn forbidden() -> Fault {
 }
 
 impl Stage {
-    async fn behind_a_proxy(name: &str) -> (Self, FaultProxy) {
+    pub(super) async fn behind_a_proxy(name: &str) -> (Self, FaultProxy) {
         let mut stage = Self::empty(name).await;
         let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
         stage.start_behind(&proxy, &SERVES);
@@ -61,14 +62,19 @@ async fn without_permission_to_watch_it_is_not_ready_and_names_the_permission() 
 #[tokio::test]
 async fn an_operator_that_cannot_see_renewals_reports_no_expiry() {
     let (mut stage, proxy) = Stage::behind_a_proxy("nothing-read").await;
-    let (a, ttl) = (stage.instance("a"), Duration::from_secs(5));
-    a.acquire("orders", ttl).await;
+    let (a, ttl) = (stage.instance("a"), Duration::from_secs(STEADY_TTL));
+    a.acquire("orders", TTL).await;
     stage.holder_is("orders", Some("a")).await;
     let renewing = Task(tokio::spawn(async move {
         while a.still_leads("orders", ttl).await {
             tokio::time::sleep(ttl / 10).await;
         }
     }));
+    stage
+        .status("orders", |s| {
+            s.lease_duration_seconds == STEADY_TTL.try_into().ok()
+        })
+        .await;
     let all = proxy.rule(Match::get("/leases"), forbidden());
     proxy.cut_connections();
     // It reads a Lease before it calls it expired.

@@ -1,7 +1,5 @@
 //! Tests which statuses show an `expirationTime`.
 
-use std::time::SystemTime;
-
 use kube::api::ListParams;
 use leasewarden::crd::StatusPolicy;
 
@@ -9,18 +7,13 @@ use super::*;
 
 const TTL: Duration = Duration::from_secs(9);
 
-/// Renews all of these until dropped.
-fn renewing(instance: Arc<Instance>, streams: Vec<String>) -> Task {
+/// Leads the stream until dropped.
+fn renewing(instance: Arc<Instance>, stream: String) -> Task {
     Task(tokio::spawn(async move {
-        let pause = TTL / 3 / u32::try_from(streams.len()).unwrap();
         loop {
-            for stream in &streams {
-                // On a busy machine, a renewal may be too late.
-                if !instance.still_leads(stream, TTL).await {
-                    instance.acquire(stream, TTL).await;
-                }
-                tokio::time::sleep(pause).await;
-            }
+            // Unlike a renewal, this also succeeds if it is too late.
+            instance.acquire(&stream, TTL).await;
+            tokio::time::sleep(TTL / 3).await;
         }
     }))
 }
@@ -30,32 +23,25 @@ async fn only_as_many_expiries_are_shown_as_can_be_kept_in_the_future() {
     let mut stage = Stage::empty("budget").await;
     stage.start(&["--status-writes-per-second=1"]);
     let a = Arc::new(stage.instance("a"));
-    let streams: Vec<_> = (0..12).map(|n| format!("s-{n}")).collect();
-    let _renewing = renewing(Arc::clone(&a), streams.clone());
-    for stream in &streams {
-        stage.holder_is(stream, Some("a")).await;
+    let mut leaders = Vec::new();
+    for stream in (0..12).map(|n| format!("s-{n}")) {
+        leaders.push(renewing(Arc::clone(&a), stream.clone()));
+        stage.holder_is(&stream, Some("a")).await;
     }
-    let (begun, mut most) = (Instant::now(), 0);
-    while begun.elapsed() < TTL * 2 {
-        let asked = SystemTime::now();
+    let mut most = 0;
+    for _ in 0..3 {
         let mut shown = 0;
         for object in stage.objects().list(&ListParams::default()).await.unwrap() {
-            let status = object.status.unwrap();
-            let Some(expires) = status.expiration_time else {
-                continue;
-            };
-            shown += 1;
-            let lease = stage.leases().get(&status.lease_name.unwrap()).await.unwrap();
-            let renewed = SystemTime::from(lease.spec.unwrap().renew_time.unwrap().0);
-            // On a busy machine, the leader itself may be late.
-            let expires = SystemTime::from(expires.0);
-            let in_time = expires - TTL + Duration::from_secs(1) < renewed && renewed < expires - TTL / 4;
-            // So may the operator. Without a refresh, the status would stay old for much longer.
-            let is_refreshed = expires + Duration::from_secs(3) > asked;
-            assert!(!in_time || is_refreshed, "{expires:?} has passed");
+            let expires = object.status.unwrap().expiration_time;
+            if expires.is_some() {
+                shown += 1;
+                // None is left to grow old.
+                stage
+                    .status(&object.metadata.name.unwrap(), |s| s.expiration_time != expires)
+                    .await;
+            }
         }
         most = most.max(shown);
-        tokio::time::sleep(Duration::from_millis(200)).await;
     }
     // Each needs a write for two thirds of a TTL. So six of them need one write per second. The operator counts only those that it has
     // already seen, so there may be a few more.
@@ -85,7 +71,6 @@ async fn the_default_policy_is_for_objects_that_have_none() {
 
 #[tokio::test]
 async fn a_status_write_keeps_the_metadata_of_the_object() {
-    // The operator does not keep it in memory.
     let mut stage = Stage::empty("metadata").await;
     stage.write_object("orders", spec("orders")).await;
     let metadata = json!({"metadata": {

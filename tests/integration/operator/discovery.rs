@@ -15,12 +15,12 @@ impl Stage {
         all.items.len()
     }
 
-    async fn delete_object(&self, name: &str) {
+    pub(super) async fn delete_object(&self, name: &str) {
         let objects = self.objects();
         objects.delete(name, &DeleteParams::default()).await.unwrap();
     }
 
-    async fn object_goes(&self, name: &str) {
+    pub(super) async fn object_goes(&self, name: &str) {
         until(("the object goes", name), || async {
             let left = self.objects().get_opt(name).await.unwrap();
             left.is_none().then_some(())
@@ -29,7 +29,7 @@ impl Stage {
     }
 
     /// Creates a Lease as another tool would.
-    async fn write_lease(&self, lease: Value) {
+    pub(super) async fn write_lease(&self, lease: Value) {
         let lease: Lease = serde_json::from_value(lease).unwrap();
         let leases = self.leases();
         leases.create(&PostParams::default(), &lease).await.unwrap();
@@ -37,7 +37,7 @@ impl Stage {
 }
 
 /// The labels by which the operator finds a Lease.
-fn labels() -> Value {
+pub(super) fn labels() -> Value {
     json!({"app.kubernetes.io/managed-by": "leasewarden", "app.kubernetes.io/component": "stream-lock"})
 }
 
@@ -164,9 +164,10 @@ async fn if_both_names_are_taken_the_log_says_so_and_there_is_no_hot_loop() {
 #[tokio::test]
 async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
     let mut stage = Stage::new("ends").await;
-    if stage.control_plane.is_existing() {
-        return; // The finalizer below is for a namespace that is ours alone.
-    }
+    assert!(
+        !stage.control_plane.is_existing(),
+        "the finalizer below is only for a cluster of our own"
+    );
     stage.instance("a").acquire("orders", TTL).await;
     stage.holder_is("orders", Some("a")).await;
     // A finalizer keeps the Lease, so that it exists longer than its object.

@@ -43,8 +43,9 @@ async fn each_transition_is_an_event_and_repetitions_are_counted() {
     stage
         .event("orders", "LeaderReleased", "a released the lock.")
         .await;
-    b.acquire("orders", Duration::from_secs(3)).await;
+    b.acquire("orders", LIMIT).await;
     stage.event("orders", "LeaderElected", "b leads.").await;
+    b.crash("orders").await;
     let expired = stage.event("orders", "LeaseExpired", "b did not renew").await;
     assert_eq!(expired.type_.as_deref(), Some("Warning"));
     // A repetition is counted, and is not a new Event.

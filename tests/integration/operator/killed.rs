@@ -97,7 +97,7 @@ async fn after_a_crash_amid_two_hundred_transitions_all_statuses_become_right() 
 #[tokio::test]
 async fn when_the_leading_replica_crashes_the_other_makes_all_statuses_right() {
     let mut stage = Stage::empty("killed-replica").await;
-    let ttl = ["--leader-election-ttl=3s"];
+    let ttl = ["--leader-election-ttl=9s"];
     let mut first = stage.replica(&ttl);
     leads(&first).await;
     let second = stage.replica(&ttl);

@@ -3,6 +3,7 @@
 mod bad_input;
 mod blindness;
 mod budget;
+mod crash_takeover;
 mod crd;
 mod discovery;
 mod events;
@@ -12,11 +13,14 @@ mod permissions;
 mod poison;
 mod process;
 mod quiet;
+mod random_edits;
 mod replicas;
+mod retries;
 mod secure;
 mod selftest;
 mod serving;
 mod transitions;
+mod true_status;
 mod unused;
 mod writes;
 
@@ -237,6 +241,11 @@ impl Instance {
         assert!(self.still_leads(stream, ttl).await);
     }
 
+    /// Lets its lock expire in a second. If it had that TTL from the start, a slow operator would never see it lead.
+    async fn crash(&self, stream: &str) {
+        self.still_leads(stream, Duration::from_secs(1)).await;
+    }
+
     /// Renews, if it leads.
     async fn still_leads(&self, stream: &str, ttl: Duration) -> bool {
         let (stream, ttl) = (StreamName::new(stream).unwrap(), Ttl::new(ttl).unwrap());
@@ -245,7 +254,11 @@ impl Instance {
 
     async fn release(&self, stream: &str) {
         let stream = StreamName::new(stream).unwrap();
-        self.locks.release(&stream, &self.id).await.unwrap();
+        // A call has only as much time as the TTL, which may be short.
+        until(("release", &stream, &self.id), || async {
+            self.locks.release(&stream, &self.id).await.ok()
+        })
+        .await;
     }
 }
 

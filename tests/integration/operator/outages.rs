@@ -8,9 +8,6 @@ use crate::support::compact;
 
 #[tokio::test]
 async fn it_waits_for_the_crd_and_survives_a_restart_of_the_api_server() {
-    if leasewarden_controlplane::is_existing_cluster() {
-        return; // We must not stop the API server of an existing cluster.
-    }
     let control_plane = ControlPlane::builder()
         .without_controller_manager()
         .start()
@@ -100,9 +97,6 @@ impl Away {
 
 #[tokio::test]
 async fn after_an_outage_and_a_compaction_the_status_is_right() {
-    if leasewarden_controlplane::is_existing_cluster() {
-        return;
-    }
     // Read Leases from etcd, because a cache would still have the versions that a compaction removed.
     let uncached = "--watch-cache-sizes=leases.coordination.k8s.io#0";
     let mut away = Away::new(ControlPlane::builder().apiserver_arg(uncached)).await;
@@ -144,11 +138,14 @@ async fn after_an_outage_and_a_compaction_the_status_is_right() {
 
 #[tokio::test]
 async fn after_an_outage_only_what_is_certain_is_in_the_history() {
-    if leasewarden_controlplane::is_existing_cluster() {
-        return;
-    }
     let away = Away::new(ControlPlane::builder()).await;
-    let a = away.instance("a");
+    let slow = FaultProxy::start(&away.control_plane.kube_config()).unwrap();
+    slow.rule(Match::put("/leases/short"), Fault::Delay(Duration::from_secs(1)));
+    let a = Instance::new(
+        slow.kube_config(&away.control_plane.kube_config()),
+        "default",
+        "a",
+    );
     let (long, short) = (Duration::from_secs(600), Duration::from_secs(10));
     for (stream, ttl) in [("orders", long), ("short", short)] {
         a.acquire(stream, ttl).await;
@@ -163,13 +160,15 @@ async fn after_an_outage_only_what_is_certain_is_in_the_history() {
         .status("short", |s| condition(s, HELD) == is("False", "LeaseExpired"))
         .await;
     let past = &expired.history[0];
-    let led = past
-        .to
-        .clone()
-        .unwrap()
-        .0
-        .duration_since(past.from.clone().unwrap().0);
-    assert_eq!((past.ended, led.as_secs()), (Ended::Expired, 10));
+    assert_eq!(past.ended, Ended::Expired);
+    // The leadership began when the write was sent. The lock expired a TTL after the API server had stored it, which may be seconds later.
+    let lease = away.leases().get("short").await.unwrap();
+    let sent = lease.spec.unwrap().acquire_time.unwrap().0.as_second();
+    let writes = lease.metadata.managed_fields.unwrap();
+    let [stored, from, to] =
+        [&writes[0].time, &past.from, &past.to].map(|time| time.as_ref().unwrap().0.as_second());
+    // The API server's time has whole seconds, so it is rounded up.
+    assert_eq!((from, to), (sent, stored + 1 + 10));
     let orders = away.status("orders", |s| s.holder_identity.is_some()).await;
     assert!(orders.history.is_empty(), "{orders:#?}");
 }

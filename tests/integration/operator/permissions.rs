@@ -19,7 +19,7 @@ const RULES: [(&str, &str, &[&str]); 3] = [
 ];
 
 /// Gives `user` a Role of this name with these rules.
-async fn bind(stage: &Stage, name: &str, rules: Vec<Value>, user: &str) {
+pub(super) async fn bind(stage: &Stage, name: &str, rules: Vec<Value>, user: &str) {
     let (params, namespace) = (PatchParams::apply("test").force(), stage.namespace.name());
     let version = "rbac.authorization.k8s.io/v1";
     let role = json!({"apiVersion": version, "kind": "Role", "metadata": {"name": name}, "rules": rules});
@@ -38,7 +38,7 @@ async fn bind(stage: &Stage, name: &str, rules: Vec<Value>, user: &str) {
 }
 
 /// Grants all permissions except one verb.
-async fn grant(stage: &Stage, without: Option<(&str, &str)>, user: &str) {
+pub(super) async fn grant(stage: &Stage, without: Option<(&str, &str)>, user: &str) {
     let rules = RULES.iter().filter_map(|(group, resource, verbs)| {
         let mut verbs = verbs.to_vec();
         verbs.retain(|verb| Some((*verb, *resource)) != without);

@@ -114,8 +114,8 @@ async fn requests_without_a_reply_time_out_and_are_sent_again() {
         .collect();
     stage.start_behind(&proxy, &[]);
     stage.instance("a").acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("a")).await;
     for rule in &hung {
-        assert_eq!(rule.fired(), 1, "{rule:?}");
+        rule.wait_fired(1, LIMIT).await.unwrap();
     }
+    stage.holder_is("orders", Some("a")).await;
 }

@@ -116,7 +116,7 @@ async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
     let stage = Stage::empty("replica-unwritten").await;
     let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
     let (folder, kubeconfig) = through(&proxy);
-    let ttl = ["--leader-election-ttl=3s"];
+    let ttl = ["--leader-election-ttl=9s"];
     let mut first = stage.replica_by(&kubeconfig, &ttl).keeping(folder);
     leads(&first).await;
     let second = stage.replica(&ttl);
@@ -143,7 +143,7 @@ async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
 #[tokio::test]
 async fn a_replica_that_crashes_is_replaced_within_the_ttl() {
     let stage = Stage::empty("replica-killed").await;
-    let ttl = ["--leader-election-ttl=3s"];
+    let ttl = ["--leader-election-ttl=9s"];
     let mut first = stage.replica(&ttl);
     leads(&first).await;
     let second = stage.replica(&ttl);
@@ -159,7 +159,7 @@ async fn a_replica_that_cannot_renew_stops_writing_and_can_lead_again() {
     let base = stage.control_plane.kube_config();
     let proxy = FaultProxy::start(&base).unwrap();
     let (folder, kubeconfig) = through(&proxy);
-    let ttl = ["--leader-election-ttl=3s"];
+    let ttl = ["--leader-election-ttl=9s"];
     let cut = stage.replica_by(&kubeconfig, &ttl).keeping(folder);
     leads(&cut).await;
     proxy.cut_all();

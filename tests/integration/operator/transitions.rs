@@ -35,14 +35,18 @@ async fn a_release_a_new_leader_an_expiry_and_a_takeover_are_told_apart() {
     assert!(free.history[0].to.is_some());
 
     // It crashes, and nobody takes over.
-    b.acquire("orders", Duration::from_secs(2)).await;
+    b.acquire("orders", TTL).await;
+    stage.holder_is("orders", Some("b")).await;
+    b.crash("orders").await;
     let expired = stage
         .status("orders", |s| condition(s, HELD) == is("False", "LeaseExpired"))
         .await;
     assert_eq!(past(&expired), [("b", Ended::Expired), ("a", Ended::Released)]);
 
     // It crashes, and somebody takes over.
-    b.acquire("orders", Duration::from_secs(1)).await;
+    b.acquire("orders", TTL).await;
+    stage.holder_is("orders", Some("b")).await;
+    b.crash("orders").await;
     a.acquire("orders", TTL).await;
     let taken = stage.holder_is("orders", Some("a")).await;
     assert_eq!(past(&taken)[..2], [("b", Ended::Expired), ("b", Ended::Expired)]);

@@ -1,12 +1,12 @@
 //! The operator does not write a status for each renewal. These tests count its writes.
 
-use std::time::SystemTime;
-
 use futures_util::TryStreamExt;
 use kube::api::{WatchEvent, WatchParams};
 use leasewarden::crd::HELD;
+use leasewarden_faultproxy::{Fault, Match};
 
 use super::*;
+use crate::support::STEADY_TTL;
 
 /// Counts the versions of an object from now on.
 async fn count(stage: &Stage, name: &str) -> Arc<Mutex<Vec<ChangeStreamLeader>>> {
@@ -74,37 +74,49 @@ async fn a_transition_is_one_write() {
 }
 
 #[tokio::test]
-async fn renewals_cost_a_write_per_two_thirds_of_the_ttl_and_no_expiry_lapses() {
+async fn renewals_cost_a_write_per_two_thirds_of_the_ttl() {
     let stage = Stage::new("refresh").await;
-    let (a, ttl) = (stage.instance("a"), Duration::from_secs(6));
+    stage.write_object("orders", spec("orders")).await;
+    stage.holder_is("orders", None).await;
+    let (a, ttl, start) = (
+        stage.instance("a"),
+        Duration::from_secs(STEADY_TTL),
+        Instant::now(),
+    );
     a.acquire("orders", ttl).await;
     stage.holder_is("orders", Some("a")).await;
     let seen = count(&stage, "orders").await;
-    let start = Instant::now();
-    let mut renewals = 0;
-    let mut slow = false;
-    while start.elapsed() < ttl * 4 {
-        let before = Instant::now();
+    until("the status is refreshed three times", || async {
         a.renew("orders", ttl).await;
-        renewals += 1;
-        let now = SystemTime::now();
-        let status = stage.objects().get("orders").await.unwrap().status.unwrap();
-        tokio::time::sleep((ttl / 3).saturating_sub(before.elapsed())).await;
-        // A late write is allowed only if this machine was too busy for a second.
-        slow |= before.elapsed() > ttl / 3 + Duration::from_secs(1);
-        let expires = SystemTime::from(status.expiration_time.as_ref().unwrap().0);
-        assert!(
-            slow || expires > now,
-            "a live leader shows an expiry that has lapsed"
+        tokio::time::sleep(ttl / 10).await;
+        (seen.lock().unwrap().len() >= 3).then_some(())
+    })
+    .await;
+    // Each write may be a second early, because the times in a status have whole seconds.
+    let least = (ttl * 2 / 3 - Duration::from_secs(1)) * 3;
+    assert!(start.elapsed() >= least, "{:?}", start.elapsed());
+    for object in seen.lock().unwrap().iter() {
+        assert_eq!(
+            condition(object.status.as_ref().unwrap(), HELD),
+            is("True", "LeaseHeld")
         );
-        assert_eq!(condition(&status, HELD), is("True", "LeaseHeld"));
     }
-    let writes = seen.lock().unwrap().len();
-    // In 24 s, there is a write every 4 s. There may be a few more, because the server's times have whole seconds.
-    assert!(
-        (3..=renewals).contains(&writes) && writes <= 10,
-        "{writes} writes for {renewals} renewals"
-    );
+}
+
+#[tokio::test]
+async fn an_expiry_is_refreshed_before_it_lapses() {
+    let mut stage = Stage::empty("no-lapse").await;
+    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    // For the operator, a sixth of the TTL is left ten seconds from now. The expiry lapses only long after the test.
+    proxy.rule(Match::any(), Fault::ShiftDate(2990));
+    stage.start_behind(&proxy, &[]);
+    let (a, ttl) = (stage.instance("a"), Duration::from_secs(3600));
+    a.acquire("orders", ttl).await;
+    let first = stage.holder_is("orders", Some("a")).await.expiration_time;
+    assert!(first.is_some());
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    a.renew("orders", ttl).await;
+    stage.status("orders", |s| s.expiration_time > first).await;
 }
 
 #[tokio::test]
@@ -113,12 +125,13 @@ async fn with_transitions_only_a_renewal_causes_no_write() {
     let mut spec = spec("orders");
     spec.status_policy = Some(leasewarden::crd::StatusPolicy::TransitionsOnly);
     stage.write_object("orders", spec).await;
-    let (a, ttl) = (stage.instance("a"), Duration::from_secs(6));
+    stage.holder_is("orders", None).await;
+    let (a, ttl) = (stage.instance("a"), Duration::from_secs(STEADY_TTL));
     a.acquire("orders", ttl).await;
     let status = stage.holder_is("orders", Some("a")).await;
     assert_eq!(status.expiration_time, None);
     let seen = count(&stage, "orders").await;
-    for _ in 0..6 {
+    for _ in 0..STEADY_TTL {
         tokio::time::sleep(Duration::from_secs(1)).await;
         a.renew("orders", ttl).await;
     }

@@ -36,7 +36,7 @@ async fn exit_codes_tell_what_happened() {
     for (options, code) in [
         (&["--no-wait"][..], 75),
         (&["--no-wait", "-E", "9"], 9),
-        (&["--wait=100ms"], 75),
+        (&["--wait=5s"], 75),
     ] {
         let line = [options, &["--", "touch", "ran"]].concat();
         assert_eq!(place.start(&line).code().await, Some(code), "{line:?}");
@@ -92,7 +92,7 @@ async fn without_permission_or_with_expired_credentials_it_says_so() {
     ] {
         place.kubeconfig = kubeconfig;
         let output = place
-            .command(&["--no-wait", "--ttl=1s", "--", "touch", "ran"])
+            .command(&["--no-wait", "--ttl=5s", "--", "touch", "ran"])
             .output();
         let output = timeout(LIMIT, output).await.unwrap().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);

@@ -33,7 +33,7 @@ impl Place {
 
     /// Waits until another instance leads, and checks that nothing of the first one is left by then.
     async fn takes_over(&self, old: &[String]) {
-        let replica = Replica::new(self.world.locks(), "next", 3);
+        let replica = Replica::new(self.world.locks(), "next", 600);
         let leadership = replica.leads().await;
         for pid in old {
             assert!(!is_alive(pid), "{pid} has outlived the lock");
@@ -48,7 +48,7 @@ async fn nothing_outlives_a_lock_that_cannot_be_renewed() {
     let proxy = place.world.proxy();
     place.kubeconfig = place.folder.path().join("kubeconfig");
     proxy.write_kubeconfig(&place.kubeconfig).unwrap();
-    let mut run = place.script(&["--ttl=3s"], STUBBORN);
+    let mut run = place.script(&["--ttl=9s"], STUBBORN);
     let old = place.stubborn().await;
     let _refused = proxy.rule(Match::put("/leases/"), Fault::Cut);
     place.takes_over(&old).await;
@@ -69,7 +69,7 @@ async fn nothing_outlives_a_lock_that_somebody_took_away() {
 async fn nothing_outlives_the_lock_if_leasewarden_itself_is_killed_or_stopped() {
     let place = Place::new("run-killed").await;
     for signal in [Signal::KILL, Signal::STOP] {
-        let mut run = place.script(&["--ttl=3s"], STUBBORN);
+        let mut run = place.script(&["--ttl=9s"], STUBBORN);
         let old = place.stubborn().await;
         run.signal(signal);
         place.takes_over(&old).await;
@@ -87,7 +87,7 @@ async fn nothing_outlives_the_lock_if_leasewarden_itself_is_killed_or_stopped() 
 async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
     let place = Place::new("run-supervisor").await;
     for signal in [Signal::KILL, Signal::STOP] {
-        let mut run = place.script(&["--ttl=3s"], STUBBORN);
+        let mut run = place.script(&["--ttl=9s"], STUBBORN);
         let old = place.stubborn().await;
         kill_process(run.supervisor().await, signal).unwrap();
         if signal == Signal::STOP {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn signals_reach_the_whole_group_of_the_command() {
+async fn on_request_signals_reach_the_whole_group_of_the_command() {
     let place = Place::new("run-signals").await;
     for (signal, name) in [
         (Signal::TERM, "TERM"),
@@ -17,7 +17,7 @@ async fn signals_reach_the_whole_group_of_the_command() {
             "trap 'exit 7' {name}
              sh -c \"trap 'echo {name} >> grandchild-{name}; exit 0' {name}; echo >> ready-{name}; while :; do sleep 0.05; done\"; exit 1"
         );
-        let mut run = place.script(&[], &script);
+        let mut run = place.script(&["--signal-group"], &script);
         place.written(&format!("ready-{name}"), 1).await;
         run.signal(signal);
         assert_eq!(run.code().await, Some(7), "{name}");

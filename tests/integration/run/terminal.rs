@@ -36,7 +36,7 @@ async fn its_standard_streams_are_those_of_the_command() {
 }
 
 /// `leasewarden run` on a terminal of its own. `script`, which Debian always has, makes the terminal.
-async fn on_terminal(place: &Place, shell: &str) -> (Run, tokio::process::ChildStdin) {
+pub(super) async fn on_terminal(place: &Place, shell: &str) -> (Run, tokio::process::ChildStdin) {
     let mut command = Command::new("script");
     command
         .args(["--quiet", "--return", "--flush", "--command", shell, "typescript"])

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::{
     log,
-    support::{Replica, World},
+    support::{Replica, STEADY_TTL, World},
 };
 
 #[tokio::test]
@@ -43,9 +43,11 @@ async fn case_c2_a_lease_held_for_68_years_by_nobody_is_free_soon_after_it_is_de
 async fn case_c4_a_standby_logs_once_who_holds_the_lock_and_since_when() {
     log::begin();
     let (world, stream) = (World::new("unrelated").await, "shared-by-two-programs");
-    let leader = Replica::of(stream, world.locks(), "another-program", 3);
+    let leader = Replica::of(stream, world.locks(), "another-program", STEADY_TTL);
     let _leadership = leader.leads().await;
-    let _standby = Replica::of(stream, world.locks(), "b", 3).stands_by().await;
+    let _standby = Replica::of(stream, world.locks(), "b", STEADY_TTL)
+        .stands_by()
+        .await;
     leader.renews(4).await;
     let said = log::lines(&["standing by", stream, "held by another-program_", " since 20"]);
     assert_eq!(said.len(), 1, "{said:?}");

@@ -11,7 +11,7 @@ use leasewarden::{
 };
 use leasewarden_controlplane::ControlPlane;
 
-use crate::support::{Replica, World, granted, secs};
+use crate::support::{Replica, STEADY_TTL, World, granted, secs};
 
 /// The machine's clocks, and how far they have jumped.
 #[derive(Debug, Clone, Default)]
@@ -73,15 +73,15 @@ async fn scenario_05_a_clock_that_jumps_does_not_change_the_time_of_a_takeover()
 async fn a_leader_survives_a_clock_jump_but_not_a_long_suspend() {
     let world = World::new("jumps").await;
     let clock = JumpingClock::default();
-    let sleeper = Replica::new(clock.locks(&world).await, "a", 6);
+    let sleeper = Replica::new(clock.locks(&world).await, "a", STEADY_TTL);
     let leadership = sleeper.leads().await;
-    let standby = Replica::new(world.locks(), "b", 6).stands_by().await;
+    let standby = Replica::new(world.locks(), "b", STEADY_TTL).stands_by().await;
     for ahead in [3600, -3600] {
         clock.set_wall(ahead);
         sleeper.renews(2).await;
         assert!(leadership.is_valid(), "{ahead} s ahead");
     }
-    clock.sleep(Duration::from_secs(12));
+    clock.sleep(Duration::from_secs(2 * STEADY_TTL));
     assert!(!leadership.is_valid());
     drop(standby.succeeds(&leadership).await);
 }

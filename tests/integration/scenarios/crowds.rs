@@ -7,7 +7,8 @@ use leasewarden_faultproxy::{Fault, Match, Rule, Seen, StatusCode};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    LIMIT, Replica, Standby, World, acquire, eventually, granted, is_conflict, is_watch, is_write, secs,
+    LIMIT, Replica, STEADY_TTL, Standby, World, acquire, eventually, granted, is_conflict, is_watch,
+    is_write, secs,
 };
 
 #[tokio::test]
@@ -16,9 +17,9 @@ async fn scenario_07_of_two_replicas_with_the_same_name_only_one_leads() {
         let world = World::new("twins").await;
         let locks = world.locks();
         let others = if one_process { locks.clone() } else { world.locks() };
-        let first = Replica::new(locks, "twin", 3);
+        let first = Replica::new(locks, "twin", STEADY_TTL);
         let leadership = first.leads().await;
-        let second = Replica::new(others, "twin", 3).stands_by().await;
+        let second = Replica::new(others, "twin", STEADY_TTL).stands_by().await;
         // For longer than a TTL.
         first.renews(4).await;
         assert!(leadership.is_valid() && second.is_waiting());
@@ -33,18 +34,13 @@ async fn scenario_15_of_two_that_take_over_the_same_expired_lease_one_wins() {
     let world = World::new("same-read").await;
     granted(&world.locks(), "orders", "dead", secs(3)).await;
     let proxies = [world.proxy(), world.proxy()];
-    let mut standbys = Vec::new();
-    for proxy in &proxies {
-        standbys.push(
-            Replica::new(world.locks_behind(proxy), "b", 600)
-                .stands_by()
-                .await,
-        );
-    }
     // Hold both writes until both were sent.
     let writes = proxies
         .each_ref()
         .map(|proxy| proxy.rule(Match::put(world.path("orders")), Fault::Hold));
+    let standbys = proxies
+        .each_ref()
+        .map(|proxy| Replica::new(world.locks_behind(proxy), "b", 600).competes());
     for write in &writes {
         write.wait_fired(1, LIMIT).await.unwrap();
     }

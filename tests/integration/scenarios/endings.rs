@@ -1,10 +1,12 @@
 //! Leaderships that another tool ends, and late writes of former leaders.
 
-use leasewarden::{LockError, election::ElectionEvent};
+use std::sync::Arc;
+
+use leasewarden::{LeaderElector, LockError, election::ElectionEvent, lock::Operation};
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Rule};
 use serde_json::json;
 
-use crate::support::{LIMIT, Replica, World, eventually, is_conflict};
+use crate::support::{LIMIT, Replica, STEADY_TTL, World, eventually, is_conflict};
 
 /// A proxy that holds watches, so a replica behind it learns about Leases only from replies.
 fn without_news(world: &World) -> (FaultProxy, Rule) {
@@ -69,7 +71,7 @@ async fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_new_tok
         let (locks, ttl) = if hears {
             (world.locks(), 30)
         } else {
-            (world.locks_behind(&proxy), 6)
+            (world.locks_behind(&proxy), STEADY_TTL)
         };
         let replica = Replica::new(locks, "a", ttl);
         let first = replica.leads().await;
@@ -92,7 +94,9 @@ async fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_new_tok
 async fn scenario_17_late_renewals_of_a_former_leader_do_not_change_the_lease() {
     let world = World::new("deposed").await;
     let proxy = world.proxy();
-    let deposed = Replica::new(world.locks_behind(&proxy), "a", 3).leads().await;
+    let deposed = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL)
+        .leads()
+        .await;
     let held = proxy.rule(Match::put(world.path("orders")), Fault::Hold);
     held.wait_fired(1, LIMIT).await.unwrap();
     let winner = Replica::new(world.locks(), "b", 600)
@@ -114,14 +118,24 @@ async fn scenario_17_late_renewals_of_a_former_leader_do_not_change_the_lease() 
 async fn scenario_18_a_standby_that_gives_up_frees_nothing_and_gets_no_event() {
     let world = World::new("gives-up").await;
     let leadership = Replica::new(world.locks(), "a", 600).leads().await;
-    let replica = Replica::new(world.locks(), "b", 600);
+    let locks = Arc::new(world.locks());
+    let mut replica = Replica::new(Arc::clone(&locks), "b", 600);
     replica.stands_by().await.give_up();
-    eventually("it has cleaned up", || async {
-        let released = |event: &ElectionEvent| format!("{event:?}").contains("operation: Release");
-        (replica.told(released) > 0).then_some(())
+    // From now on, only the task that has competed has the lock service.
+    replica.elector = LeaderElector::new(world.locks());
+    eventually("it has ended", || async {
+        (Arc::strong_count(&locks) == 1).then_some(())
     })
     .await;
-    let is_request = |event: &ElectionEvent| matches!(event, ElectionEvent::Request { .. });
+    let is_request = |event: &ElectionEvent| {
+        matches!(
+            event,
+            ElectionEvent::Request {
+                operation: Operation::Acquire,
+                ..
+            }
+        )
+    };
     assert!(replica.events().iter().all(is_request), "{:?}", replica.events());
     assert_eq!(
         world.lease("orders").await["spec"]["holderIdentity"],

@@ -5,9 +5,7 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use leasewarden_controlplane::ControlPlane;
 
-use crate::support::{Replica, World};
-
-const TTL: u64 = 4;
+use crate::support::{Replica, STEADY_TTL, World};
 
 #[tokio::test]
 async fn scenario_11_without_the_api_server_all_stop_in_time_and_one_leads_once_it_is_back() {
@@ -23,7 +21,7 @@ async fn scenario_11_without_the_api_server_all_stop_in_time_and_one_leads_once_
     patient.renews(1).await;
 
     // The server is down for longer than the TTL.
-    let replicas = ["a", "b"].map(|id| Replica::new(world.locks(), id, TTL));
+    let replicas = ["a", "b"].map(|id| Replica::new(world.locks(), id, STEADY_TTL));
     for fault in ["killed", "paused", "etcd paused"] {
         let first = replicas[0].leads().await;
         let standby = replicas[1].stands_by().await;
@@ -34,7 +32,8 @@ async fn scenario_11_without_the_api_server_all_stop_in_time_and_one_leads_once_
         }
         first.lost().await;
         let again = replicas[0].competes();
-        tokio::time::sleep(Duration::from_secs(TTL)).await;
+        // A tenth of the TTL after the loss, the lock has expired for everybody.
+        tokio::time::sleep(Duration::from_secs(STEADY_TTL) / 2).await;
         assert!(standby.is_waiting() && again.is_waiting(), "{fault}");
         match fault {
             "killed" => plane.start_apiserver().await.unwrap(),

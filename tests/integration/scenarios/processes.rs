@@ -156,7 +156,7 @@ async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_
     })
     .await;
     let stopped = now();
-    let successor = Replica::new(world.locks(), "b", TTL).leads().await;
+    let successor = Replica::new(world.locks(), "b", 600).leads().await;
     tokio::time::sleep(Duration::from_secs(TTL)).await;
     kill_process(node.pid(), Signal::CONT).unwrap();
     node.says("invalid", |said| said.token == old && said.at > stopped)
@@ -200,7 +200,7 @@ async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_an
     let test = "a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later";
     let node = Node::start(test, &world).await;
     let old = node.says("write", |_| true).await.token;
-    let standby = Replica::new(world.locks(), "b", TTL).stands_by().await;
+    let standby = Replica::new(world.locks(), "b", 600).stands_by().await;
     let (end, ended) = mpsc::channel::<()>();
     let pid = node.pid();
     let starving = thread::spawn(move || starve(pid, &ended));

@@ -6,24 +6,25 @@ use leasewarden::lock::{Clock, SystemClock};
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use tokio::task::JoinSet;
 
-use crate::support::{LIMIT, Replica, World, secs};
+use crate::support::{LIMIT, Replica, STEADY_TTL, World, secs};
 
 #[tokio::test]
 async fn scenario_04_after_a_late_reply_the_ttl_counts_from_the_request() {
     let world = World::new("late-reply").await;
     let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", 9);
+    let replica = Replica::new(world.locks_behind(&proxy), "a", 15);
     let leadership = replica.leads().await;
     let late = Fault::DelayReply(Duration::from_millis(1500));
     let late = proxy.rule(Match::put(world.path("orders")).nth(1), late);
-    late.wait_fired(1, LIMIT).await.unwrap();
-    // The server has already renewed the Lease, so the request was sent before this moment.
-    let renewed = SystemClock.now();
-    let standby = Replica::new(world.locks(), "b", 9).stands_by().await;
-    replica.renews(1).await;
+    let ((), renewed) = tokio::join!(replica.renews(1), async {
+        late.wait_fired(1, LIMIT).await.unwrap();
+        // The server has already renewed the Lease, so the request was sent before this moment.
+        SystemClock.now()
+    });
     proxy.cut_all();
     let valid_until = SystemClock.now() + leadership.remaining();
-    assert!(valid_until <= renewed + secs(9).holder_share());
+    assert!(valid_until <= renewed + secs(15).holder_share());
+    let standby = Replica::new(world.locks(), "b", 15).competes();
     drop(standby.succeeds(&leadership).await);
 }
 
@@ -31,7 +32,7 @@ async fn scenario_04_after_a_late_reply_the_ttl_counts_from_the_request() {
 async fn outlives(code: StatusCode, reason: &str) {
     let world = World::new("one-failure").await;
     let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", 6);
+    let replica = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let canned = Canned::status(code, reason).header("Retry-After", "3600");
     let failed = proxy.rule(Match::put(world.path("orders")).nth(1), Fault::Respond(canned));
@@ -60,7 +61,7 @@ async fn scenario_12_five_hundred_calls_of_the_user_in_flight_delay_no_renewal()
     const CALLS: u64 = 500;
     let world = World::new("crowd").await;
     let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", 6);
+    let replica = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let stuck = proxy.rule(Match::get("/configmaps"), Fault::Hold);
     let client = kube::Client::try_from(proxy.kube_config(&world.config)).unwrap();
@@ -79,7 +80,7 @@ async fn scenario_12_five_hundred_calls_of_the_user_in_flight_delay_no_renewal()
 #[tokio::test]
 async fn scenario_19_code_that_blocks_the_users_runtime_delays_no_renewal() {
     let world = World::new("blocked").await;
-    let replica = Replica::new(world.locks(), "a", 6);
+    let replica = Replica::new(world.locks(), "a", STEADY_TTL);
     // The program's runtime has one thread. It makes the connections, leads, and then blocks until the test is over.
     let users = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

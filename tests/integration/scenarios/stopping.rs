@@ -9,15 +9,15 @@ use leasewarden::{
 use leasewarden_faultproxy::{Fault, Match};
 use tokio::sync::watch;
 
-use crate::support::{LIMIT, Replica, World, eventually, is_conflict};
+use crate::support::{LIMIT, Replica, STEADY_TTL, World, eventually, is_conflict};
 
 #[tokio::test]
 async fn scenario_10_the_lock_is_renewed_until_the_work_ends_and_released_after_it() {
     let world = World::new("drains").await;
-    let replica = Replica::new(world.locks(), "a", 3);
+    let replica = Replica::new(world.locks(), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let (work, token) = (leadership.clone(), leadership.token());
-    let standby = Replica::new(world.locks(), "b", 3).stands_by().await;
+    let standby = Replica::new(world.locks(), "b", STEADY_TTL).stands_by().await;
     let released = tokio::spawn(leadership.release());
     work.stop_requested().await;
     // For longer than a TTL.
@@ -32,7 +32,9 @@ async fn scenario_10_the_lock_is_renewed_until_the_work_ends_and_released_after_
 async fn scenario_10_work_that_does_not_end_is_cut_off_at_the_deadline_and_frees_nothing_later() {
     let world = World::new("cut-off").await;
     let proxy = world.proxy();
-    let leadership = Replica::new(world.locks_behind(&proxy), "a", 3).leads().await;
+    let leadership = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL)
+        .leads()
+        .await;
     let standby = Replica::new(world.locks(), "b", 600).stands_by().await;
     proxy.cut_all();
     let lost = leadership.run(pending::<()>()).await.unwrap_err();
@@ -138,7 +140,7 @@ async fn scenario_20_a_late_release_or_renewal_leaves_the_next_leadership_alone(
     for body in [renewal, release] {
         let world = World::new("late").await;
         let proxy = world.proxy();
-        let replica = Replica::new(world.locks_behind(&proxy), "a", 6);
+        let replica = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL);
         let first = replica.leads().await;
         let held = proxy.rule(Match::put(world.path("orders")).body(body).nth(1), Fault::Hold);
         if body == renewal {

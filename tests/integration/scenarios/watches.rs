@@ -6,7 +6,9 @@ use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use serde_json::Value;
 
-use crate::support::{LIMIT, Replica, World, compact, eventually, is_conflict, is_list, is_watch};
+use crate::support::{
+    LIMIT, Replica, STEADY_TTL, World, compact, eventually, is_conflict, is_list, is_watch,
+};
 
 const HOUR: u64 = 3600;
 
@@ -74,12 +76,14 @@ async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_rel
         .unwrap();
     let world = World::on(&plane, "compaction").await;
     let proxy = world.proxy();
-    let leader = Replica::new(world.locks(), "a", 6);
+    let leader = Replica::new(world.locks(), "a", STEADY_TTL);
     let leadership = leader.leads().await;
     // The server ends the standby's first watch. The next watch continues from there, but its request is held for a while.
     let ended = proxy.rule(Match::watch("/leases").nth(1), Fault::ShortWatch(1));
     let held = proxy.rule(Match::watch("/leases").nth(1), Fault::Hold);
-    let standby = Replica::new(world.locks_behind(&proxy), "b", 6).stands_by().await;
+    let standby = Replica::new(world.locks_behind(&proxy), "b", STEADY_TTL)
+        .stands_by()
+        .await;
     held.wait_fired(1, LIMIT).await.unwrap();
     assert_eq!((ended.fired(), proxy.count(is_list)), (1, 1));
 
@@ -113,9 +117,11 @@ async fn a_standby_with_a_slow_watch_takes_over_only_after_the_release() {
     let proxy = world.proxy();
     let trickles = Fault::SlowBody(Duration::from_millis(60));
     let trickles = proxy.rule(Match::watch("/leases"), trickles);
-    let leader = Replica::new(world.locks(), "a", 4);
+    let leader = Replica::new(world.locks(), "a", STEADY_TTL);
     let leadership = leader.leads().await;
-    let standby = Replica::new(world.locks_behind(&proxy), "b", 4).stands_by().await;
+    let standby = Replica::new(world.locks_behind(&proxy), "b", STEADY_TTL)
+        .stands_by()
+        .await;
     trickles.wait_fired(1, LIMIT).await.unwrap();
     // The standby sees no renewals, so it tries to take over. But it uses an old version of the Lease.
     eventually("it has tried", || async {

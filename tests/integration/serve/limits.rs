@@ -84,7 +84,6 @@ async fn other_machines_need_the_token() {
     let table = [
         ("/leader/orders", "", 401),
         ("/leader/orders", "Authorization: Bearer wrong\r\n", 401),
-        ("/leader/orders", "Authorization: Bearer secret\r\n", 200),
         ("/metrics", "", 401),
         ("/healthz", "", 200),
         ("/readyz", "", 200),
@@ -93,6 +92,7 @@ async fn other_machines_need_the_token() {
         let (code, reply) = server.send("GET", path, header, "").await;
         assert_eq!(code, status, "{path} {header}: {reply}");
     }
+    server.leader("orders", "Authorization: Bearer secret\r\n").await;
     // Somebody replaces the token.
     std::fs::write(&file, "new").unwrap();
     let (code, _) = server

@@ -45,8 +45,7 @@ async fn a_lock_is_taken_extended_and_freed() {
             lock["expires_at"].as_str() > lock["acquired_at"].as_str(),
             "{lock}"
         );
-        let (code, leader) = server.get(&format!("/leader/{stream}")).await;
-        assert_eq!((code, &leader["leader"]), (200, &json!("a")), "{leader}");
+        assert_eq!(server.leader(stream, "").await["leader"], "a");
         let (code, grant) = server.get(&format!("/is-leader/{stream}")).await;
         assert_eq!((code, &grant["token"]), (200, &first["token"]), "{grant}");
 
@@ -83,12 +82,7 @@ async fn the_leader_is_unknown_after_a_long_outage() {
     let mut command = Server::command(&world, &[]).await;
     command.env("KUBECONFIG", kubeconfig);
     let server = Server::run(command).await;
-    let leader = eventually("it answers", || async {
-        let (code, leader) = server.get("/leader/orders").await;
-        (code == 200).then_some(leader)
-    })
-    .await;
-    assert_eq!(leader["leader"], json!(null));
+    assert_eq!(server.leader("orders", "").await["leader"], json!(null));
 
     let _fault = proxy.rule(Match::get("/leases/orders"), Fault::Hold);
     let problem = eventually("it is unknown", || async {

@@ -1,10 +1,10 @@
 //! `leasewarden serve`, as programs use it.
 
-mod clients;
 mod label;
 mod lead;
 mod limits;
 mod locks;
+mod manifests;
 
 use std::{
     path::Path,
@@ -89,6 +89,17 @@ impl Server {
     async fn get(&self, path: &str) -> (u16, Value) {
         let (code, body) = self.send("GET", path, "", "").await;
         (code, serde_json::from_str(&body).unwrap_or_default())
+    }
+
+    /// Asks who leads, which must succeed. For the sake of probes, this route answers 503 if the API server needs a second.
+    async fn leader(&self, stream: &str, headers: &str) -> Value {
+        let (code, body) = eventually("the leader is known", || async {
+            let reply = self.send("GET", &format!("/leader/{stream}"), headers, "").await;
+            (reply.0 != 503).then_some(reply)
+        })
+        .await;
+        assert_eq!(code, 200, "{body}");
+        serde_json::from_str(&body).unwrap()
     }
 
     async fn send(&self, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {

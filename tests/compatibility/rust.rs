@@ -1,0 +1,259 @@
+//! Uses the public items of the released library, with their types. It only has to compile. After a release, add the new items. If a
+//! line must change, so must somebody's program.
+
+#![allow(dead_code, deprecated)]
+
+use std::{
+    error::Error,
+    fmt::{Debug, Display},
+    hash::Hash,
+    str::FromStr,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use k8s_openapi::{
+    apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+    apimachinery::pkg::apis::meta::v1::{Condition, Time},
+};
+use leasewarden::{
+    cluster::*,
+    crd::*,
+    election::*,
+    lease::*,
+    lock::{flamingock::Flamingock, *},
+    stores::*,
+    testkit::*,
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+/// Any value of the type.
+fn any<T>() -> T {
+    unreachable!("this file is never run")
+}
+
+fn yields<T>(_: impl Future<Output = T> + Send) {}
+
+macro_rules! implement {
+    ($([$($bounds:tt)+]: $($type:ty),+;)+) => {$(
+        const _: fn() = || {
+            fn check<T: Debug + Send + Sync + Unpin + $($bounds)+>() {}
+            $(check::<$type>();)+
+        };
+    )+};
+}
+
+implement! {
+    [Sized]: LeaderElectionCoordinator, LeaseLockServiceBuilder, Contract;
+    [Clone]: leasewarden::LeaderElector, leasewarden::Leadership, Flamingock<NoopLockService>, CaseResult;
+    [Clone + Eq]: leasewarden::Grant, leasewarden::LockState, ElectionEvent, StreamStatus, WorkEnd, Verdict, PastLeader,
+        ChangeStreamLeaderSpec;
+    [Copy + Eq]: StatusPolicy, Ended;
+    [Copy + Eq + Hash]: NotHeld, Operation, DeploymentMode, Role;
+    [Copy + Ord + Hash]: Moment, leasewarden::Ttl, leasewarden::FencingToken;
+    [Copy + Default]: Ttl, SystemClock, NoopLockService, StatusPolicy;
+    [Default]: ManualClock, InMemoryLockService, TokenChecker, ChangeStreamLeaderStatus;
+    [Clone + Display]: Ttl, FencingToken, Report;
+    [Clone + Ord + Hash + Display + AsRef<str> + FromStr<Err = InvalidInput>]: leasewarden::StreamName, leasewarden::InstanceId;
+    [Error]: ClusterError, ConnectError;
+    [Error + Clone + Eq]: InvalidInput, leasewarden::LockError, NotHeld, CoordinatorError, Unfinished, StaleToken, LeadershipLost;
+    [From<InvalidInput>]: LockError, CoordinatorError;
+    [From<ClusterError>]: ConnectError;
+    [Clone + Clock]: SystemClock, ManualClock;
+    [Clone + leasewarden::LockService]: leasewarden::LeaseLockService, InMemoryLockService, NoopLockService, MongoLockService,
+        RedisLockService, SqliteLockService, Arc<NoopLockService>;
+    [Clone + PartialEq + Serialize + DeserializeOwned]: FencingToken, ChangeStreamLeader, ChangeStreamLeaderSpec,
+        ChangeStreamLeaderStatus, StatusPolicy, PastLeader, Ended;
+    [kube::Resource + kube::CustomResourceExt]: ChangeStreamLeader;
+}
+
+macro_rules! fields {
+    ($($owner:ty { $($field:ident: $type:ty),+ })+) => {$($(
+        const _: fn($owner) -> $type = |owner| owner.$field;
+    )+)+};
+}
+
+fields! {
+    Grant { sent: Moment, valid_until: Moment, token: Option<FencingToken> }
+    LockState { holder: String, acquired_at: Option<SystemTime>, expires_at: Option<SystemTime>, token: Option<FencingToken>, expired: bool }
+    LeadershipLost { stream: StreamName, reason: LockError, last_error: Option<LockError> }
+    StaleToken { stream: StreamName, offered: FencingToken, highest: FencingToken }
+    Unfinished { streams: Vec<StreamName> }
+    StreamStatus {
+        stream: StreamName, role: Role, since: SystemTime, token: Option<FencingToken>, last_end: Option<WorkEnd>, problem: Option<LockError>
+    }
+    CaseResult { name: &'static str, origin: &'static str, verdict: Verdict }
+    Report { results: Vec<CaseResult> }
+    ChangeStreamLeader { spec: ChangeStreamLeaderSpec, status: Option<ChangeStreamLeaderStatus> }
+    ChangeStreamLeaderSpec { stream_name: String, lease_name: Option<String>, status_policy: Option<StatusPolicy> }
+    ChangeStreamLeaderStatus {
+        observed_generation: Option<i64>, lease_name: Option<String>, holder_identity: Option<String>, acquire_time: Option<Time>,
+        lease_duration_seconds: Option<i32>, lease_transitions: Option<i32>, expiration_time: Option<Time>, fencing_token: Option<i64>,
+        lease_uid: Option<String>, lease_resource_version: Option<String>, history: Vec<PastLeader>, conditions: Vec<Condition>
+    }
+    PastLeader {
+        holder_identity: String, lease_transitions: Option<i32>, fencing_token: Option<i64>, from: Option<Time>, to: Option<Time>, ended: Ended
+    }
+}
+
+fn variants(at: Option<SystemTime>) {
+    let _ = LockError::Held {
+        holder: String::new(),
+        acquired_at: at,
+        expires_at: at,
+    };
+    let _ = [NotHeld::Released, NotHeld::Deleted, NotHeld::Expired].map(LockError::NotHeld);
+    let _: [fn(String) -> _; 2] = [LockError::Unknown, LockError::ActionRequired];
+    let _: [fn(String) -> _; 2] = [ConnectError::Namespace, ConnectError::Prefix];
+    let _ = ConnectError::Cluster(any::<ClusterError>());
+    let _ = [
+        CoordinatorError::Invalid(any::<InvalidInput>()),
+        CoordinatorError::Duplicate(any::<StreamName>()),
+        CoordinatorError::Unknown(String::new()),
+        CoordinatorError::ShutDown,
+        CoordinatorError::NoRuntime,
+    ];
+    let _: [&str; 3] = [Operation::Acquire, Operation::Renew, Operation::Release].map(Operation::as_str);
+    let _: [&str; 4] = [Role::Stopped, Role::Standby, Role::Leader, Role::AllInstances].map(Role::as_str);
+    let _ = [DeploymentMode::SingleLeader, DeploymentMode::AllInstances];
+    let _ = [
+        WorkEnd::Returned,
+        WorkEnd::Panicked(String::new()),
+        WorkEnd::Stopped,
+    ];
+    let _ = [StatusPolicy::Full, StatusPolicy::TransitionsOnly];
+    let _ = [
+        Ended::Released,
+        Ended::Expired,
+        Ended::TakenOver,
+        Ended::Wiped,
+        Ended::Deleted,
+        Ended::Unknown,
+    ];
+    let _: String = match any() {
+        Verdict::Passed => String::new(),
+        Verdict::Failed(why) => why,
+        Verdict::Skipped(why) => str::to_owned(why),
+    };
+    match any() {
+        ElectionEvent::Request {
+            stream,
+            operation,
+            duration,
+            error,
+            ..
+        } => {
+            drop::<(StreamName, Operation, Duration, Option<LockError>)>((stream, operation, duration, error))
+        }
+        ElectionEvent::Elected { stream, token, .. } => {
+            drop::<(StreamName, Option<FencingToken>)>((stream, token))
+        }
+        ElectionEvent::Lost(lost @ LeadershipLost { .. }) => drop(WorkEnd::Lost(lost)),
+        ElectionEvent::Released { stream, .. } => drop::<StreamName>(stream),
+        _ => {}
+    }
+}
+
+fn values(stream: &StreamName, instance: &InstanceId, ttl: Ttl, token: FencingToken) {
+    let _: Result<StreamName, InvalidInput> = StreamName::new(String::new());
+    let _: [Result<InstanceId, InvalidInput>; 2] = [InstanceId::new(String::new()), InstanceId::unique("")];
+    let _: [&str; 4] = [stream.as_str(), instance.as_str(), READY, HELD];
+    let _: [Result<Ttl, InvalidInput>; 2] = [Ttl::new(Duration::ZERO), Ttl::from_secs(1_u64)];
+    let _: [Duration; 2] = [Ttl::MAX.as_duration(), Ttl::DEFAULT.holder_share()];
+    let _: (u64, i64, usize) = (ttl.as_millis(), token.get(), HISTORY_MAX);
+    let _: Grant = Grant::new(Moment::NEVER + Duration::ZERO, ttl, FencingToken::new(1_i64));
+    let _: LockState = LockState::new("");
+    let _: bool = any::<&LockError>().is_definite();
+    let _: Result<(), StaleToken> = TokenChecker::check(&TokenChecker::new(), stream, token);
+    let _ = ChangeStreamLeader::new("", ChangeStreamLeaderSpec::new(""));
+    let _: Option<&Condition> = any::<&ChangeStreamLeaderStatus>().condition("");
+    let _: CustomResourceDefinition = definition();
+}
+
+#[derive(Debug)]
+struct OwnClock;
+
+impl Clock for OwnClock {
+    fn now(&self) -> Moment {
+        const { Moment::from_origin(Moment::NEVER.since_origin()) }
+    }
+
+    fn wall(&self) -> SystemTime {
+        SystemClock.wall()
+    }
+}
+
+fn clocks(clock: &dyn Clock, manual: &ManualClock) {
+    yields::<()>(clock.sleep_until(clock.now()));
+    manual.advance(clock.now().since(Moment::NEVER));
+    manual.set_wall(clock.wall());
+}
+
+fn locks(locks: Arc<dyn LockService>, stream: &StreamName, instance: &InstanceId, ttl: Ttl) {
+    yields::<Result<Grant, LockError>>(locks.try_acquire(stream, instance, ttl));
+    yields::<Result<Grant, LockError>>(locks.renew(stream, instance, ttl));
+    yields::<Result<(), LockError>>(locks.release(stream, instance));
+    yields::<Result<Option<LockState>, LockError>>(locks.record(stream));
+    yields::<Result<Option<LockState>, LockError>>(locks.lock_state(stream));
+    yields::<()>(locks.changed(stream, instance, true));
+    let _: &dyn Clock = locks.clock();
+    let flamingock = Flamingock::new(locks);
+    yields::<Result<Grant, LockError>>(flamingock.upsert(stream, instance, ttl));
+    yields::<Result<Grant, LockError>>(flamingock.extend_lock(stream, instance, ttl));
+    yields::<Result<Option<LockState>, LockError>>(flamingock.lock_info(stream));
+    yields::<()>(flamingock.release_lock(stream, instance));
+}
+
+fn stores(stream: &StreamName, leases: &LeaseLockService) {
+    yields::<Result<leasewarden::kube::Config, ClusterError>>(config());
+    yields::<Result<LeaseLockService, ConnectError>>(LeaseLockService::connect());
+    let builder: LeaseLockServiceBuilder = LeaseLockService::builder(any::<kube::Config>()).clock(OwnClock);
+    let _: Result<LeaseLockService, ConnectError> = builder.namespace("").name_prefix("").build();
+    let _: (&str, String) = (leases.namespace(), leases.lease_name(stream));
+    let _: Result<MongoLockService, LockError> = MongoLockService::new("");
+    let _: Result<RedisLockService, LockError> = RedisLockService::new("");
+    let _: Result<RedisLockService, LockError> = RedisLockService::with_key_prefix("", "");
+    let _: Result<SqliteLockService, LockError> = SqliteLockService::open("");
+    let memory: InMemoryLockService = InMemoryLockService::with_clock(OwnClock).peer();
+    memory.take_over(stream, "");
+    memory.delete(stream);
+    memory.fail_requests(true);
+}
+
+async fn testkit() {
+    let contract = Contract::new(InMemoryLockService::new(), NoopLockService).clock(ManualClock::new());
+    let report: Report = contract.delete(|_: StreamName| async {}).only("").run().await;
+    report.assert_passed();
+    report.assert_all_passed();
+}
+
+fn election(leadership: Leadership, stream: &StreamName) {
+    let elector = LeaderElector::new(NoopLockService).ttl(Ttl::DEFAULT);
+    let elector = elector.min_hold(Duration::ZERO).on_event(|_: &ElectionEvent| {});
+    yields::<Result<Leadership, LockError>>(elector.lead(stream));
+    yields::<Result<Leadership, LockError>>(elector.try_lead(stream));
+    let _: Result<LeaderElector, InvalidInput> = elector.name("");
+    let _: [bool; 2] = [leadership.is_valid(), leadership.is_stop_requested()];
+    let _: (Duration, Option<FencingToken>) = (leadership.remaining(), leadership.token());
+    let _: (&StreamName, &str) = (leadership.stream(), leadership.instance());
+    yields::<Result<&str, LeadershipLost>>(leadership.run(async { stream.as_str() }));
+    yields::<LeadershipLost>(leadership.lost());
+    yields::<()>(leadership.stop_requested());
+    yields::<()>(leadership.release());
+}
+
+fn coordinator(elector: LeaderElector, stream: &StreamName) {
+    let coordinator = &LeaderElectionCoordinator::new(elector).drain_timeout(Duration::ZERO);
+    let _: [Result<(), CoordinatorError>; 3] = [
+        coordinator.register(stream, DeploymentMode::SingleLeader, |_: Leadership| async {}),
+        coordinator.start(stream),
+        coordinator.start_all(),
+    ];
+    yields::<Result<(), CoordinatorError>>(coordinator.stop(stream));
+    yields::<Result<(), CoordinatorError>>(coordinator.restart(stream));
+    yields::<Result<(), Unfinished>>(coordinator.shutdown(Duration::ZERO));
+    yields::<Result<Option<LockState>, LockError>>(coordinator.leader(stream));
+    let _: (Option<StreamStatus>, Vec<StreamStatus>) = (coordinator.status(stream), coordinator.statuses());
+    let _: Option<tokio::sync::watch::Receiver<StreamStatus>> = coordinator.watch(stream);
+    let _: [bool; 2] = [coordinator.is_alive(), coordinator.is_ready()];
+}

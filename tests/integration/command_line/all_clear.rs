@@ -1,0 +1,116 @@
+//! No subcommand reports that all is well when it is not, and `doctor` raises no false alarm.
+
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+use super::*;
+
+async fn doctor(place: &Place, args: &[&str], code: i32, says: &str) {
+    let _missing = place.without_operator();
+    let printed = place.run(&[&["doctor", "--ttl=1h"], args].concat()).await;
+    assert!(
+        printed.code == Some(code) && printed.out.contains(says),
+        "{says}: {printed:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_missing_namespace_is_reported() {
+    let place = Place::new("no-namespace").await;
+    doctor(&place, &["-nprodd"], 1, "fix   there is no namespace prodd").await;
+    for args in [
+        &["status", "-nprodd"][..],
+        &["wait", "orders", "--for=free", "-nprodd"],
+    ] {
+        let printed = place.run(args).await;
+        assert!(printed.err.contains("there is no namespace prodd"), "{printed:?}");
+    }
+    let forbidden = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
+    let _rule = place
+        .proxy
+        .rule(Match::get("/api/v1/namespaces/"), Fault::Respond(forbidden));
+    doctor(&place, &["-nprodd"], 1, "\"prodd\" not found").await;
+}
+
+#[tokio::test]
+async fn doctor_fails_if_its_requests_do() {
+    let place = Place::new("doctor-errors").await;
+    for (path, says) in [
+        ("/leases", "fix   5 of 5 requests"),
+        ("/selfsubject", "fix   cannot check the permissions"),
+    ] {
+        let error = Canned::status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError");
+        let rule = place.proxy.rule(Match::any().path(path), Fault::Respond(error));
+        doctor(&place, &[], 1, says).await;
+        rule.remove();
+    }
+}
+
+#[tokio::test]
+async fn doctor_finds_a_lock_that_never_expires() {
+    let place = Place::new("doctor-stuck").await;
+    let locks = place.world.locks();
+    granted(&locks, "orders", "dead", secs(600)).await;
+    granted(&locks, "weekly", "a", secs(6 * 86_400)).await;
+    granted(&locks, "released", "a", leasewarden::Ttl::MAX).await;
+    release(&locks, "released", "a").await;
+    doctor(&place, &[], 0, "hint  a holds the Lease weekly").await;
+    let spec = json!({"leaseDurationSeconds": i32::MAX});
+    place.world.patch("orders", json!({"spec": spec})).await;
+    for args in [&[][..], &["orders"]] {
+        doctor(&place, args, 1, "fix   dead holds the Lease orders").await;
+    }
+}
+
+#[tokio::test]
+async fn doctor_accepts_a_role_that_lists_leases_by_name() {
+    let place = Place::new("doctor-names").await;
+    let user = place.world.user("named", &["delete"]).await;
+    let role = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "named", "namespace": place.world.ns()},
+        "rules": [{
+            "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "resourceNames": ["orders"],
+            "verbs": ["get", "update", "list", "watch"],
+        }],
+    });
+    ControlPlane::shared()
+        .await
+        .apply_yaml(&role.to_string())
+        .await
+        .unwrap();
+    let locks = place.world.locks_with(user);
+    eventually("the Role is in force", || async {
+        leasewarden::LockService::lock_state(&locks, &stream("orders"))
+            .await
+            .ok()
+    })
+    .await;
+    doctor(
+        &place,
+        &["--as=named"],
+        1,
+        "the Lease orders, which does not exist",
+    )
+    .await;
+    place.world.create("orders", json!({}), json!({})).await;
+    doctor(&place, &["--as=named"], 0, "ok    all permissions").await;
+    doctor(&place, &["--as=named", "orders"], 0, "ok    all permissions").await;
+    doctor(&place, &["--as=named", "payments"], 1, "missing permission: get,").await;
+}
+
+#[tokio::test]
+async fn a_watch_lists_again_after_an_error_event() {
+    let place = Place::new("watch-error").await;
+    let event = json!({"type": "ERROR", "object": {
+        "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": 500, "reason": "InternalError", "message": "broken",
+    }});
+    let reply = Canned::plain(StatusCode::OK, &format!("{event}\n"));
+    let broken = place.proxy.rule(Match::watch("/leases"), Fault::Respond(reply));
+    let mut watch = place.command(&["status", "--watch", "-oname"]);
+    let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
+    broken.wait_fired(1, LIMIT).await.unwrap();
+    granted(&place.world.locks(), "orders", "a", secs(600)).await;
+    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let line = tokio::time::timeout(LIMIT, lines.next_line()).await.unwrap();
+    assert_eq!(line.unwrap().unwrap(), "lease.coordination.k8s.io/orders");
+}

@@ -1,0 +1,223 @@
+//! A program starts, gets signals and ends under `leasewarden run` as it does without it. Each test runs it both ways.
+
+use rustix_libc_wrappers::process::SignalExt;
+use tokio::net::UnixStream;
+
+use super::*;
+
+pub(super) const RECORDER: &str = include_str!("recorder.py");
+
+impl Place {
+    /// The command, with or without `run`. A shell first runs `setup`.
+    fn either_way(&self, under_run: bool, setup: &str, line: &[&str]) -> Command {
+        let mut command = Command::new("setsid"); // without the terminal of whoever runs the tests
+        command.args([
+            "env",
+            "--default-signal",
+            "sh",
+            "-c",
+            &format!("{setup}\nexec \"$@\""),
+            "sh",
+        ]);
+        if under_run {
+            command.arg(env!("CARGO_BIN_EXE_leasewarden")).args([
+                "run",
+                "orders",
+                "--log=off",
+                "--ttl=1h",
+                "--",
+            ]);
+        }
+        self.here(command, line)
+    }
+
+    /// Checks that the exit code, as a shell sees it, and the output are the same. Returns standard error under `run`.
+    async fn is_the_same(&self, setup: &str, line: &[&str], code: i32) -> String {
+        let output = async |under_run| {
+            let output = self.either_way(under_run, setup, line).output();
+            let output = timeout(LIMIT, output).await.unwrap().unwrap();
+            let seen = output
+                .status
+                .code()
+                .or(output.status.signal().map(|signal| 128 + signal));
+            assert_eq!(seen, Some(code), "{setup} {line:?} {under_run} {output:?}");
+            output
+        };
+        let (without, with) = (output(false).await, output(true).await);
+        let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
+        assert_eq!(text(&with.stdout), text(&without.stdout), "{setup} {line:?}");
+        text(&with.stderr)
+    }
+
+    /// The signals that a process of the recorder has got.
+    pub(super) fn recorded(&self, process: &str) -> Vec<i32> {
+        self.text(process)
+            .lines()
+            .skip(1)
+            .map(|line| line.parse().unwrap())
+            .collect()
+    }
+
+    /// Waits until the recorder runs, and returns its two process ids.
+    pub(super) async fn recorder(&self) -> Vec<String> {
+        [self.written("parent", 1).await, self.written("child", 1).await].concat()
+    }
+}
+
+#[tokio::test]
+async fn the_command_gets_each_signal_once_and_its_child_gets_none() {
+    use Signal as S;
+    let own = [
+        S::KILL,
+        S::STOP,
+        S::CHILD,
+        S::PIPE,
+        S::BUS,
+        S::FPE,
+        S::ILL,
+        S::SEGV,
+        S::SYS,
+        S::TRAP,
+    ];
+    let signals: Vec<_> = (1..=64)
+        .filter_map(Signal::from_raw)
+        .filter(|signal| !own.contains(signal))
+        .collect();
+    let numbers: Vec<_> = signals.iter().map(|signal| signal.as_raw()).collect();
+    // `nohup` and a script's `&` ignore some signals, but the program may still ask for them.
+    for setup in ["", "trap '' HUP INT QUIT"] {
+        for under_run in [false, true] {
+            let place = Place::new("run-same-signals").await;
+            let mut run = Run::new(
+                place
+                    .either_way(under_run, setup, &["python3", "-c", RECORDER])
+                    .spawn()
+                    .unwrap(),
+            );
+            place.recorder().await;
+            for (sent, signal) in signals.iter().enumerate() {
+                run.signal(*signal);
+                place.written("parent", sent + 2).await;
+            }
+            place.write("end", "");
+            assert_eq!(run.code().await, Some(0));
+            assert_eq!(place.recorded("parent"), numbers, "{setup} {under_run}");
+            assert_eq!(place.recorded("child"), [0; 0], "{setup} {under_run}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_command_inherits_the_same() {
+    let place = Place::new("run-same-start").await;
+    let setup = r#"umask 027; ulimit -Sn 200; trap '' HUP TTOU; exec 3< /dev/zero 7> /dev/null; export ODD="$(printf 'a=\377\nb')" EMPTY="#;
+    for line in [
+        &["grep", "-E", "^(Umask|SigBlk|SigIgn|Uid)", "/proc/self/status"][..],
+        &["cat", "/proc/self/cmdline", "/proc/self/limits"],
+        &["ls", "/proc/self/fd"],
+        &["sh", "-c", "pwd; env | grep -av ^LEASEWARDEN_ | sort | cksum"],
+        &["printf", "[%s]", "", "--", "--help", " a\n", "$HOME", "*", "ü"],
+    ] {
+        assert_eq!(place.is_the_same(setup, line, 0).await, "");
+    }
+}
+
+#[tokio::test]
+async fn the_command_ends_the_same() {
+    let place = Place::new("run-same-end").await;
+    for (script, code) in [
+        ("exit 255", 255),
+        ("kill -PIPE $$", 141),
+        ("kill -SEGV $$", 139),
+        ("kill -40 $$", 168),
+        ("kill 0", 143),
+    ] {
+        assert_eq!(
+            place
+                .is_the_same("ulimit -c 0", &["sh", "-c", script], code)
+                .await,
+            ""
+        );
+        assert!(place.world.is_free().await);
+    }
+}
+
+#[tokio::test]
+async fn the_same_files_start_and_the_others_get_their_cause() {
+    let place = Place::new("run-same-files").await;
+    for (create, program, code, cause) in [
+        ("echo 'echo $0 $1'", "./job", 0, ""),
+        ("echo 'echo $1'", "linked", 0, ""),
+        (r"printf '#!/bin/sh\r\n'", "./job", 127, "CRLF"),
+        (r"printf '#!/bin/sh\r\n'", "linked", 127, "CRLF"),
+        (r"printf '#!/usr/bin/env sh\r\n'", "./job", 127, "CRLF"),
+        (r"printf '#!/bin/sh -e\r\n'", "./job", 2, "CRLF"),
+        ("echo '#! /no/bash -e'", "./job", 127, "interpreter /no/bash"),
+        ("sed s,/ld-,/no-, /bin/true", "./job", 127, "dynamic loader"),
+        (r"printf '\177ELF\0\0'", "./job", 126, "this CPU"),
+        ("touch plain", "./plain", 126, "chmod +x"),
+        (":", "./bin", 126, "is a directory"),
+        (":", "job", 127, "Write ./job"),
+        (":", "echo hello", 127, "sh -c"),
+    ] {
+        let setup = format!(
+            "{create} > job; chmod +x job; mkdir -p bin; ln -f job bin/linked; PATH=$PWD/bin:/usr/bin:/bin"
+        );
+        let said = place.is_the_same(&setup, &[program, "one"], code).await;
+        assert!(
+            said.contains(cause) && said.is_empty() == cause.is_empty(),
+            "{create}: {said}"
+        );
+    }
+}
+
+/// A request takes until the file `end` exists. It runs a child process, which a signal to the group would end.
+const APP: &str = "import subprocess
+def app(environ, respond):
+    code = subprocess.call('echo > busy; while [ -e busy ] && ! [ -e end ]; do sleep 0.05; done', shell=True)
+    respond('200 OK', [])
+    return [b'task ended with %d' % code]";
+
+#[tokio::test]
+async fn gunicorn_scales_and_finishes_its_request() {
+    Command::new("gunicorn")
+        .arg("--version")
+        .output()
+        .await
+        .expect("gunicorn is installed");
+    for under_run in [false, true] {
+        let place = Place::new("run-gunicorn").await;
+        place.write("app.py", APP);
+        let line = ["gunicorn", "--bind=unix:socket", "--log-level=debug", "app:app"];
+        let mut run = Run::new(place.either_way(under_run, "exec 2> log", &line).spawn().unwrap());
+        let mut request = eventually("it listens", || async {
+            UnixStream::connect(place.folder.path().join("socket")).await.ok()
+        })
+        .await;
+        request.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        place.written("busy", 1).await;
+        place.write("app.py", &format!("{APP}\nopen('second', 'w').write('booted')"));
+        run.signal(Signal::TTIN);
+        place.shows("second", "booted", 1).await;
+        for (signal, name) in [
+            (Signal::WINCH, "winch"),
+            (Signal::USR1, "usr1"),
+            (Signal::TTOU, "ttou"),
+            (Signal::TERM, "term"),
+        ] {
+            run.signal(signal);
+            place.shows("log", &format!("Handling signal: {name}"), 1).await;
+        }
+        assert_eq!(place.holder().await.is_empty(), !under_run);
+        place.write("end", "");
+        let mut reply = String::new();
+        timeout(LIMIT, request.read_to_string(&mut reply))
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(reply.ends_with("task ended with 0"), "{reply}");
+        assert_eq!(run.code().await, Some(0));
+        assert_eq!(place.text("log").matches("Booting worker").count(), 2);
+        assert_eq!(place.holder().await, "");
+    }
+}

@@ -1,7 +1,0 @@
-package io.flamingock.internal.core.external.store.lock;
-
-public class LockServiceException extends RuntimeException {
-    public LockServiceException(String acquireLockQuery, String newLockEntity, String dbErrorDetail) {
-        super(acquireLockQuery + ", " + newLockEntity + ": " + dbErrorDetail);
-    }
-}
