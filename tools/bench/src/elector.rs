@@ -47,6 +47,9 @@ struct Options {
     /// How long a lock stays held after the leader crashed
     #[arg(long, default_value_t = 15)]
     ttl: u64,
+    /// Write the library's warnings to this file
+    #[arg(long)]
+    log: Option<PathBuf>,
 }
 
 /// Each line is one write, so what was printed before a SIGKILL is complete.
@@ -62,6 +65,13 @@ fn print(event: &str, id: &str, lease: &str, leader: &str) {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let options = Options::parse();
+    if let Some(log) = &options.log {
+        let log = std::fs::File::create(log)?;
+        tracing_subscriber::fmt()
+            .with_env_filter("warn")
+            .with_writer(log)
+            .init();
+    }
     std::thread::spawn(|| {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         std::process::exit(3);

@@ -104,7 +104,7 @@ pub(crate) fn at_once(stage: &Stage, side: Side, parallel: usize, rounds: u32) -
 }
 
 /// A leader that was lost before is no graceful hand-over.
-fn leads_still(leader: &Elector) -> Result<(), Error> {
+pub(crate) fn leads_still(leader: &Elector) -> Result<(), Error> {
     if leader.events().iter().any(|event| event.event == What::Ended) {
         return Err("a leader was lost before it was told to stop. Is the machine too busy?".into());
     }
@@ -112,7 +112,7 @@ fn leads_still(leader: &Elector) -> Result<(), Error> {
 }
 
 /// When the old leader's work ended, and when the new leader's work began.
-fn taken(old: &Elector, new: &Elector, lease: &str) -> Result<(u64, u64), Error> {
+pub(crate) fn taken(old: &Elector, new: &Elector, lease: &str) -> Result<(u64, u64), Error> {
     let at = |elector: &Elector, what: What| {
         let such = |event: &Event| event.event == what && event.lease == lease;
         let event = elector.wait_for(such, LIMIT);

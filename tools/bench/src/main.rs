@@ -1,19 +1,21 @@
 //! `make bench-election`: measures leader election. In the same run, it measures client-go and the API server alone, to compare.
 //!
-//! It fails if a measurement did not work. A target that is not met is only reported. `docs/dev/benchmarks.md` explains the method.
+//! A part that does not work shows as a failed row, and the program fails at the end. A target that is not met is only reported.
+//! `docs/dev/benchmarks.md` explains the method.
 
 mod crash;
 mod handover;
 mod limit;
 mod many;
 mod metrics;
+mod overload;
 mod report;
 mod requests;
 mod stage;
 
 use std::{path::PathBuf, process::ExitCode, thread};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::{
     report::Report,
@@ -45,9 +47,9 @@ pub(crate) struct Options {
     /// Print JSON rather than a table
     #[arg(long)]
     json: bool,
-    /// Measure only these parts, separated by commas: handover, crash, requests, many, start
+    /// Measure only these parts, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "PART")]
-    only: Vec<String>,
+    only: Vec<Part>,
     /// The number of graceful hand-overs, one after the other
     #[arg(long, default_value_t = 120)]
     handovers: usize,
@@ -69,19 +71,28 @@ pub(crate) struct Options {
     /// The number of streams that three processes compete for when they start at once
     #[arg(long, default_value_t = 1000)]
     start: usize,
+    /// The requests per second that the API server handles in the parts overload and shutdown. The number of streams follows from it
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=500))]
+    capacity: u32,
 }
 
-impl Options {
-    fn measures(&self, part: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|only| only == part)
-    }
+/// The parts of the benchmark, in the order in which they run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    Requests,
+    Handover,
+    Crash,
+    Start,
+    Overload,
+    Shutdown,
+    Many,
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
         Some(Command::Follow { kubeconfig, lease }) => limit::follow(&kubeconfig, &lease),
-        None => run(&cli.options).and_then(|report| report.print(cli.options.json)),
+        None => run(&cli.options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -96,45 +107,69 @@ fn progress(what: &str) {
     eprintln!("bench-election: {what}");
 }
 
-fn run(options: &Options) -> Result<Report, Error> {
+fn run(options: &Options) -> Result<(), Error> {
     let mut report = Report::new();
     let stage = Stage::new()?;
-    if options.measures("requests") {
-        progress("counting requests");
-        let idle = requests::idle(&stage, options.seconds)?;
-        let ours = requests::requests(&stage, Side::Ours, options, &idle)?;
-        let client_go = requests::requests(&stage, Side::ClientGo, options, &idle)?;
-        report.requests(&ours, &client_go, options.streams);
+    let mut result = Ok(());
+    for part in Part::value_variants() {
+        if (options.only.is_empty() || options.only.contains(part))
+            && let Err(error) = measure(*part, &stage, options, &mut report)
+        {
+            report.failed(format!("{part:?}"), &error);
+            result = Err("a part has failed. Its row says why".into());
+        }
     }
-    if options.measures("handover") {
-        progress("measuring graceful hand-overs. The standbys are idle for 100 s first");
-        let mut limit = limit::Limit::new(&stage, options.handovers)?;
-        let waiting = handover::Waiting::new(&stage, options.handovers)?;
-        let (ours, limit) = waiting.handovers(&mut limit)?;
-        progress("measuring graceful hand-overs, many at once");
-        let ours_at_once = handover::at_once(&stage, Side::Ours, options.parallel, 20)?;
-        let client_go = handover::at_once(&stage, Side::ClientGo, options.parallel, 3)?;
-        report.handovers(&limit, &ours);
-        report.handovers_at_once(&limit, options.parallel, &ours_at_once, &client_go);
-    }
-    if options.measures("crash") {
-        progress("measuring takeovers after a crash");
-        let ours = crash::Elections::new(&stage, Side::Ours, options.crashes)?;
-        let client_go = crash::Elections::new(&stage, Side::ClientGo, options.crashes)?;
-        let (ours, client_go) = thread::scope(|scope| {
-            let client_go = scope.spawn(|| client_go.takeovers());
-            (ours.takeovers(), client_go.join())
-        });
-        report.crashes(&ours?, &client_go.map_err(|_| "a takeover panicked")??);
-    }
-    if options.measures("start") {
-        progress("measuring many streams that start at once");
-        report.start(&many::start(&stage, options.start)?);
-    }
-    if options.measures("many") {
-        progress("measuring many streams in one process");
-        report.many(&many::many(&stage, options.many)?);
-    }
+    report.print(options.json)?;
     stage.plane.stop()?;
-    Ok(report)
+    result
+}
+
+fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) -> Result<(), Error> {
+    match part {
+        Part::Requests => {
+            progress("counting requests");
+            let idle = requests::idle(stage, options.seconds)?;
+            let ours = requests::requests(stage, Side::Ours, options, &idle)?;
+            let client_go = requests::requests(stage, Side::ClientGo, options, &idle)?;
+            report.requests(&ours, &client_go, options.streams);
+        }
+        Part::Handover => {
+            progress("measuring graceful hand-overs. The standbys are idle for 100 s first");
+            let mut limit = limit::Limit::new(stage, options.handovers)?;
+            let waiting = handover::Waiting::new(stage, options.handovers)?;
+            let (ours, limit) = waiting.handovers(&mut limit)?;
+            report.handovers(&limit, &ours);
+            progress("measuring graceful hand-overs, many at once");
+            let ours_at_once = handover::at_once(stage, Side::Ours, options.parallel, 20)?;
+            let client_go = handover::at_once(stage, Side::ClientGo, options.parallel, 3)?;
+            report.handovers_at_once(&limit, options.parallel, &ours_at_once, &client_go);
+        }
+        Part::Crash => {
+            progress("measuring takeovers after a crash");
+            let ours = crash::Elections::new(stage, Side::Ours, options.crashes)?;
+            let client_go = crash::Elections::new(stage, Side::ClientGo, options.crashes)?;
+            let (ours, client_go) = thread::scope(|scope| {
+                let client_go = scope.spawn(|| client_go.takeovers());
+                (ours.takeovers(), client_go.join())
+            });
+            report.crashes(&ours?, &client_go.map_err(|_| "a takeover panicked")??);
+        }
+        Part::Start => {
+            progress("measuring many streams that start at once");
+            report.start(&many::start(stage, options.start)?);
+        }
+        Part::Overload => {
+            progress("measuring more streams than the API server can carry");
+            report.overload(&overload::overload(stage, options.capacity)?);
+        }
+        Part::Shutdown => {
+            progress("measuring the shutdown of a leader of many streams");
+            report.shutdown(&overload::shutdown(stage, options.capacity)?);
+        }
+        Part::Many => {
+            progress("measuring many streams in one process");
+            report.many(&many::many(stage, options.many)?);
+        }
+    }
+    Ok(())
 }

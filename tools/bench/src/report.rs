@@ -10,6 +10,7 @@ use crate::{
     Error,
     handover::AtOnce,
     many::{Many, Start, TTL},
+    overload::{self, Overload, Shutdown},
     requests::Requests,
 };
 
@@ -20,13 +21,15 @@ pub(crate) struct Report {
     rows: Vec<Row>,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Row {
     what: String,
     ours: String,
     client_go: String,
     target: String,
     met: Option<bool>,
+    /// Whether the measurement did not work. Then `ours` says why.
+    failed: bool,
 }
 
 /// A target: a text for people, and whether it was met.
@@ -62,6 +65,16 @@ impl Report {
             client_go,
             target,
             met,
+            failed: false,
+        });
+    }
+
+    pub(crate) fn failed(&mut self, what: String, error: &Error) {
+        self.rows.push(Row {
+            what,
+            ours: error.to_string().replace(['\n', '|'], " "),
+            failed: true,
+            ..Row::default()
         });
     }
 
@@ -181,6 +194,58 @@ impl Report {
         );
     }
 
+    pub(crate) fn overload(&mut self, overload: &Overload) {
+        let Overload {
+            streams,
+            capacity,
+            used,
+            requests_per_write,
+            lost,
+            warnings,
+            recovery,
+        } = *overload;
+        let mut row = |what: &str, ours, target| {
+            let what = format!("{streams} streams need 1.5 × a capacity of {capacity} per second: {what}");
+            self.row(what, ours, String::new(), target);
+        };
+        row(
+            "successful writes",
+            format!("{used:.2} × the capacity"),
+            Some(("0.9 or more".into(), used >= 0.9)),
+        );
+        row(
+            "requests for each",
+            format!("{requests_per_write:.2}"),
+            at_most(requests_per_write, 1.2, "1.2"),
+        );
+        row("leaderships lost", lost.to_string(), None);
+        row(
+            "warnings to raise the TTL",
+            warnings.to_string(),
+            Some(("exactly 1".into(), warnings == 1)),
+        );
+        let ttl = f64::from(overload::TTL);
+        row(
+            "all are led and renewed, after the capacity is back",
+            time(recovery),
+            at_most(recovery, ttl, time(ttl)),
+        );
+    }
+
+    pub(crate) fn shutdown(&mut self, shutdown: &Shutdown) {
+        let Shutdown { capacity, gaps } = shutdown;
+        let writes = gaps.median * f64::from(*capacity);
+        self.row(
+            format!(
+                "SIGTERM to a leader of {} streams, at {capacity} writes per second: no leader for, median",
+                gaps.n
+            ),
+            format!("{} ({writes:.1} writes)", time(gaps.median)),
+            String::new(),
+            at_most(writes, 20.0, "20 writes"),
+        );
+    }
+
     pub(crate) fn print(&self, as_json: bool) -> Result<(), Error> {
         if as_json {
             println!("{}", serde_json::to_string_pretty(self)?);
@@ -196,6 +261,7 @@ impl Report {
             let met = match row.met {
                 Some(true) => "met",
                 Some(false) => "**missed**",
+                None if row.failed => "**failed**",
                 None => "",
             };
             let Row {

@@ -34,8 +34,7 @@ impl Side {
 
 pub(crate) struct Stage {
     pub(crate) plane: ControlPlane,
-    ours: PathBuf,
-    client_go: PathBuf,
+    pub(crate) ours: PathBuf,
 }
 
 impl Stage {
@@ -44,16 +43,11 @@ impl Stage {
         if !ours.is_file() {
             return Err(format!("{} is missing. `make bench-election` builds it", ours.display()).into());
         }
-        let client_go = locate("clientgo-elector")?;
         // Without a controller manager, which would renew Leases of its own.
         let plane = ControlPlane::builder()
             .without_controller_manager()
             .start_blocking()?;
-        let stage = Self {
-            plane,
-            ours,
-            client_go,
-        };
+        let stage = Self { plane, ours };
         stage.namespaces(&[SHARED.to_owned()])?;
         Ok(stage)
     }
@@ -98,7 +92,7 @@ impl Stage {
     ) -> Result<Elector, Error> {
         let program = match side {
             Side::Ours => &self.ours,
-            Side::ClientGo => &self.client_go,
+            Side::ClientGo => &locate("clientgo-elector")?,
         };
         self.start_program(program, namespace, id, &["--lease", &leases.join(",")])
     }

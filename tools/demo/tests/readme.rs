@@ -15,11 +15,10 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// `make test` has compiled these programs already, with other features. This runs them instead of compiling them again.
+/// `make test` has compiled the examples already, with other features. This runs them instead of compiling them again.
 const CARGO: &str = r#"#!/bin/sh
 case "$*" in
 "run --example "*) exec "$BINARIES/examples/$3" ;;
-"run --features cli -- "*) shift 4 && exec "$BINARIES/leasewarden" "$@" ;;
 esac
 "#;
 
@@ -48,7 +47,12 @@ impl Terminal {
         // This test is in target/debug/deps.
         let this = std::env::current_exe().unwrap();
         let binaries = this.ancestors().nth(2).unwrap();
-        let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
+        let path = format!(
+            "{}:{}:{}",
+            folder.display(),
+            binaries.display(),
+            std::env::var("PATH").unwrap()
+        );
         let mut shell = Command::new("sh");
         shell.args(["-c", commands]).current_dir(REPOSITORY);
         shell

@@ -32,7 +32,11 @@ pub fn is_stopped(pid: Pid) -> bool {
 
 /// Nanoseconds of `CLOCK_BOOTTIME`.
 pub fn now() -> u64 {
+    #[cfg(target_os = "linux")]
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    // macOS has no such clock, and the tests of the library must compile there.
+    #[cfg(not(target_os = "linux"))]
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     // Since boot: neither is ever negative.
     u64::try_from(now.tv_sec * 1_000_000_000 + now.tv_nsec).unwrap_or(0)
 }

@@ -9,6 +9,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
 /// A fault of a request, of its reply, or of its connection.
 #[derive(Debug, Clone)]
@@ -18,6 +19,9 @@ pub enum Fault {
     Delay(Duration),
     /// The request reaches the server when the rule is [released](Rule::release), even if the client has gone by then.
     Hold,
+    /// This many requests per second reach the server, in order of arrival. The others wait until their turn, or until the rule is
+    /// [released](Rule::release). A request uses up its turn even if the client has gone.
+    Capacity(u32),
     /// The server handles the request. Then the connection is cut, and the client gets no reply.
     DropReply,
     /// The server handles the request. The client gets the reply this much later.
@@ -233,6 +237,8 @@ pub(crate) struct State {
     matching: Match,
     pub(crate) fault: Fault,
     matched: Mutex<u64>,
+    /// The last turn that [`Fault::Capacity`] has given out.
+    last_turn: Mutex<Option<Instant>>,
     fired: watch::Sender<u64>,
     /// Whether the rule was removed. Then it does not fire any more.
     over: watch::Sender<Over>,
@@ -252,6 +258,7 @@ impl Rule {
             matching,
             fault,
             matched: Mutex::new(0),
+            last_turn: Mutex::default(),
             fired: watch::Sender::new(0),
             over: watch::Sender::new(Over::No),
         };
@@ -323,6 +330,23 @@ impl State {
     /// Counts the fault.
     pub(crate) fn fire(&self) {
         self.fired.send_modify(|fired| *fired += 1);
+    }
+
+    /// Waits for a request's turn under [`Fault::Capacity`].
+    pub(crate) async fn turn(&self, per_second: u32) {
+        let Some(each) = Duration::from_secs(1).checked_div(per_second) else {
+            return self.released().await;
+        };
+        let turn = {
+            let mut last = self.last_turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let now = Instant::now();
+            let turn = last.map_or(now, |last| now.max(last + each));
+            *last.insert(turn)
+        };
+        tokio::select! {
+            () = sleep_until(turn) => {}
+            () = self.released() => {}
+        }
     }
 
     pub(crate) async fn released(&self) {

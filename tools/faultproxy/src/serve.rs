@@ -161,6 +161,10 @@ async fn exchange(
                     state.fire();
                     state.released().await;
                 }
+                Some((state, Fault::Capacity(per_second))) => {
+                    state.fire();
+                    state.turn(*per_second).await;
+                }
                 Some((state, Fault::ShortWatch(seconds))) => {
                     state.fire();
                     parts.uri = with_time_limit(&parts.uri, *seconds);

@@ -350,3 +350,15 @@ async fn other_programs_can_use_the_proxy_by_a_kubeconfig() {
         "1"
     );
 }
+
+#[tokio::test]
+async fn requests_beyond_the_capacity_wait_for_their_turn() {
+    let upstream = Upstream::start();
+    let proxy = FaultProxy::start(&upstream.config()).unwrap();
+    let client = client(&proxy, &upstream);
+    let rule = proxy.rule(Match::any(), Fault::Capacity(5));
+    let (begun, put) = (Instant::now(), || send(&client, "PUT", "/leases/a"));
+    tokio::try_join!(put(), put(), put()).unwrap();
+    assert!(begun.elapsed() >= Duration::from_millis(400));
+    assert_eq!((rule.fired(), upstream.seen().len()), (3, 3));
+}

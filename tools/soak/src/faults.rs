@@ -289,7 +289,7 @@ impl Target<'_> {
         reason: &str,
         random: &mut fastrand::Rng,
     ) -> Result<bool, Error> {
-        let canned = Canned::status(status, reason).header("Retry-After", "60");
+        let canned = Canned::status(status, reason).header("Retry-After", &self.ttl.as_secs().to_string());
         self.rule(node, Fault::Respond(canned), random).await
     }
 

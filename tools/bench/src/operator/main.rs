@@ -5,6 +5,7 @@
 
 mod footprint;
 mod latency;
+mod pods;
 mod stage;
 mod takeover;
 
@@ -38,6 +39,12 @@ pub(crate) struct Options {
     /// The TTL of all Leases, in seconds
     #[arg(long, default_value_t = 60)]
     ttl: u64,
+    /// Pods that the operator watches while the memory for crash takeover is measured. 0 skips that
+    #[arg(long, default_value_t = 10_000)]
+    pods: usize,
+    /// Measure only the memory for crash takeover
+    #[arg(long)]
+    only_pods: bool,
 }
 
 impl Options {
@@ -83,12 +90,21 @@ struct Report {
     beside: Footprint,
     many: Option<Footprint>,
     takeover: Option<Takeover>,
+    pods: Option<pods::Memory>,
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> ExitCode {
     let options = Options::parse();
-    match run(&options).await {
+    if options.only_pods {
+        finish(&options, only_pods(&options).await)
+    } else {
+        finish(&options, run(&options).await)
+    }
+}
+
+fn finish(options: &Options, report: Result<impl Serialize + fmt::Display, Error>) -> ExitCode {
+    match report {
         Ok(report) => {
             if options.json {
                 match serde_json::to_string_pretty(&report) {
@@ -111,6 +127,13 @@ pub(crate) fn say(what: &str) {
     eprintln!("bench-operator: {what}");
 }
 
+async fn only_pods(options: &Options) -> Result<pods::Memory, Error> {
+    let stage = Stage::new().await?;
+    let memory = pods::measure(&stage, options.pods).await?;
+    stage.end().await?;
+    Ok(memory)
+}
+
 async fn run(options: &Options) -> Result<Report, Error> {
     let stage = Stage::new().await?;
     say("measuring the time from a change of leadership to its status");
@@ -122,6 +145,10 @@ async fn run(options: &Options) -> Result<Report, Error> {
         let (many, takeover) = footprint::measure(&stage, options).await?;
         (Some(many), Some(takeover))
     };
+    let pods = match options.pods {
+        0 => None,
+        pods => Some(pods::measure(&stage, pods).await?),
+    };
     stage.end().await?;
     Ok(Report {
         latency: truth.latency,
@@ -130,6 +157,7 @@ async fn run(options: &Options) -> Result<Report, Error> {
         beside: truth.beside,
         many,
         takeover,
+        pods,
     })
 }
 
@@ -170,6 +198,6 @@ impl fmt::Display for Report {
                 met(*killed <= 20.0)
             )?;
         }
-        Ok(())
+        self.pods.iter().try_for_each(|pods| write!(f, "\n{pods}"))
     }
 }

@@ -63,9 +63,13 @@ impl Stage {
 
     /// An operator with its default settings, for one namespace.
     pub(crate) fn operator(&self, namespace: &str) -> Result<Operator, Error> {
+        self.operator_with(namespace, &[])
+    }
+
+    pub(crate) fn operator_with(&self, namespace: &str, more: &[&str]) -> Result<Operator, Error> {
         let alone = ["--leader-election=false", "--health-probe-bind-address="];
         Ok(Operator {
-            child: self.start(namespace, &alone)?,
+            child: self.start(namespace, &[&alone, more].concat())?,
             probes: None,
         })
     }

@@ -1,0 +1,123 @@
+//! `make bench-stores`: the speed of each store, the cost of many streams, and the memory of `status`. A part that does not work shows as
+//! a failed row, and the command fails after the other parts.
+
+mod many;
+mod speed;
+mod status;
+mod store;
+
+use std::{panic::AssertUnwindSafe, process::ExitCode, time::Duration};
+
+use clap::{Parser, ValueEnum, value_parser};
+use futures_util::FutureExt;
+
+use crate::store::{Kind, Result, Store};
+
+/// Ten times the streams may need this many times the CPU. That is linear, with room for the noise of the smaller figure.
+const GROWTH_MAX: f64 = 15.0;
+
+const STATUS_MIB_MAX: f64 = 100.0;
+
+/// Measure each store: locks per second, many streams in three processes, and the memory of `leasewarden status`
+#[derive(Debug, Parser)]
+struct Cli {
+    /// The stores, separated by commas
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Kind::value_variants().to_vec())]
+    store: Vec<Kind>,
+    /// How long to count locks per second
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// How many streams the processes compete for, after a run with a tenth of them
+    #[arg(long, default_value_t = 1000, value_parser = value_parser!(u32).range(10..))]
+    streams: u32,
+    /// How many streams `status` lists
+    #[arg(long, default_value_t = 10_000)]
+    listed: usize,
+    /// Be one of the competing processes
+    #[arg(long, hide = true)]
+    compete: Option<String>,
+}
+
+#[tokio::main]
+async fn main() -> Result<ExitCode> {
+    let cli = Cli::parse();
+    if let Some(task) = &cli.compete {
+        return many::compete(task).await.map(|()| ExitCode::SUCCESS);
+    }
+    println!("| store | | result | target |\n|---|---|---|---|");
+    let mut code = ExitCode::SUCCESS;
+    for &kind in &cli.store {
+        let mut print = |what: &str, row: Result<Row>| {
+            let (result, target) = row.unwrap_or_else(|error| {
+                code = ExitCode::FAILURE;
+                (
+                    error.to_string().replace(['\n', '|'], " "),
+                    "**failed**".to_owned(),
+                )
+            });
+            println!("| {kind:?} | {what} | {result} | {target} |");
+        };
+        let started = AssertUnwindSafe(Store::start(kind)).catch_unwind().await;
+        match started.unwrap_or_else(|_| Err("it does not start; standard error has the reason".into())) {
+            Ok((store, _server)) => measure(&cli, &store, print).await,
+            Err(error) => print("the server", Err(error)),
+        }
+    }
+    Ok(code)
+}
+
+/// The result and the target.
+type Row = (String, String);
+
+async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<Row>)) {
+    print(
+        "locks per second",
+        speed_row(store, Duration::from_secs(cli.seconds)).await,
+    );
+
+    let mut earlier_cores = None;
+    for streams in [cli.streams / 10, cli.streams] {
+        let row = many::measure(store, streams).await.map(|many| {
+            let result = format!(
+                "all led after {:.1?}, none lost, {:.3} CPUs",
+                many.until_led, many.cores
+            );
+            match earlier_cores
+                .replace(many.cores)
+                .map(|earlier| many.cores / earlier)
+            {
+                Some(growth) => (
+                    format!("{result}, {growth:.1} × as much"),
+                    target(growth, GROWTH_MAX, "×"),
+                ),
+                None => (result, String::new()),
+            }
+        });
+        print(&format!("{streams} streams in three processes"), row);
+    }
+
+    let row = status::measure(store, cli.listed).await.map(|(table, json)| {
+        (
+            format!("{table:.0} MiB, as JSON {json:.0} MiB"),
+            target(table.max(json), STATUS_MIB_MAX, "MiB"),
+        )
+    });
+    print(&format!("`status` of {} streams", cli.listed), row);
+}
+
+async fn speed_row(store: &Store, time: Duration) -> Result<Row> {
+    let ours = speed::locks(store, time).await?;
+    let (plain, writes) = speed::baseline(store, time).await?;
+    let percent = 100.0 * ours / plain;
+    Ok((
+        format!("{ours:.0}, {percent:.0} % of a plain {writes} ({plain:.0})"),
+        String::new(),
+    ))
+}
+
+fn target(value: f64, most: f64, unit: &str) -> String {
+    format!(
+        "≤ {most} {unit}: {}",
+        if value <= most { "met" } else { "**missed**" }
+    )
+}

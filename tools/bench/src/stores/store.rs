@@ -1,0 +1,97 @@
+//! Starts each store, and connects to it.
+
+use std::{any::Any, env, error::Error, path::Path, process::Command, sync::Arc};
+
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use leasewarden::{
+    LeaseLockService, LockService,
+    stores::{MongoLockService, RedisLockService, SqliteLockService},
+};
+use leasewarden_controlplane::ControlPlane;
+use leasewarden_servers::{Mongo, Redis};
+use serde::{Deserialize, Serialize};
+
+pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// The benchmark has the API server to itself.
+pub(crate) const NAMESPACE: &str = "default";
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum, Serialize, Deserialize)]
+#[value(rename_all = "lower")]
+pub(crate) enum Kind {
+    Redis,
+    SQLite,
+    MongoDB,
+    Kubernetes,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Store {
+    pub(crate) kind: Kind,
+    /// The URL, the lock file or the kubeconfig.
+    pub(crate) address: String,
+}
+
+impl Store {
+    /// The store ends when the second value is dropped.
+    pub(crate) async fn start(kind: Kind) -> Result<(Self, Box<dyn Any>)> {
+        let (address, server): (_, Box<dyn Any>) = match kind {
+            Kind::Redis => {
+                let server = Redis::start("").await;
+                (server.url(), Box::new(server))
+            }
+            Kind::SQLite => {
+                let folder = tempfile::tempdir()?;
+                (format!("{}/locks.db", folder.path().display()), Box::new(folder))
+            }
+            Kind::MongoDB => {
+                let server = Mongo::replica_set().await;
+                (server.url.clone(), Box::new(server))
+            }
+            Kind::Kubernetes => {
+                let plane = ControlPlane::builder()
+                    .without_controller_manager()
+                    .start()
+                    .await?;
+                (plane.kubeconfig_path().display().to_string(), Box::new(plane))
+            }
+        };
+        Ok((Self { kind, address }, server))
+    }
+
+    pub(crate) async fn connect(&self) -> Result<Arc<dyn LockService>> {
+        Ok(match self.kind {
+            Kind::Redis => Arc::new(RedisLockService::new(&self.address)?),
+            Kind::SQLite => Arc::new(SqliteLockService::open(&self.address)?),
+            Kind::MongoDB => Arc::new(MongoLockService::new(&self.address)?),
+            Kind::Kubernetes => Arc::new(
+                LeaseLockService::builder(kube_config(&self.address).await?)
+                    .namespace(NAMESPACE)
+                    .build()?,
+            ),
+        })
+    }
+
+    /// `leasewarden status` for this store.
+    pub(crate) fn status(&self) -> Result<Command> {
+        let program = env::current_exe()?.with_file_name("leasewarden");
+        if !program.is_file() {
+            return Err(format!("{} is missing. `make bench-stores` builds it", program.display()).into());
+        }
+        let mut command = Command::new(program);
+        command.arg("status").env_clear();
+        match self.kind {
+            Kind::Redis | Kind::MongoDB => command.args(["--store", &self.address]),
+            Kind::SQLite => command.arg(format!("--store=local:{}", self.address)),
+            Kind::Kubernetes => command.args(["--kubeconfig", &self.address, "--namespace", NAMESPACE]),
+        };
+        Ok(command)
+    }
+}
+
+pub(crate) async fn kube_config(file: impl AsRef<Path>) -> Result<kube::Config> {
+    Ok(
+        kube::Config::from_custom_kubeconfig(Kubeconfig::read_from(file)?, &KubeConfigOptions::default())
+            .await?,
+    )
+}
