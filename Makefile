@@ -1,6 +1,6 @@
-# All tasks of this repository. `make demo` and `make test` need Rust, Go and a C compiler. `make check` also needs python3 with
-# pip, and `make e2e` needs root and containerd. Programs that are built once per machine are kept in ~/.cache/leasewarden. To
-# choose another folder, set LEASEWARDEN_CACHE.
+# All tasks of this repository. `make demo` and `make test` need Rust, a C compiler, and micromamba or Go. `make check` also needs
+# python3 with pip, and `make e2e` needs root and containerd. Programs that are installed once per machine are kept in
+# ~/.cache/leasewarden. To choose another folder, set LEASEWARDEN_CACHE.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -27,7 +27,7 @@ VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 helm-docs = "$$($(BIN)/controlplane path helm-docs)" --chart-search-root $(CHART) --log-level warning
 recording = PATH=$(abspath $(BIN)):$$PATH hack/recording.py
 
-# Arguments for `cargo test`, for example ARGS='--test integration takeover'.
+# Chooses tests as in `cargo nextest list`, for example ARGS='--test integration takeover'.
 ARGS ?=
 
 ##@ Main
@@ -38,54 +38,26 @@ help: ## List the targets
 	  /^##@/ { printf "\n%s\n", substr($$0, 5) } \
 	  /^[a-z0-9-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@printf '%s\n' "" \
-	  "make test LEASEWARDEN_KUBERNETES=1.36   tests on another Kubernetes version" \
-	  "make test ARGS='--test integration'     arguments for cargo test" \
-	  "make demo STORE=local                   the demo without Kubernetes; needs no Go. Or STORE=redis" \
-	  "make demo CLUSTER=current               the demo on the cluster of your kubeconfig; needs no Go" \
+	  "make test LEASEWARDEN_KUBERNETES=1.37   tests on the newest Kubernetes, which Go builds" \
+	  "make test ARGS='--test integration'     runs some of the tests" \
+	  "make demo STORE=local                   the demo without Kubernetes. Or STORE=redis" \
+	  "make demo CLUSTER=current               the demo on the cluster of your kubeconfig" \
 	  "make demo KEEP=1                        leaves the demo running until you press Ctrl-C"
 
 .PHONY: build
 build: ## Compile the program, the tools and the examples
 	cargo build $(WORKSPACE) --bins --examples
 
-# Most tests wait for a server. So run more of them at once than there are processors, and the two longest beside all others.
 .PHONY: test
-test: export RUST_TEST_THREADS ?= 6
-test: ## Run all tests on a real API server. The first time, this takes about 20 minutes on two cores
-	cargo build $(WORKSPACE) --bin controlplane --test programs_are_built_once
-	$(MAKE) -j2 test-build test-servers
-	$(BIN)/controlplane run -- $(MAKE) -j3 $(if $(ARGS),test-some,test-longest test-others test-tools)
+test: ## Run all tests on real servers, and install what they need
+	@WORKSPACE='$(WORKSPACE)' hack/test.sh $(ARGS)
 
-# Go builds the servers while Rust builds the tests. Each of them alone would often leave a processor idle.
-.PHONY: test-build test-servers
-test-build:
-	cargo build $(WORKSPACE) --lib --bins --examples --tests
-test-servers:
-	$(BIN)/controlplane run -- true
-
-.PHONY: test-some test-longest test-others test-tools
-test-some:
-	cargo test $(WORKSPACE) $(ARGS)
-test-longest:
-	cargo test $(WORKSPACE) --test integration --test soak
-test-others: # The pattern leaves out `integration`, `soak` and `e2e`.
-	cargo test $(WORKSPACE) --lib --bins --examples --test stores --test '[!ise]*'
-	cargo test $(WORKSPACE) --doc
-test-tools: # The tests of the chart need these later.
-	for tool in helm helm-docs promtool; do $(BIN)/controlplane path $$tool; done > /dev/null
-
-# The latest release. If there is none yet, the commit that added `leasewarden run`.
-test-versions: REVISION ?= $(or $(shell git describe --tags --abbrev=0 2>/dev/null),\
-  $(shell git log --diff-filter=A --format=%H -- src/cli/run/mod.rs | tail -1))
-
-.PHONY: test-versions
-test-versions: export LEASEWARDEN_OTHER_VERSION = $(CACHE)/other-version/bin/leasewarden
-test-versions: ## Test that replicas of this version and of the latest release take turns (REVISION=v0.1.0)
-	CARGO_TARGET_DIR=$(CACHE)/other-version/target cargo install --debug --locked --root $(CACHE)/other-version \
-	  --git "file://$$(git rev-parse --path-format=absolute --git-common-dir)" --rev "$$(git rev-parse '$(REVISION)^{commit}')" \
-	  --features cli leasewarden
-	rm -rf $(CACHE)/other-version/target
-	$(MAKE) test ARGS='--test integration run::versions'
+# The empty variables keep your own programs from standing in for these versions.
+.PHONY: test-oldest
+test-oldest: OWN := KUBEBUILDER_ASSETS= TEST_ASSET_KUBE_APISERVER= USE_EXISTING_CLUSTER=
+test-oldest: ## Test the lock and the operator, each on the oldest Kubernetes that it supports
+	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.18 ARGS='--test integration lease_contract:: lease_expiry::'
+	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.32 ARGS='--test integration --test chart operator:: server:: working::'
 
 # Compiles only the programs that the demo runs, but with the features of the whole workspace. So `make test` need not compile
 # them again.
@@ -93,7 +65,8 @@ test-versions: ## Test that replicas of this version and of the latest release t
 demo: ## See leaders elected, killed and replaced on a real API server, or without Kubernetes (STORE=local)
 	@echo "Compiling the demo. The first time, this takes about 4 minutes on two idle cores."
 	cargo build $(WORKSPACE) --bin leasewarden --bin leasewarden-demo --bin controlplane --example worker
-	@$(BIN)/leasewarden-demo $(if $(STORE),--store=$(STORE)) $(if $(filter current,$(CLUSTER)),--current-cluster) $(if $(KEEP),--keep)
+	@$(if $(filter redis,$(STORE)),PATH=$$PATH:$$(dirname "$$(type -P redis-server || hack/tools.sh redis-server)")) \
+	  $(BIN)/leasewarden-demo $(if $(STORE),--store=$(STORE)) $(if $(filter current,$(CLUSTER)),--current-cluster) $(if $(KEEP),--keep)
 
 .PHONY: image
 image: $(TOOLS)/cargo-auditable ## Make the image without a container engine: target/image/leasewarden.tar
@@ -101,41 +74,67 @@ image: $(TOOLS)/cargo-auditable ## Make the image without a container engine: ta
 	LEASEWARDEN_REVISION=$(COMMIT) hack/image.sh target/image/leasewarden.tar \
 	  ghcr.io/leasewarden/leasewarden:$(VERSION) target/image/leasewarden
 
+# Optimizing the program takes 8 more minutes on two cores, so only `make e2e OPTIMIZED=1` does it.
+ifndef OPTIMIZED
+e2e e2e-programs bench-crash: export CARGO_PROFILE_RELEASE_OPT_LEVEL := 0
+e2e e2e-programs bench-crash: export CARGO_PROFILE_RELEASE_LTO := off
+e2e e2e-programs bench-crash: export CARGO_PROFILE_RELEASE_CODEGEN_UNITS := 16
+endif
+
 .PHONY: e2e
 e2e: $(TOOLS)/cargo-auditable ## The chart and the image on a node with a real kubelet and containerd; needs root (ARGS=NAME)
 	cargo build $(WORKSPACE) --bins --examples --test e2e
 	WORKSPACE='$(WORKSPACE)' hack/e2e.sh $(ARGS)
+
+# The slow part of `make e2e`, which .ci/run does while other tests wait for their servers.
+.PHONY: e2e-programs
+e2e-programs: $(TOOLS)/cargo-auditable
+	PATH=$(TOOLS_PATH):$$PATH hack/static.sh $(dir $(BIN))e2e
 
 .PHONY: soak
 soak: ## Run many leaders under random faults, and check that there was only one at a time (ARGS=--help)
 	cargo build --locked --release -p leasewarden-soak -p leasewarden-controlplane --bins
 	$(dir $(BIN))release/leasewarden-soak $(ARGS)
 
+.PHONY: bench-programs
+bench-programs:
+	cargo build --locked --profile bench -p leasewarden -p leasewarden-bench -p leasewarden-controlplane --features leasewarden/cli --bins
+
 .PHONY: bench-election
-bench-election: ## Measure leader election, and client-go's for comparison (12 minutes; ARGS=--json)
-	cargo build --locked --release -p leasewarden-bench -p leasewarden-controlplane --bins
+bench-election: bench-programs ## Measure leader election, and client-go's for comparison (15 minutes; ARGS=--json)
 	@$(dir $(BIN))release/leasewarden-bench $(ARGS)
 
+.PHONY: bench-change-streams
+bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (4 minutes; ARGS=--help)
+	@PATH=$$PATH:$(dir $(call tool,mongod)) $(dir $(BIN))release/leasewarden-bench-change-streams $(ARGS)
+
+.PHONY: bench-crash
+bench-crash: build $(TOOLS)/cargo-auditable ## Measure crash takeover on a real node, beside client-go; needs root (6 minutes; TTLS='15 300' KILLS=15)
+	$(BIN)/controlplane path clientgo-elector > /dev/null
+	WORKSPACE='$(WORKSPACE)' SUITE=bench_crash hack/e2e.sh
+
 .PHONY: bench-operator
-bench-operator: ## Measure how quickly the operator updates statuses, and its memory and CPU (10 minutes; ARGS=--json)
-	cargo build --locked --release -p leasewarden-bench -p leasewarden-controlplane --bins
-	cargo build --locked --release -p leasewarden --features cli --bin leasewarden
+bench-operator: bench-programs ## Measure how quickly the operator updates statuses, and its memory and CPU (10 minutes; ARGS=--json)
 	@$(dir $(BIN))release/leasewarden-bench-operator $(ARGS)
 
 .PHONY: bench-stores
-bench-stores: ## Measure how many locks per second each store can acquire and release (2 minutes; ARGS='--mongodb URL')
-	cargo build --locked --release -p leasewarden-bench -p leasewarden-controlplane --bins
-	@$(dir $(BIN))release/leasewarden-bench-stores $(ARGS)
+bench-stores: bench-programs ## Measure each store: locks per second, many streams, and the memory of status (4 minutes; ARGS='--store redis')
+	@for server in redis-server mongod; do file=$$(type -P $$server || hack/tools.sh $$server) && PATH=$$PATH:$${file%/*}; done; \
+		$(dir $(BIN))release/leasewarden-bench-stores $(ARGS)
 
 .PHONY: controlplane
-controlplane: ## Build etcd, the API server and kubectl now, instead of when a test first needs them
+controlplane: ## Install etcd, the API server and kubectl now, instead of when a test first needs them
 	cargo build $(WORKSPACE) --bins --examples
 	$(BIN)/controlplane build
 
 ##@ Checks
 
 .PHONY: check
-check: fmt-check shellcheck workflows spelling links unused deny graph clippy features dockerfile crds-check chart-check recording-check docs consumer package ## Run all checks, the quick ones first
+check: check-quick check-compiled ## Run all checks, the quick ones first
+
+.PHONY: check-quick check-compiled
+check-quick: fmt-check shellcheck workflows spelling links unused deny graph
+check-compiled: crds-check chart-check recording-check clippy lint-clients released-api features dockerfile docs consumer package
 
 .PHONY: fmt
 fmt: ## Format the code
@@ -150,11 +149,23 @@ fmt-check: ## Check the format
 .PHONY: clippy
 clippy: ## Lint all code. Warnings are errors
 	cargo clippy $(WORKSPACE) --all-targets -- -D warnings
-	cargo clippy $(WORKSPACE) --test e2e -- -D warnings
+	cargo clippy $(WORKSPACE) --test e2e --test bench_crash -- -D warnings
+
+.PHONY: lint-clients
+lint-clients: ## Lint the clients and their programs: ruff, mypy, eslint, tsc and javac
+	hack/clients.sh lint
+
+.PHONY: released-api
+released-api: ## Check that the Rust programs of the latest release still compile
+	hack/released.sh api
 
 .PHONY: features
 features: ## Lint with each feature set that people use
 	hack/features.sh
+
+.PHONY: oldest-rust
+oldest-rust: $(TOOLS)/cargo ## Check that Rust 1.89 compiles the library and the program. `check` leaves this out
+	PATH=$(dir $(call tool,cargo)):$$PATH cargo --config "target.'cfg(unix)'.linker='cc'" check --locked --features cli,testkit
 
 .PHONY: docs
 docs: ## Build the API documentation. Warnings are errors
@@ -185,13 +196,13 @@ spelling: $(TOOLS)/typos ## Check the spelling
 .PHONY: links
 links: $(TOOLS)/lychee ## Check the links between pages, and to files of this repository
 	$(call tool,lychee) --offline --include-fragments --no-progress --hidden --exclude-path .git/ --exclude-path target/ \
-	  --exclude-path src/stores/mongodb.rs --exclude-path src/stores/redis/ \
+	  --exclude-path src/cli/print.rs --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
 	  --remap '$(REPOSITORY)/(blob|tree)/main/ file://$(CURDIR)/' \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
 
 .PHONY: shellcheck
 shellcheck: $(TOOLS)/shellcheck ## Lint the shell scripts
-	$(call tool,shellcheck) .ci/run hack/*.sh
+	$(call tool,shellcheck) .ci/run hack/*.sh clients/bash/*.sh tests/clients/programs/*.sh
 
 .PHONY: workflows
 workflows: $(TOOLS)/actionlint $(TOOLS)/shellcheck ## Lint the GitHub workflows
@@ -212,7 +223,7 @@ crds-check: build ## Check that crds/ is up to date
 
 .PHONY: chart-check
 chart-check: build ## Check that the generated files of the chart are up to date, and lint the chart
-	@diff -u $(CHART)/files/crd.yaml $(CRD) && \
+	@diff -u $(CHART)/files/crd.yaml $(CRD) && diff -u $(CHART)/{files/,}values.schema.json && \
 	  diff -u $(CHART)/values.schema.json <($(BIN)/leasewarden-chart-schema $(CHART)/values.yaml) && \
 	  diff -u $(CHART)/README.md <($(helm-docs) --dry-run) || \
 	  { echo "$(CHART) is out of date; run: make chart" >&2; exit 1; }
@@ -225,6 +236,10 @@ recording-check: build ## Check that the recording in the README can be made aga
 .PHONY: package
 package: ## Check that the published crate has the right files
 	hack/package.sh
+
+.PHONY: install-check
+install-check: ## Install the program outside the checkout in each way, and lead a stream. `check` leaves this out
+	hack/install-check.sh
 
 ##@ Releases
 
@@ -269,6 +284,7 @@ chart: crds ## Update the generated files of the chart: the CRD, the schema of t
 	cp $(CRD) $(CHART)/files/crd.yaml
 	$(BIN)/leasewarden-chart-schema $(CHART)/values.yaml > $(CHART)/values.schema.json.new
 	mv $(CHART)/values.schema.json.new $(CHART)/values.schema.json
+	cp $(CHART)/values.schema.json $(CHART)/files/
 	$(helm-docs) --dry-run > $(CHART)/README.md.new && mv $(CHART)/README.md.new $(CHART)/README.md
 
 .PHONY: recording
@@ -285,4 +301,4 @@ clean: ## Delete cargo's output, but not the cache with the control plane
 
 # No file has this name, so the script always runs. It knows the versions, and does nothing if the tool is already installed.
 $(TOOLS)/%:
-	@hack/tools.sh $(@F)
+	@hack/tools.sh $(@F) > /dev/null

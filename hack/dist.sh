@@ -98,6 +98,9 @@ hack/oci.sh "$out/leasewarden-chart-$version.oci.tar" "ghcr.io/leasewarden/chart
     application/vnd.cncf.helm.config.v1+json "$work/config" \
     application/vnd.cncf.helm.chart.content.v1.tar+gzip "$work/layer"
 
+echo "dist: the clients"
+hack/clients.sh build "$out"
+
 echo "dist: the crate"
 # The library chooses no Kubernetes version, so this variable must do so. `make package` compiles the crate.
 K8S_OPENAPI_ENABLED_VERSION=1.33 cargo package --quiet --locked --no-verify -p leasewarden

@@ -6,6 +6,7 @@
 # ordinary files instead. This script removes the cgroups. If it was killed, the next run removes them.
 #
 # Run it with `make e2e`, which compiles everything first, and passes cargo's arguments in WORKSPACE.
+# `make bench-crash` names another test target in SUITE.
 #
 #   hack/e2e.sh [arguments for the tests, such as a name]
 set -euo pipefail
@@ -129,9 +130,10 @@ for hierarchy in $(hierarchies); do
     done
 done
 
+suite=${SUITE:-e2e}
 # shellcheck disable=SC2086 # WORKSPACE has several arguments
-tests=$(cargo build --quiet ${WORKSPACE:?run it by: make e2e} --test e2e --message-format=json |
-    sed -n 's/.*"executable":"\([^"]*\/e2e-[^"]*\)".*/\1/p' | tail -1)
+tests=$(cargo build --quiet ${WORKSPACE:?run it by: make e2e} --test "$suite" --message-format=json |
+    sed -n 's/.*"executable":"\([^"]*\/'"$suite"'-[^"]*\)".*/\1/p' | tail -1)
 [ -x "$tests" ] || die "cargo did not say where the tests are"
 for program in kubelet kube-scheduler helm promtool kube-router; do
     "$BIN/controlplane" path "$program" >/dev/null
@@ -141,6 +143,8 @@ echo "e2e: making the images"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 PATH=$(dirname "$(hack/tools.sh --path cargo-auditable)"):$PATH hack/static.sh "$work/bin"
 cc -Os -static -o "$work/bin/pause" tests/e2e/src/pause.c
+cp "$(hack/released.sh)" "$work/bin/released"
+export LEASEWARDEN_E2E_PROGRAMS=$work/bin
 mkdir "$work/images"
 hack/image.sh "$work/images/leasewarden.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden"
 hack/image.sh "$work/again.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden" >/dev/null

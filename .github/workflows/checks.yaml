@@ -1,4 +1,4 @@
-# Runs the same targets as .ci/run, side by side.
+# Runs the same targets as .ci/run, side by side. Also compiles with the oldest Rust, and tests on macOS.
 name: Checks
 
 on:
@@ -26,14 +26,32 @@ jobs:
             command: make check
           - target: test
             command: make test
+          - target: test-oldest
+            command: make test-oldest
+          - target: oldest-rust (1.89)
+            command: make oldest-rust
           - target: e2e
-            command: sudo --preserve-env env "PATH=$PATH" make e2e
+            command: sudo --preserve-env env "PATH=$PATH" make e2e OPTIMIZED=1
     steps:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
+          fetch-depth: 0 # the released commit is built from the history
       - uses: ./.github/actions/setup
       - run: ${{ matrix.command }}
         env:
           CI: "true"
           CARGO_INCREMENTAL: "0"
+
+  # The helpers that start servers need Linux, so this runs the tests that need none.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v7.0.1
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo run --locked --features cli,testkit -- status --store local
+      - run: cargo test --locked --features cli,testkit --lib --test contract -- --skip lease::model::server
+      - run: cargo test --locked --features cli,testkit --test stores sqlite

@@ -20,27 +20,30 @@ jobs:
       - uses: ./.github/actions/setup
       - run: make advisories
 
-  older-kubernetes:
+  newest-kubernetes:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        version: ["1.36", "1.37"]
     steps:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
+          fetch-depth: 0 # the released commit is built from the history
       - uses: ./.github/actions/setup
-      - run: make test LEASEWARDEN_KUBERNETES=1.36
+      - run: make test LEASEWARDEN_KUBERNETES=${{ matrix.version }}
         env:
           CI: "true"
 
-  latest-release:
+  newest-dependencies:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 45
     steps:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # all commits and tags, to find the latest release
+          fetch-depth: 0 # cargo cannot install from a shallow clone
       - uses: ./.github/actions/setup
-      - run: make test-versions
-        env:
-          CI: "true"
+      - run: make install-check

@@ -12,7 +12,7 @@ runs:
       with:
         go-version: "1.26"
         cache: false
-    # The API server, kubectl and the tools for the checks are built only once for each list of versions.
+    # The API server, kubectl and the tools for the checks are installed only once for each list of versions.
     - uses: actions/cache@v6.1.0
       with:
         path: |
@@ -21,7 +21,7 @@ runs:
           ~/.cargo/registry/index
         key: ${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('hack/tools.sh', 'tools/controlplane/modules/**', 'tools/controlplane/src/versions.rs', 'Cargo.lock') }}
         restore-keys: ${{ runner.os }}-${{ runner.arch }}-
-    # The next step installs MongoDB with it.
+    # hack/tools.sh installs the servers with it.
     - uses: mamba-org/setup-micromamba@v2.0.5
       with:
         init-shell: none

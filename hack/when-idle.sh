@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Starts a test when the processors have room for it, as `make --load-average` does for jobs. hack/test.sh runs each test with it.
+#
+# No fixed number of tests at once suits all of them: most only wait, and some keep several processors busy. With too many of
+# those, a request takes seconds, and leaders rightly give up.
+#
+#   hack/when-idle.sh QUEUE-FILE MOST-RUNNABLE-THREADS COMMAND...
+set -euo pipefail
+
+if [ -r /proc/loadavg ] && type -P flock >/dev/null; then
+    {
+        flock 9
+        # The load may not be ours, so the wait is limited.
+        for _ in {1..30}; do
+            read -r _ _ _ threads _ </proc/loadavg
+            [ "${threads%/*}" -gt "$2" ] || break
+            sleep 0.1
+        done
+    } 9>"$1"
+fi
+exec "${@:3}"
