@@ -4,13 +4,10 @@ use serde_json::Value;
 
 use crate::support::{read, render};
 
-const PAGES: [&str; 5] = [
-    "docs/install.md",
-    "docs/particular-clusters.md",
-    "docs/namespaced.md",
-    "docs/alerts.md",
-    "docs/upgrade.md",
-];
+const PAGES: [&str; 3] = ["docs/install.md", "docs/platforms.md", "docs/alerts.md"];
+
+/// From this heading on, the YAML is that of Argo CD and Flux.
+const GITOPS: &str = "\n## GitOps\n";
 
 /// The YAML code blocks of a page.
 fn blocks(page: &str) -> Vec<String> {
@@ -24,7 +21,7 @@ fn blocks(page: &str) -> Vec<String> {
 fn values_that_the_pages_show_render() {
     let mut shown = 0;
     for page in PAGES {
-        for block in blocks(&read(page)) {
+        for block in blocks(read(page).split(GITOPS).next().unwrap()) {
             let values: Value =
                 serde_saphyr::from_str(&block).unwrap_or_else(|error| panic!("{page}: {error}"));
             render(&values);
@@ -36,12 +33,13 @@ fn values_that_the_pages_show_render() {
 
 #[test]
 fn the_values_of_the_argo_cd_application_render() {
-    let page = read("docs/gitops.md");
-    let application: Value = serde_saphyr::from_str(&blocks(&page)[0]).unwrap();
+    let page = read("docs/platforms.md");
+    let (_, page) = page.split_once(GITOPS).unwrap();
+    let application: Value = serde_saphyr::from_str(&blocks(page)[0]).unwrap();
     let values = &application["spec"]["source"]["helm"]["valuesObject"];
     assert!(values.is_object());
     render(values);
-    for block in blocks(&page) {
+    for block in blocks(page) {
         serde_saphyr::from_str::<Value>(&block).unwrap();
     }
 }
@@ -66,9 +64,8 @@ fn every_value_that_a_page_names_exists() {
         folder.map(|entry| format!("docs/runbooks/{}", entry.unwrap().file_name().to_string_lossy()));
     let more = [
         "docs/troubleshooting.md",
-        "docs/gitops.md",
         "docs/security-model.md",
-        "docs/uninstall.md",
+        "docs/choose-a-ttl.md",
     ];
     for page in PAGES.into_iter().chain(more).map(str::to_owned).chain(runbooks) {
         let text = read(&page);

@@ -1,4 +1,4 @@
-//! Tests the statements of `docs/gitops.md`: the operator writes nothing that Argo CD, Flux or server-side apply would undo.
+//! Tests the statements of `docs/platforms.md`: the operator writes nothing that Argo CD, Flux or server-side apply would undo.
 
 use std::process::{Child, Command, Stdio};
 
@@ -165,7 +165,7 @@ async fn gitops_tools_do_not_prune_objects_of_the_operator() {
 
 /// Runs the script of the page.
 fn health(object: &Value) -> Value {
-    let page: String = read("docs/gitops.md");
+    let page: String = read("docs/platforms.md");
     let (_, rest) = page.split_once("ChangeStreamLeader: |\n").unwrap();
     let (script, _) = rest.split_once("```").unwrap();
     let lua = Lua::new();

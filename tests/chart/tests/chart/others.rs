@@ -26,7 +26,7 @@ async fn after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_
     let replicas = || cluster.get("one", DEPLOYMENT)["spec"]["replicas"].clone();
     scale(5);
     let said = cluster.release(&["upgrade"], "one", &json!({})).unwrap_err();
-    // docs/upgrade.md quotes this.
+    // docs/install.md quotes this.
     assert!(said.contains("conflict with \"kubectl\""), "{said}");
     assert!(said.contains(".spec.replicas"), "{said}");
     assert_eq!(replicas(), 5);
@@ -48,11 +48,11 @@ async fn after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_
     assert_eq!(replicas(), 2, "the chart decides");
 }
 
-/// The command of docs/gitops.md for Argo CD, which ignores Leases.
+/// The command of docs/platforms.md for Argo CD, which ignores Leases.
 #[tokio::test]
 async fn leases_can_be_created_without_helm_and_again_while_they_are_held() {
     let cluster = Cluster::empty().await;
-    let page = read("docs/gitops.md");
+    let page = read("docs/platforms.md");
     let command = page
         .split("```sh\n")
         .find(|block| block.contains("templates/leases.yaml"))
