@@ -1,4 +1,4 @@
-//! Work that cannot be dropped: a blocking thread and a child process. `docs/blocking-work.md` shows this code.
+//! Work that cannot be dropped: a blocking thread and a child process. `docs/rust.md` shows this code.
 
 use std::{io, process::ExitStatus, process::Stdio, time::Duration};
 
@@ -250,7 +250,7 @@ mod tests {
 
     #[test]
     fn the_page_shows_this_code() {
-        let page = include_str!("../docs/blocking-work.md");
+        let page = include_str!("../docs/rust.md");
         for name in ["thread", "child"] {
             let source = include_str!("blocking_work.rs");
             let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();

@@ -1,5 +1,5 @@
 //! A kube-rs `Controller` that runs on one replica at a time. It reconciles each `ConfigMap` of its namespace that has the label
-//! `example`, and changes nothing. `docs/shutdown.md` shows this code.
+//! `example`, and changes nothing. `docs/rust.md` shows this code.
 
 use std::{error::Error, sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
 //! A service as you deploy it: it leads some streams, and on SIGTERM it finishes its work and releases their locks.
-//! `docs/shutdown.md` shows this code, and `docs/test-without-a-cluster.md` shows a test of it.
+//! `docs/rust.md` shows this code, and a test of it.
 
 use std::{error::Error, time::Duration};
 
@@ -90,12 +90,9 @@ mod tests {
     }
 
     #[test]
-    fn the_pages_show_this_code() {
-        let pages = [
-            ("shutdown", include_str!("../docs/shutdown.md")),
-            ("test", include_str!("../docs/test-without-a-cluster.md")),
-        ];
-        for (name, page) in pages {
+    fn the_guide_shows_this_code() {
+        let page = include_str!("../docs/rust.md");
+        for name in ["shutdown", "test"] {
             let source = include_str!("coordinator.rs");
             let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
             assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");

@@ -132,7 +132,7 @@ async fn events_have_the_listed_targets_and_fields() {
     );
     assert!(lost.fields["message"].contains("held by b"), "{lost:?}");
     assert!(of("cannot lead yet")[0].fields["error"].contains("requests fail"));
-    let (targets, fields) = (column("## Targets"), column("## Fields"));
+    let (targets, fields) = (column("## Log targets"), column("## Log fields"));
     for seen in capture.seen.lock().unwrap().iter() {
         assert!(targets.contains(&*seen.target), "unlisted target: {seen:?}");
         for field in seen.fields.keys() {
@@ -185,7 +185,7 @@ fn the_page_lists_all_targets_of_the_library() {
         .filter(|line| line.contains("const "))
         .filter_map(|line| line.split('"').nth(1))
         .collect();
-    assert_eq!(column("## Targets"), targets);
+    assert_eq!(column("## Log targets"), targets);
 }
 
 /// Also on paths that no test takes.

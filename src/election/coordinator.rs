@@ -33,7 +33,7 @@ use crate::{
 ///
 /// Work may stop its own stream. Such a call does not wait for that stream, whose lock is released when the work has ended.
 ///
-/// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/shutdown.md) helps you to choose the times.
+/// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#shut-down-cleanly) helps you to choose the times.
 ///
 /// ```
 /// # use leasewarden::{LeaderElector, election::{DeploymentMode, LeaderElectionCoordinator}, lock::InMemoryLockService};

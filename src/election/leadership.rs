@@ -37,7 +37,7 @@ tokio::task_local! {
 /// * **Async work**: pass it to [`run`](Self::run), which drops it if leadership is lost.
 /// * **Threads and child processes** cannot be dropped. Give each of them a clone that checks
 ///   [`is_stop_requested`](Self::is_stop_requested) or waits for [`stop_requested`](Self::stop_requested), and drop the clone when the work
-///   has ended. [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/blocking-work.md) has more.
+///   has ended. [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#threads-and-child-processes) has more.
 ///
 /// Time can pass between a check and a write. So send the [`token`](Self::token) with every write, if your store can check it.
 ///
@@ -228,7 +228,7 @@ impl Leadership {
     }
 
     /// Like [`run`](Self::run), for a future that a library spawns and aborts for you, such as a reconciler of a kube-rs `Controller`.
-    /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/shutdown.md#a-kube-rs-controller) has an example.
+    /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#a-kube-rs-controller) has an example.
     ///
     /// The future owns a clone of this leadership, and has the output of `work`. If leadership is lost, it drops both and **never
     /// completes**. So wait for it only inside `run`, or inside the work of a coordinator.

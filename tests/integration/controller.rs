@@ -122,5 +122,5 @@ fn the_page_shows_the_example() {
         .split("// [controller]\n")
         .nth(1)
         .unwrap();
-    assert!(include_str!("../../docs/shutdown.md").contains(&format!("```rust\n{code}```")));
+    assert!(include_str!("../../docs/rust.md").contains(&format!("```rust\n{code}```")));
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::support::{read, render};
 
-const PAGES: [&str; 3] = ["docs/install.md", "docs/platforms.md", "docs/alerts.md"];
+const PAGES: [&str; 3] = ["docs/install.md", "docs/platforms.md", "docs/observability.md"];
 
 /// From this heading on, the YAML is that of Argo CD and Flux.
 const GITOPS: &str = "\n## GitOps\n";
