@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The latest release, which the checks of docs/compatibility.md compare with. It comes from the git history, and is kept in
+# The latest release, which the checks of docs/guarantees.md compare with. It comes from the git history, and is kept in
 # ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}.
 #
 #   hack/released.sh          prints the path of its program, and builds it if necessary
