@@ -14,7 +14,6 @@ mod gitops;
 mod installing;
 mod ordinary;
 mod others;
-mod page;
 mod permissions;
 mod pods;
 mod refusals;
