@@ -192,13 +192,16 @@ consumer: ## Build and run a program outside the workspace that embeds the libra
 spelling: $(TOOLS)/typos ## Check the spelling
 	$(call tool,typos)
 
-# The excluded sources have URLs with placeholders, which lychee takes for mistakes.
+lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap '$(REPOSITORY)/(blob|tree)/main/ file://$(CURDIR)/'
+
+# The excluded sources have URLs with placeholders, which lychee takes for mistakes. The chart's tests have the URLs of the alerts.
 .PHONY: links
-links: $(TOOLS)/lychee ## Check the links between pages, and to files of this repository
-	$(call tool,lychee) --offline --include-fragments --no-progress --hidden --exclude-path .git/ --exclude-path target/ \
+links: $(TOOLS)/lychee ## Check the links between pages, to files of this repository, and those that the latest release prints
+	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
 	  --exclude-path src/cli/print.rs --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
-	  --remap '$(REPOSITORY)/(blob|tree)/main/ file://$(CURDIR)/' \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
+	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' "$$(hack/released.sh source)"/{src,charts,tests/chart} | \
+	  $(lychee) -
 
 .PHONY: shellcheck
 shellcheck: $(TOOLS)/shellcheck ## Lint the shell scripts
