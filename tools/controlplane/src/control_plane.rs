@@ -247,7 +247,6 @@ impl ControlPlane {
 pub struct Builder {
     etcd: Vec<String>,
     apiserver: Vec<String>,
-    controller_manager: Vec<String>,
     no_controller_manager: bool,
 }
 
@@ -261,12 +260,6 @@ impl Builder {
     /// Adds a flag for kube-apiserver. It takes precedence over our own flags.
     pub fn apiserver_arg(mut self, argument: impl Into<String>) -> Self {
         self.apiserver.push(argument.into());
-        self
-    }
-
-    /// Adds a flag for kube-controller-manager.
-    pub fn controller_manager_arg(mut self, argument: impl Into<String>) -> Self {
-        self.controller_manager.push(argument.into());
         self
     }
 
@@ -296,7 +289,6 @@ impl Builder {
             controller_manager: programs.controller_manager,
             etcd_arguments: self.etcd,
             apiserver_arguments: self.apiserver,
-            controller_manager_arguments: self.controller_manager,
         })?;
         let origin = Origin::Own {
             supervisor: Arc::new(supervisor),

@@ -13,7 +13,6 @@ pub(crate) struct Spec {
     pub(crate) controller_manager: Option<PathBuf>,
     pub(crate) etcd_arguments: Vec<String>,
     pub(crate) apiserver_arguments: Vec<String>,
-    pub(crate) controller_manager_arguments: Vec<String>,
 }
 
 /// A program that can be paused.

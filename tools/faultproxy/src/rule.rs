@@ -2,7 +2,7 @@
 //! others do not count the request. Faults of the `Date` header are the exception: they apply as well.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
@@ -45,8 +45,6 @@ pub enum Fault {
     TurnDeaf,
     /// The server ends the watch after this many seconds, whatever the client asked for.
     ShortWatch(u32),
-    /// The reply's `Date` header has this time.
-    Date(SystemTime),
     /// The reply's `Date` header is wrong by this many seconds, as if the server's clock were.
     ShiftDate(i64),
     /// The reply has no `Date` header.
@@ -55,7 +53,7 @@ pub enum Fault {
 
 impl Fault {
     fn is_about_date(&self) -> bool {
-        matches!(self, Self::Date(_) | Self::ShiftDate(_) | Self::NoDate)
+        matches!(self, Self::ShiftDate(_) | Self::NoDate)
     }
 }
 

@@ -258,7 +258,6 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
 
 fn set_date(headers: &mut HeaderMap, fault: &Fault) {
     let date = match fault {
-        Fault::Date(date) => Some(*date),
         Fault::ShiftDate(seconds) => {
             let real = headers
                 .get(header::DATE)

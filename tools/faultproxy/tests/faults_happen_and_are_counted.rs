@@ -3,7 +3,7 @@
 
 mod upstream;
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use http::{Request, StatusCode};
 use http_body_util::BodyExt as _;
@@ -248,10 +248,6 @@ async fn a_wrong_date_can_be_combined_with_another_fault() {
     let dates = [
         (Fault::ShiftDate(-61), Some("Tue, 01 Dec 2026 02:58:59 GMT")),
         (Fault::ShiftDate(3600), Some("Tue, 01 Dec 2026 04:00:00 GMT")),
-        (
-            Fault::Date(SystemTime::UNIX_EPOCH),
-            Some("Thu, 01 Jan 1970 00:00:00 GMT"),
-        ),
         (Fault::NoDate, None),
     ];
     for (fault, expected) in dates {
