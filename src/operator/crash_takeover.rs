@@ -60,21 +60,22 @@ pub(crate) async fn watch_pods(scope: &Scope) {
 
 /// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
 async fn show_refusals(scope: &Scope, namespace: &str) {
-    let mut shown = None;
     loop {
         tokio::time::sleep(CHECK_REFUSALS).await;
-        let refusal = refusal(&scope.operator, namespace);
-        if refusal != shown {
-            scope.reconcile_all();
-            shown = refusal;
-        }
+        refusal(scope, namespace);
     }
 }
 
-fn refusal(operator: &Operator, namespace: &str) -> Option<String> {
-    operator
-        .requests
-        .refusal(namespace, &["pods", "leases.coordination.k8s.io"])
+/// Each caller that finds a new answer updates all statuses. If only the timer did, a status would keep a refusal that began and
+/// ended between two of its checks.
+fn refusal(scope: &Scope, namespace: &str) -> Option<String> {
+    let mut shown = lock(&scope.refusals);
+    let resources = ["pods", "leases.coordination.k8s.io"];
+    let refusal = scope.operator.requests.refusal(namespace, &resources);
+    if shown.insert(namespace.to_owned(), refusal.clone()).flatten() != refusal {
+        scope.reconcile_all();
+    }
+    refusal
 }
 
 fn exit_of_holder(operator: &Operator, lease: &ObservedLease) -> Option<Exit> {
@@ -117,13 +118,14 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
 }
 
 /// The condition `CrashTakeover`. `None` if the Lease's namespace has no crash takeover.
-pub(crate) fn condition(operator: &Operator, lease: &ObservedLease) -> Option<ConditionText> {
+pub(crate) fn condition(scope: &Scope, lease: &ObservedLease) -> Option<ConditionText> {
+    let operator = &scope.operator;
     let namespace = lease
         .meta()
         .namespace
         .as_ref()
         .filter(|namespace| operator.exits.contains_key(*namespace))?;
-    Some(if let Some(refusal) = refusal(operator, namespace) {
+    Some(if let Some(refusal) = refusal(scope, namespace) {
         ConditionText::new("False", "RequestRefused", refusal)
     } else if lease.container.is_none() {
         ConditionText::new("False", "NotRequested", "No leader has asked for crash takeover.")

@@ -154,7 +154,7 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     let look = |lease: Option<&ObservedLease>| {
         let now = operator.requests.now();
         let mut wanted = escaped(wanted(&object, &lease_name, lease, policy, now));
-        if let Some(text) = lease.and_then(|lease| crash_takeover::condition(operator, lease)) {
+        if let Some(text) = lease.and_then(|lease| crash_takeover::condition(&scope, lease)) {
             text.add_to(&mut wanted, CRASH_TAKEOVER, &before, now);
         }
         let reason = reason_to_write(&before, &wanted, now);

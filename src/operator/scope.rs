@@ -38,6 +38,8 @@ pub(crate) struct Scope {
     pub(crate) namespace: Option<String>,
     pub(crate) leases: Store<ObservedLease>,
     pub(crate) objects: Store<ChangeStreamLeader>,
+    /// Why crash takeover does not work in a namespace, as the statuses show it.
+    pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
     /// The names of `objects`, by the namespace and the name of their Lease.
     by_lease: Mutex<HashMap<(String, String), Vec<String>>>,
     /// `None` while this replica does not write.
@@ -60,6 +62,7 @@ impl Scope {
             namespace,
             leases,
             objects,
+            refusals: Mutex::default(),
             by_lease: Mutex::default(),
             queues: Mutex::default(),
         };
