@@ -40,6 +40,7 @@
 //! |---|---|
 //! | lead a stream | [`LeaderElector`] and [`Leadership`] |
 //! | lead many streams, and shut down cleanly | [`LeaderElectionCoordinator`](election::LeaderElectionCoordinator) |
+//! | spread streams over replicas, move or pause one | [`spread`](election::LeaderElectionCoordinator::spread), [`LeaderElector::transfer`], [`LeaderElector::pause`] |
 //! | follow a MongoDB change stream | [`change_stream`] |
 //! | protect your data from a former leader | [`FencingToken`] |
 //! | test your program without a cluster | [`InMemoryLockService`](lock::InMemoryLockService) |
@@ -96,6 +97,7 @@ mod mutex;
 mod operator;
 #[cfg(feature = "cli")]
 mod pages;
+mod placement;
 mod retry_after;
 mod runtime;
 #[cfg(all(feature = "cli", unix))]

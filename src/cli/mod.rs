@@ -9,6 +9,7 @@
 
 mod completion;
 mod config;
+mod control;
 mod crd;
 mod doctor;
 mod history;
@@ -67,6 +68,9 @@ enum Command {
     Wait(wait::Args),
     History(history::Args),
     Verify(verify::Args),
+    Transfer(control::Transfer),
+    Pause(control::Pause),
+    Resume(control::Resume),
     Release(release::Args),
     Doctor(Box<doctor::Args>),
     Selftest(selftest::Args),
@@ -111,6 +115,9 @@ pub fn main() -> ExitCode {
         Command::Wait(args) => block_on(wait::run(args)).map(answer),
         Command::History(args) => block_on(history::run(args)).map(done),
         Command::Verify(args) => block_on(verify::run(args)).map(answer),
+        Command::Transfer(args) => block_on(control::transfer(args)).map(done),
+        Command::Pause(args) => block_on(control::pause(args)).map(done),
+        Command::Resume(args) => block_on(control::resume(args)).map(done),
         Command::Release(args) => block_on(release::run(args)).map(done),
         Command::Doctor(args) => block_on(doctor::run(*args)).map(answer),
         Command::Selftest(args) => selftest::run(args).map(done),

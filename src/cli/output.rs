@@ -10,7 +10,10 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::print::{NONE, Table, between, printable, printable_lines};
-use crate::streams::{Nodes, Row, Streams, status::ending};
+use crate::{
+    Ttl,
+    streams::{Nodes, Row, Streams, status::ending},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Output {
@@ -27,6 +30,8 @@ pub(super) struct Printer<'a> {
     all_namespaces: bool,
     table: Table,
     has_header: bool,
+    /// Whether the table has this column. The first rows decide.
+    has_standbys: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -37,6 +42,7 @@ impl<'a> Printer<'a> {
             all_namespaces,
             table: Table::new(output == Output::Wide),
             has_header: false,
+            has_standbys: false,
         }
     }
 
@@ -99,6 +105,7 @@ impl<'a> Printer<'a> {
             Some(leases) if self.output == Output::Wide => leases.nodes(rows).await,
             _ => Nodes::new(),
         };
+        self.has_standbys |= !self.has_header && rows.iter().any(|row| row.standbys.is_some());
         let mut lines = Vec::new();
         for row in rows {
             let cells = self.cells(row, &nodes, now);
@@ -118,13 +125,27 @@ impl<'a> Printer<'a> {
     /// The name and the value of each column.
     fn cells(&self, row: &Row, nodes: &Nodes<'_>, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
         let expires = row.leader.as_ref().and_then(|leader| leader.expires_at);
+        let expires = expires.map(|expires| match row.pause() {
+            // A pause without an end has the longest TTL.
+            Some(_) if expires.duration_since(now).unsigned_abs() > Ttl::MAX.as_duration() / 2 => {
+                "never".to_owned()
+            }
+            _ => between(now, expires),
+        });
         let mut cells = vec![
             ("STREAM", Some(row.stream.clone())),
             ("HOLDER", row.holder().map(str::to_owned)),
             ("SINCE", row.since().map(|since| between(since, now))),
-            ("EXPIRES IN", expires.map(|expires| between(now, expires))),
+            ("EXPIRES IN", expires),
             ("TOKEN", row.token().map(|token| token.to_string())),
         ];
+        if self.has_standbys {
+            let standbys = row.standbys.as_ref().map(|names| match self.output {
+                Output::Wide if !names.is_empty() => names.join(","),
+                _ => names.len().to_string(),
+            });
+            cells.push(("STANDBYS", standbys.or(Some("<unknown>".to_owned()))));
+        }
         let Some(details) = &row.details else {
             return cells;
         };

@@ -62,6 +62,9 @@ pub(super) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             .into());
     }
     let streams = args.store.streams().await?;
+    if let Some(reason) = streams.get(&args.stream).await?.pause() {
+        return Err(format!("the stream is paused: {reason}. Use `leasewarden resume`").into());
+    }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {
         if args.force || left > LONGEST_CHECK {

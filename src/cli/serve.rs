@@ -69,6 +69,11 @@ pub(super) struct Args {
     #[arg(long, env = "LEASEWARDEN_LABEL_LEADER")]
     label_leader: bool,
 
+    /// Spread the streams over all servers that have this option, so that each leads about as many. A client whose stream moves gets the
+    /// event stopping, and must ask to lead again.
+    #[arg(long, env = "LEASEWARDEN_SPREAD")]
+    spread: bool,
+
     #[command(flatten)]
     store: Store,
 
@@ -97,6 +102,7 @@ pub(super) fn run(args: Args) -> Result<(), Box<dyn Error>> {
             listen: args.listen,
             token_file: args.token_file,
             pod,
+            spread: args.spread,
         };
         serve(args.store.connect().await?, options, stop).await
     })

@@ -22,10 +22,12 @@ const NO_LEADER: &str = "found no leader. If your program leads, check that it u
 ///
 /// The columns:
 ///
-///   HOLDER       the instance that leads
+///   HOLDER       the instance that leads, or "paused:" and the reason
 ///   SINCE        how long it has led, or how long there has been no leader
 ///   EXPIRES IN   when the lock expires, unless the leader renews it
 ///   TOKEN        the fencing token of the leader
+///   STANDBYS     how many replicas could take over. Only for streams whose replicas
+///                run with --spread. -o wide names them
 ///   REASON       how the previous leadership ended. `leasewarden history --help`
 ///                explains the values
 ///
@@ -90,13 +92,16 @@ pub(super) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         (Some(row), None) if is_named && !args.watch && !row.exists() => return Err(NO_LEADER.into()),
         (Some(_), None) => {}
     }
+    streams.standbys(&mut rows).await;
     let mut printer = Printer::new(&streams, args.output, everywhere);
     if args.watch {
         printer.print(&rows).await?;
         let report = async |changed: Result<Vec<Row>, LockError>| {
             let changed =
                 changed.inspect_err(|error| note(format!("cannot watch the streams, trying again: {error}")));
-            printer.print(&changed.unwrap_or_default()).await
+            let mut changed = changed.unwrap_or_default();
+            streams.standbys(&mut changed).await;
+            printer.print(&changed).await
         };
         streams.watch(&selection, rows, report).await
     } else if is_named && leases.is_some() {

@@ -44,7 +44,7 @@ pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let streams = args.store.streams().await?;
     let stream = streams.get(&args.stream).await?;
     let token = args.token;
-    match (stream.holder(), stream.token()) {
+    match (stream.working_holder(), stream.token()) {
         (Some(holder), Some(valid)) if valid == token => {
             writeln!(
                 io::stdout(),

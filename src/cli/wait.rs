@@ -73,7 +73,7 @@ impl FromStr for State {
 
 impl State {
     fn is_reached(&self, row: &Row) -> bool {
-        let holder = row.holder();
+        let holder = row.working_holder();
         match self {
             Self::Held => holder.is_some(),
             Self::Free => holder.is_none(),

@@ -33,9 +33,9 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let streams = args.store.streams().await?;
     let stream = streams.get(&args.stream).await?;
-    match stream.holder() {
+    match stream.working_holder() {
         Some(holder) => writeln!(io::stdout(), "{}", printable(holder))?,
         None => note(streams.why_no_leader(&stream).await),
     }
-    Ok(stream.holder().is_some())
+    Ok(stream.working_holder().is_some())
 }

@@ -8,7 +8,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use tokio::{runtime::Handle, sync::watch, time::timeout};
+use tokio::{
+    runtime::Handle,
+    sync::watch,
+    time::{Instant, timeout},
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
@@ -18,7 +22,7 @@ use super::{
     stream::{DeploymentMode, Role, Stream, StreamStatus, WORK_OF},
 };
 use crate::{
-    lock::{InvalidInput, LockError, LockState, StreamName},
+    lock::{InvalidInput, LockError, LockState, StreamName, pause_reason},
     mutex::lock,
 };
 
@@ -129,10 +133,20 @@ impl LeaderElectionCoordinator {
         elector.releases.close();
         Self {
             drain_timeout: None,
-            elector: Arc::new(elector),
+            elector: Arc::new(elector.obeying_claims()),
             streams: Mutex::default(),
             leaving: Arc::default(),
         }
+    }
+
+    /// Spreads the streams over all replicas that call this, so that their numbers of streams differ by one at most.
+    ///
+    /// This stops healthy work: a stream that moves ends as if you had [stopped](Self::stop) it, and this process stands by for it again. It
+    /// costs one write every 5 s. [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) has more.
+    #[must_use]
+    pub fn spread(self) -> Self {
+        self.elector.spread(false);
+        self
     }
 
     /// Sets how long work may take to finish after it was asked to stop. The lock is renewed in the meantime. Default: the TTL.
@@ -318,8 +332,11 @@ impl LeaderElectionCoordinator {
         runs.retain(|(name, _)| !self.is_called_by(name.as_str()));
         let all = async {
             let ttl = self.elector.ttl.as_duration();
+            let begun = Instant::now();
+            self.elector.leave(limit / 10).await;
+            let left = limit.saturating_sub(begun.elapsed());
             shutdown
-                .stop_in_turn(working, &self.elector.releases, ttl, limit)
+                .stop_in_turn(working, &self.elector.releases, ttl, left)
                 .await;
             drop(stop_of_caller);
             for (_, run) in &runs {
@@ -372,12 +389,13 @@ impl LeaderElectionCoordinator {
         Some(entry.stream.status.subscribe())
     }
 
-    /// Asks the lock service who leads a stream now. `None` if nobody does.
+    /// Asks the lock service who leads a stream now. `None` if nobody does, or if it is paused.
     ///
     /// # Errors
     /// [`LockError`] if the lock cannot be read.
     pub async fn leader(&self, stream: impl AsRef<str>) -> Result<Option<LockState>, LockError> {
-        self.elector.locks.lock_state(&StreamName::new(stream)?).await
+        let state = self.elector.locks.lock_state(&StreamName::new(stream)?).await?;
+        Ok(state.filter(|state| pause_reason(&state.holder).is_none()))
     }
 
     /// For a liveness probe: whether the thread that renews the locks of this process runs.

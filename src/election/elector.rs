@@ -10,7 +10,12 @@ use super::{
     instance::{Answer, Instance},
     leadership::Leadership,
 };
-use crate::lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl};
+use crate::{
+    emit::emit,
+    lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
+    placement::Replica,
+    telemetry::ELECTION,
+};
 
 /// Waits until this process leads a stream, and keeps its lock renewed. Cheap to clone.
 ///
@@ -31,13 +36,15 @@ use crate::lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, 
 #[derive(Clone)]
 pub struct LeaderElector {
     pub(super) locks: Arc<dyn LockService>,
-    name: String,
+    pub(super) name: String,
     pub(super) ttl: Ttl,
     min_hold: Duration,
     grace_period: Duration,
     waits: bool,
     crash_takeover: bool,
     listener: Listener,
+    /// Only for callers that stop their work when a stream should move.
+    pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.
     pub(super) releases: TaskTracker,
     /// Whether instances run on the caller's runtime, whose time a test can pause.
@@ -57,6 +64,7 @@ impl LeaderElector {
             waits: true,
             crash_takeover: false,
             listener: Listener::default(),
+            replica: None,
             releases: TaskTracker::new(),
             #[cfg(test)]
             is_simulated: false,
@@ -179,6 +187,31 @@ impl LeaderElector {
         self
     }
 
+    /// From now on, leaderships are asked to stop if their stream is transferred or paused.
+    pub(crate) fn obeying_claims(mut self) -> Self {
+        let id = InstanceId::unique(&self.name).ok();
+        let replica = |(notes, id)| Arc::new(Replica::new(notes, &id, &self.name));
+        self.replica = self.locks.notes().zip(id).map(replica);
+        self
+    }
+
+    /// Call this after [`obeying_claims`](Self::obeying_claims). With `shares_load`, all such processes with this name count as one replica.
+    pub(crate) fn spread(&self, shares_load: bool) {
+        match &self.replica {
+            Some(replica) => replica.spread(self.ttl, shares_load),
+            None => emit(|| {
+                tracing::warn!(target: ELECTION, "cannot spread streams, because this lock service has no notes. Leader election goes on without that");
+            }),
+        }
+    }
+
+    /// Tells the other replicas that this one takes no more streams. It waits for at most `limit` or a second.
+    pub(crate) async fn leave(&self, limit: Duration) {
+        if let Some(replica) = &self.replica {
+            replica.leave(limit).await;
+        }
+    }
+
     pub(crate) fn without_waiting(mut self) -> Self {
         self.waits = false;
         self
@@ -219,6 +252,7 @@ impl LeaderElector {
             // A minimum hold must outlast the process.
             crash_takeover: self.crash_takeover && self.min_hold.is_zero(),
             listener: self.listener.clone(),
+            replica: self.replica.clone(),
             releases: self.releases.clone(),
             #[cfg(test)]
             is_simulated: self.is_simulated,

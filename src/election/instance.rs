@@ -24,6 +24,7 @@ use crate::{
         FencingToken, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, Moment, NotHeld, Operation,
         StreamName, Ttl,
     },
+    placement::{Replica, Seat},
     runtime::runtime,
     telemetry::ELECTION,
 };
@@ -47,6 +48,7 @@ pub(super) struct Instance {
     /// Whether the lock may be freed as soon as this process has ended.
     pub(super) crash_takeover: bool,
     pub(super) listener: Listener,
+    pub(super) replica: Option<Arc<Replica>>,
     pub(super) releases: TaskTracker,
     #[cfg(test)]
     pub(super) is_simulated: bool,
@@ -79,7 +81,8 @@ impl Instance {
     }
 
     async fn run(&self, elected: oneshot::Sender<Answer>, released: CancellationToken) {
-        let Some((state, mut accepted)) = self.compete(elected, released).await else {
+        let seat = self.replica.as_ref().map(|replica| replica.seat(&self.stream));
+        let Some((state, mut accepted)) = self.compete(seat.as_ref(), elected, released).await else {
             return;
         };
         let held_until = state.borrow().grant.sent + self.min_hold;
@@ -95,6 +98,7 @@ impl Instance {
     /// Answers the call of `lead`. Returns the state of the leadership and the caller's confirmation, or `None` after giving up.
     async fn compete(
         &self,
+        seat: Option<&Seat>,
         mut elected: oneshot::Sender<Answer>,
         released: CancellationToken,
     ) -> Option<(watch::Sender<LeadershipState>, oneshot::Receiver<()>)> {
@@ -102,9 +106,12 @@ impl Instance {
         tokio::select! {
             biased;
             () = elected.closed() => {}
-            answer = self.acquire(&mut was_refused) => match answer {
+            answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant, released);
+                    if let Some(seat) = seat {
+                        seat.lead(leadership.token(), leadership.mover());
+                    }
                     let (accept, accepted) = oneshot::channel();
                     // If the receiver is gone, this drops the Leadership, and the renewals end.
                     let _ = elected.send(Ok((leadership, accept)));
@@ -122,11 +129,16 @@ impl Instance {
 
     /// Waits for the lock. Fails only if a person must solve a problem. Whenever this ends or is dropped, `was_refused` says whether
     /// the latest request has shown that this instance does not hold the lock.
-    async fn acquire(&self, was_refused: &mut bool) -> Result<Grant, LockError> {
+    async fn acquire(&self, seat: Option<&Seat>, was_refused: &mut bool) -> Result<Grant, LockError> {
         let mut last_logged = LastLogged::default();
         let mut action_required_since = None;
         let mut failures = 0;
         loop {
+            if let Some(seat) = seat.filter(|_| self.waits && failures == 0) {
+                *was_refused = true;
+                // Boxed, so that the task keeps no room for it while it leads.
+                Box::pin(seat.wait_for_turn(&self.stream, &self.id)).await;
+            }
             let asked = Instant::now();
             *was_refused = false;
             let error = {

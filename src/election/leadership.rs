@@ -3,7 +3,10 @@
 use std::{
     future::{Future, pending, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex, Weak},
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::Poll,
     time::Duration,
 };
@@ -71,6 +74,8 @@ struct Shared {
     /// Dropped with the last clone, which tells the instance to release the lock.
     state: watch::Receiver<LeadershipState>,
     stop: CancellationToken,
+    /// Whether `stop` was cancelled because the stream should move.
+    is_moving: AtomicBool,
     /// Cancelled when the lock was released.
     released: CancellationToken,
 }
@@ -142,6 +147,7 @@ impl Leadership {
             locks,
             state,
             stop: CancellationToken::new(),
+            is_moving: AtomicBool::new(false),
             released,
         };
         (Self(Arc::new(shared)), sender)
@@ -264,7 +270,7 @@ impl Leadership {
     }
 
     /// Completes when the work should end: another clone was [released](Self::release), a
-    /// [coordinator](super::LeaderElectionCoordinator) stops the stream, or leadership is lost. Then finish the current piece of work, and
+    /// [coordinator](super::LeaderElectionCoordinator) stops or moves the stream, or leadership is lost. Then finish the current piece of work, and
     /// drop this. Cancellation safe.
     pub async fn stop_requested(&self) {
         tokio::select! {
@@ -294,8 +300,23 @@ impl Leadership {
     }
 
     /// Cancelled when the work is asked to end, but not when leadership is lost.
-    pub(super) fn stop(&self) -> &CancellationToken {
+    pub(crate) fn stop(&self) -> &CancellationToken {
         &self.0.stop
+    }
+
+    /// Returns a function that asks the work to end, because the stream should move. It does not keep the lock held.
+    pub(super) fn mover(&self) -> impl FnOnce() + use<> {
+        let shared = Arc::downgrade(&self.0);
+        move || {
+            if let Some(shared) = shared.upgrade() {
+                shared.is_moving.store(true, Relaxed);
+                shared.stop.cancel();
+            }
+        }
+    }
+
+    pub(crate) fn is_moving(&self) -> bool {
+        self.0.is_moving.load(Relaxed)
     }
 
     /// Releases the lock, so that another process can lead at once. Call it before your program exits. A drop only begins the

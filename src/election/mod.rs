@@ -8,6 +8,7 @@
 
 // Each call of `lead` is one task, in `instance`: it acquires, renews and releases the lock.
 
+mod control;
 mod coordinator;
 mod elector;
 mod events;

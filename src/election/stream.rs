@@ -93,6 +93,8 @@ pub enum WorkEnd {
     Panicked(String),
     /// The stream was stopped.
     Stopped,
+    /// The stream was transferred or paused, or another replica has claimed it as its share.
+    Moved,
 }
 
 pub(super) type Work = Box<dyn Fn(Leadership) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
@@ -203,11 +205,19 @@ impl Stream {
             let drain_timeout = self.drain_timeout.unwrap_or(self.elector.ttl.as_duration());
             let _ = Box::pin(timeout(drain_timeout, self.shutdown.cut_off.cancelled())).await;
         };
+        let ended = || {
+            if stop.is_cancelled() {
+                WorkEnd::Stopped
+            } else if leadership.is_moving() {
+                WorkEnd::Moved
+            } else {
+                WorkEnd::Returned
+            }
+        };
         tokio::select! {
             biased;
             done = &mut work => return match done {
-                Ok(Ok(())) if stop.is_cancelled() => WorkEnd::Stopped,
-                Ok(Ok(())) => WorkEnd::Returned,
+                Ok(Ok(())) => ended(),
                 Ok(Err(lost)) => WorkEnd::Lost(lost),
                 Err(error) => self.panicked(error),
             },
@@ -215,11 +225,7 @@ impl Stream {
         }
         work.abort();
         let _ = work.await;
-        if stop.is_cancelled() {
-            WorkEnd::Stopped
-        } else {
-            WorkEnd::Returned
-        }
+        ended()
     }
 
     fn panicked(&self, error: tokio::task::JoinError) -> WorkEnd {

@@ -10,6 +10,7 @@ use super::{
     api::Api,
     by_name::NamedWatches,
     name::{Prefix, is_namespace},
+    notes::NoteLeases,
     service::{ACQUISITIONS, LeaseLockService},
     watch::watch,
 };
@@ -109,6 +110,7 @@ impl LeaseLockServiceBuilder {
         let client = clients[0].clone();
         let mut service = LeaseLockService {
             api: Api::new(clients, &namespace).into(),
+            notes: NoteLeases::new(prefix.clone(), Arc::clone(&self.clock)).into(),
             prefix,
             admission: Admission::new().into(),
             named_watches: NamedWatches::new(for_named_watches, Arc::clone(&self.clock)).into(),

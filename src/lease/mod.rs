@@ -19,6 +19,7 @@
 // | `by_name` | watches single Leases, if a Role permits no more |
 // | `admission`, `window` | decide when a call may begin, so that a busy API server gets no more load |
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
+// | `notes` | keeps the notes of replicas in Leases of their own |
 // | `mark` | marks the container, so that its Pod's status can prove a crash |
 
 #[cfg(feature = "cli")]
@@ -33,6 +34,7 @@ pub(crate) mod mark;
 #[cfg(test)]
 mod model;
 mod name;
+mod notes;
 pub(crate) mod read;
 mod service;
 mod slow;
@@ -49,5 +51,5 @@ pub(crate) use abandoned::{Abandoned, release_crashed};
 pub(crate) use api::{is_admission_error, is_terminating, server_time};
 pub use builder::{ConnectError, LeaseLockServiceBuilder};
 #[cfg(feature = "cli")]
-pub(crate) use name::{Prefix, is_namespace, lease_name, prefixed_lease_name};
+pub(crate) use name::{Prefix, is_namespace, lease_name, prefix_of, prefixed_lease_name};
 pub use service::LeaseLockService;

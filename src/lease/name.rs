@@ -51,6 +51,30 @@ pub(crate) fn prefixed_lease_name(prefix: Option<&Prefix>, stream: &StreamName) 
     }
 }
 
+/// No lock has a name with this part, because that has at most one dot.
+const NOTE: &str = "leasewarden.replica.";
+
+/// The name of the Lease with a replica's note.
+pub(super) fn note_lease_name(prefix: Option<&Prefix>, slot: u32) -> String {
+    match prefix {
+        Some(Prefix(prefix)) => format!("{prefix}.{NOTE}{slot}"),
+        None => format!("{NOTE}{slot}"),
+    }
+}
+
+/// The reverse of [`note_lease_name`].
+pub(super) fn note_slot(prefix: Option<&Prefix>, lease: &str) -> Option<u32> {
+    let slot = lease.rsplit_once(NOTE)?.1.parse().ok()?;
+    (note_lease_name(prefix, slot) == lease).then_some(slot)
+}
+
+/// The name prefix of a note's Lease or of a lock's. Empty if it has none.
+#[cfg(feature = "cli")]
+pub(crate) fn prefix_of(lease: &str) -> &str {
+    let start = lease.rsplit_once(NOTE).map_or(lease, |(start, _)| start);
+    start.split_once('.').map_or("", |(prefix, _)| prefix)
+}
+
 /// Whether the text can be the name of a namespace.
 pub(crate) fn is_namespace(text: &str) -> bool {
     is_dns_label(text, 63)

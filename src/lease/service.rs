@@ -13,7 +13,7 @@ use std::{
 
 use async_trait::async_trait;
 use tokio::{
-    sync::Semaphore,
+    sync::{Semaphore, watch},
     time::{Instant, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -26,6 +26,7 @@ use super::{
     known::{InstanceState, Known, Step},
     mark::{self, MarkHash},
     name::{Prefix, prefixed_lease_name},
+    notes::NoteLeases,
     slow::warn_if_slow,
     stream::StreamState,
     watch::Update,
@@ -35,8 +36,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, Operation,
-        StreamName, Ttl, random_below,
+        Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, NoteStore, Notes,
+        Operation, StoredNote, StreamName, Ttl, random_below,
     },
     mutex::lock,
     runtime::runtime,
@@ -89,6 +90,7 @@ pub struct LeaseLockService {
     /// True while this process has no permission to watch all Leases.
     pub(super) is_watch_forbidden: Arc<AtomicBool>,
     pub(super) named_watches: Arc<NamedWatches>,
+    pub(super) notes: Arc<NoteLeases>,
     /// The task that watches. It ends when the last clone is dropped. Its own clone has `None`, because otherwise it would keep itself
     /// alive.
     pub(super) watch: Option<Arc<AbortOnDropHandle<()>>>,
@@ -246,6 +248,39 @@ impl LockService for LeaseLockService {
 
     fn clock(&self) -> &dyn Clock {
         &*self.clock
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        Some(Notes(Arc::new(self.clone())))
+    }
+}
+
+#[async_trait]
+impl NoteStore for LeaseLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        self.notes.read(max_age).await
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        let (service, writer, text) = (self.clone(), writer.to_owned(), text.to_owned());
+        on_our_runtime(async move { service.notes.write(&service.api, slot, &writer, &text).await }).await
+    }
+
+    fn note_changes(&self) -> Option<watch::Receiver<()>> {
+        Some(self.notes.changes.subscribe())
+    }
+
+    /// Sends no request, because all standbys ask this at the moment of a hand-over.
+    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        let stream = self.stream(stream);
+        let known = stream.known();
+        !known.is_watched() || known.may_change(instance, false) <= self.clock.now()
+    }
+
+    async fn has_stream(&self, name: &StreamName) -> Result<bool, LockError> {
+        let stream = self.stream(name);
+        self.record(name).await?;
+        Ok(stream.known().lease.is_some())
     }
 }
 
@@ -436,13 +471,13 @@ impl LeaseLockService {
     /// Handles a change that the watch reports.
     pub(super) fn apply(&self, update: Update) {
         let find = |name: &str| lock(&self.streams).get(name).cloned();
+        let learn = |lease: Lease, is_new| match find(&lease.metadata.name) {
+            // If the Lease cannot be used, the next call that wants to lock it returns the error.
+            Some(stream) => drop(self.learn(&stream, lease, None)),
+            None => self.notes.learn(&lease, is_new),
+        };
         match update {
-            Update::Lease(lease) => {
-                if let Some(stream) = find(&lease.metadata.name) {
-                    // If the Lease cannot be used, the next call that wants to lock it returns the error.
-                    let _ = self.learn(&stream, *lease, None);
-                }
-            }
+            Update::Lease(lease) => learn(*lease, true),
             Update::Gone(name) => {
                 if let Some(stream) = find(&name) {
                     stream.mark_stale();
@@ -453,13 +488,15 @@ impl LeaseLockService {
                 let mut unlisted = lock(&self.streams).clone();
                 for lease in leases {
                     unlisted.remove(lease.metadata.name.as_str());
-                    self.apply(Update::Lease(Box::new(lease)));
+                    learn(lease, false);
                 }
+                self.notes.listed(Ok(()));
                 for stream in unlisted.values() {
                     stream.mark_stale();
                 }
             }
-            Update::Forbidden(_) => {
+            Update::Forbidden(message) => {
+                self.notes.listed(Err(message));
                 self.is_watch_forbidden.store(true, Relaxed);
                 // Wakes all standbys, because they must watch by name or poll from now on.
                 lock(&self.streams)

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     api,
-    wire::{LABEL_SELECTOR, Lease},
+    wire::{LOCK_AND_NOTE_SELECTOR, Lease},
 };
 use crate::{
     backoff::backoff,
@@ -109,7 +109,7 @@ async fn list_and_watch(
     tell: &(impl Fn(Update) + Sync),
 ) -> kube::Result<Infallible> {
     if version.is_none() {
-        let mut params = ListParams::default().labels(LABEL_SELECTOR);
+        let mut params = ListParams::default().labels(LOCK_AND_NOTE_SELECTOR);
         params.field_selector.clone_from(&field_selector);
         let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
         let list: ObjectList<Lease> = in_time(client.request(request)).await?;
@@ -120,7 +120,7 @@ async fn list_and_watch(
         field_selector,
         ..WatchParams::default()
     }
-    .labels(LABEL_SELECTOR)
+    .labels(LOCK_AND_NOTE_SELECTOR)
     .timeout(WATCH_SECONDS);
     loop {
         let request = leases

@@ -18,8 +18,22 @@ pub(crate) const LABELS: [(&str, &str); 2] = [
 ];
 
 /// [`LABELS`] as a label selector.
+#[cfg(feature = "cli")]
 pub(crate) const LABEL_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=stream-lock";
+
+/// Selects the notes of replicas. Their component differs, so that older versions do not take them for locks.
+#[cfg(feature = "cli")]
+pub(crate) const NOTE_SELECTOR: &str =
+    "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=replica";
+
+/// Selects both, so that one watch is enough.
+pub(crate) const LOCK_AND_NOTE_SELECTOR: &str =
+    "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component in (stream-lock,replica)";
+
+/// The annotation with a replica's note.
+pub(crate) const NOTE: &str = "leasewarden.dev/replica";
+const NOTE_COMPONENT: &str = "replica";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -142,6 +156,18 @@ impl Lease {
     pub(crate) fn label(&mut self) {
         let labels = &mut self.metadata.labels;
         [labels.managed_by, labels.component] = LABELS.map(|(_, value)| Some(value.to_owned()));
+    }
+
+    pub(super) fn label_as_note(&mut self) {
+        self.label();
+        self.metadata.labels.component = Some(NOTE_COMPONENT.to_owned());
+    }
+
+    /// The text of the note, if this is a note's Lease.
+    #[cfg(feature = "cli")]
+    pub(crate) fn note(&self) -> Option<&str> {
+        let text = self.metadata.annotations.others.get(NOTE).and_then(Value::as_str);
+        (self.metadata.labels.component.as_deref() == Some(NOTE_COMPONENT)).then(|| text.unwrap_or_default())
     }
 
     /// Whether the Lease has our labels.

@@ -10,7 +10,7 @@ use super::{
     time,
     wire::{Lease, Term},
 };
-use crate::lock::{FencingToken, Grant, LockError, Moment, StreamName, Ttl};
+use crate::lock::{FencingToken, Grant, LockError, Moment, StreamName, Ttl, pause_reason};
 
 /// A PUT that acquires, renews or releases.
 #[derive(Debug, Clone)]
@@ -106,7 +106,9 @@ fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant) -> Write {
     // Somebody may have raised the stored token by hand, after a restore from a backup. Keep it, so that the next one is higher.
     let stored = body.token().ok().flatten();
     let annotations = &mut body.metadata.annotations;
-    annotations.ttl_ms = Some(own.ttl.as_millis().to_string());
+    // Standbys remember this TTL. If somebody deleted the Lease of a pause, they would wait for decades.
+    let is_pause = pause_reason(own.id.as_str()).is_some();
+    annotations.ttl_ms = (!is_pause).then(|| own.ttl.as_millis().to_string());
     if let Some(token) = grant.token.max(stored) {
         annotations.fencing_token = Some(token.to_string());
     }

@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     fmt,
     sync::{Arc, Mutex, MutexGuard},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::{
     clock::{Clock, Moment, SystemClock},
     error::{LockError, NotHeld},
-    service::{Grant, LockService, LockState},
+    service::{Grant, LockService, LockState, NOTE_LIFE, NoteStore, Notes, StoredNote},
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
 use crate::mutex::lock;
@@ -59,6 +59,8 @@ struct Locks {
     token: i64,
     processes: u64,
     failing: bool,
+    /// The writer, the time and the text of each slot.
+    notes: HashMap<u32, (String, Moment, Arc<str>)>,
 }
 
 struct Record {
@@ -276,6 +278,36 @@ impl LockService for InMemoryLockService {
 
     fn clock(&self) -> &dyn Clock {
         &*self.store.clock
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        Some(Notes(Arc::new(self.clone())))
+    }
+}
+
+#[async_trait]
+impl NoteStore for InMemoryLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        let (locks, now) = (self.store.locks(), self.store.clock.now());
+        locks.check()?;
+        let notes = locks.notes.iter().map(|(&slot, (_, written, text))| StoredNote {
+            slot,
+            age: now.since(*written),
+            text: Arc::clone(text),
+        });
+        Ok(notes.filter(|note| note.age <= max_age).collect())
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        let (mut locks, now) = (self.store.locks(), self.store.clock.now());
+        locks.check()?;
+        let last = locks.notes.get(&slot);
+        let may_write =
+            last.is_none_or(|(last, written, _)| last == writer || now.since(*written) >= NOTE_LIFE);
+        if may_write {
+            locks.notes.insert(slot, (writer.to_owned(), now, text.into()));
+        }
+        Ok(may_write)
     }
 }
 

@@ -14,6 +14,7 @@ mod error;
 pub mod flamingock;
 mod memory;
 mod noop;
+mod pause;
 mod service;
 mod types;
 
@@ -23,6 +24,7 @@ pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
-pub(crate) use service::GRACE_PERIOD;
-pub use service::{Grant, LockService, LockState, Operation};
+pub(crate) use pause::{pause_holder, pause_reason};
+pub(crate) use service::{GRACE_PERIOD, NOTE_LIFE, NoteStore, StoredNote};
+pub use service::{Grant, LockService, LockState, Notes, Operation};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};

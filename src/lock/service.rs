@@ -1,11 +1,13 @@
 //! The [`LockService`] trait and its answers.
 
 use std::{
+    fmt,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use async_trait::async_trait;
+use tokio::sync::watch;
 
 use super::{
     clock::{Clock, Moment, SystemClock},
@@ -145,6 +147,13 @@ pub trait LockService: Send + Sync {
     fn clock(&self) -> &dyn Clock {
         &SystemClock
     }
+
+    /// Where replicas leave notes for each other. [Spreading, transfers and
+    /// pauses](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) need that. If your service wraps another one, pass the
+    /// call on. The default is `None`, and leader election works without notes.
+    fn notes(&self) -> Option<Notes> {
+        None
+    }
 }
 
 /// Permission to act as the holder of a lock, until [`valid_until`](Self::valid_until).
@@ -266,6 +275,10 @@ impl<S: LockService + ?Sized> LockService for Arc<S> {
     fn clock(&self) -> &dyn Clock {
         (**self).clock()
     }
+
+    fn notes(&self) -> Option<Notes> {
+        (**self).notes()
+    }
 }
 
 /// A method of [`LockService`] that changes a lock.
@@ -288,5 +301,57 @@ impl Operation {
             Self::Renew => "renew",
             Self::Release => "release",
         }
+    }
+}
+
+/// A note counts for this long after it was written. Then anybody may take its slot.
+pub(crate) const NOTE_LIFE: Duration = Duration::from_secs(15);
+
+/// Where replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
+///
+/// Only the lock services of this crate can create one.
+#[derive(Clone)]
+pub struct Notes(pub(crate) Arc<dyn NoteStore>);
+
+impl fmt::Debug for Notes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Notes").finish_non_exhaustive()
+    }
+}
+
+/// The content of a slot.
+#[derive(Debug, Clone)]
+pub(crate) struct StoredNote {
+    pub(crate) slot: u32,
+    /// By the store's clock.
+    pub(crate) age: Duration,
+    pub(crate) text: Arc<str>,
+}
+
+/// A lock service that has numbered slots for the notes of replicas. Each call returns after a limited time.
+///
+/// A replica takes a slot that is not in use. Slots are never deleted, because workers on Kubernetes have no permission for that.
+#[async_trait]
+pub(crate) trait NoteStore: LockService {
+    /// The notes that are no older than `max_age`. This changes nothing in the store.
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError>;
+
+    /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError>;
+
+    /// Notifies of changed notes, if the store can do that.
+    fn note_changes(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
+
+    /// Whether it is worth it for `instance` to ask for the lock. It is if the store fails, so that the caller learns why.
+    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        let _ = instance;
+        !matches!(self.lock_state(stream).await, Ok(Some(_)))
+    }
+
+    /// Whether the store has a trace of the stream's lock.
+    async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
+        Ok(self.record(stream).await?.is_some())
     }
 }

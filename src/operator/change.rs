@@ -8,7 +8,12 @@ use kube::{
     runtime::events::{Event, EventType},
 };
 
-use super::{context::Operator, exits::Exit, observed::shorten, status::held_reason};
+use super::{
+    context::Operator,
+    exits::Exit,
+    observed::shorten,
+    status::{PAUSED, held_reason},
+};
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
     streams::text::printable,
@@ -90,7 +95,10 @@ impl Change {
         }
         let (type_, reason, text) = if let Some(leader) = &after.holder_identity {
             let (reason, text) = match &before.holder_identity {
-                Some(last) if last != leader => ("LeaderChanged", format!("{leader} took over from {last}.")),
+                _ if held_reason(after) == PAUSED => ("StreamPaused", format!("The stream is {leader}.")),
+                Some(last) if last != leader && held_reason(before) != PAUSED => {
+                    ("LeaderChanged", format!("{leader} took over from {last}."))
+                }
                 _ => ("LeaderElected", format!("{leader} leads.")),
             };
             (EventType::Normal, reason, text + &missed(before, after))
@@ -98,6 +106,11 @@ impl Change {
             let last = after.history.first();
             let last = last.map_or("The last leader", |last| &last.holder_identity);
             match held_reason(after) {
+                "LeaseReleased" if held_reason(before) == PAUSED => (
+                    EventType::Normal,
+                    "LeaderReleased",
+                    "The pause has ended.".to_owned(),
+                ),
                 "LeaseReleased" => (
                     EventType::Normal,
                     "LeaderReleased",

@@ -13,9 +13,14 @@ use super::{
     names::is_discovered,
     requests::Requests,
     scope::Scope,
-    status::{TTL_TOO_LONG, held_reason},
+    status::{PAUSED, TTL_TOO_LONG, held_reason, lease_name_of},
 };
-use crate::crd::{ChangeStreamLeader, READY};
+use crate::{
+    crd::{ChangeStreamLeader, READY},
+    mutex::lock,
+    pages::STANDBYS_HELP,
+    streams::Standbys,
+};
 
 /// The commit that the program was built from.
 const REVISION: &str = match option_env!("LEASEWARDEN_REVISION") {
@@ -102,6 +107,26 @@ impl Collector for Streams {
             "1 if a crashed holder would block the stream for more than a day",
             of_each(&|object| is_blocked(object).then_some(1)),
         )?;
+        let is_paused = |object: &ChangeStreamLeader| object.status.as_ref().map(held_reason) == Some(PAUSED);
+        gauge(
+            "stream_paused",
+            "1 if the stream is paused",
+            of_each(&|object| is_paused(object).then_some(1)),
+        )?;
+        let notes: Vec<_> = scopes
+            .iter()
+            .flat_map(|scope| lock(&scope.notes).clone().into_values())
+            .collect();
+        let standbys = Standbys::of_leases(&notes, self.requests.now());
+        let count = |object: &ChangeStreamLeader| {
+            let names = standbys.of(
+                &object.namespace()?,
+                &lease_name_of(object),
+                &object.spec.stream_name,
+            )?;
+            names.len().try_into().ok()
+        };
+        gauge("stream_standbys", STANDBYS_HELP, of_each(&count))?;
         let holders = objects.iter().filter_map(|object| {
             let holder = object.status.as_ref()?.holder_identity.clone()?;
             Some(([labels(object), vec![("holder", holder)]].concat(), 1))

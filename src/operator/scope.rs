@@ -29,7 +29,7 @@ use super::{
     status::lease_name_of,
     watch::watch,
 };
-use crate::{crd::ChangeStreamLeader, lease::wire::LABEL_SELECTOR, mutex::lock};
+use crate::{crd::ChangeStreamLeader, lease::wire::LOCK_AND_NOTE_SELECTOR, mutex::lock};
 
 /// The Leases and objects of one namespace, or of all.
 pub(crate) struct Scope {
@@ -38,6 +38,8 @@ pub(crate) struct Scope {
     pub(crate) namespace: Option<String>,
     pub(crate) leases: Store<ObservedLease>,
     pub(crate) objects: Store<ChangeStreamLeader>,
+    /// The notes of replicas, by the namespace and the name of their Lease.
+    pub(crate) notes: Mutex<HashMap<ObjectRef<ObservedLease>, ObservedLease>>,
     /// Why crash takeover does not work in a namespace, as the statuses show it.
     pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
     /// The names of `objects`, by the namespace and the name of their Lease.
@@ -62,6 +64,7 @@ impl Scope {
             namespace,
             leases,
             objects,
+            notes: Mutex::default(),
             refusals: Mutex::default(),
             by_lease: Mutex::default(),
             queues: Mutex::default(),
@@ -176,12 +179,15 @@ impl Scope {
     }
 
     async fn watch_leases(&self, mut store: Writer<ObservedLease>) {
-        let config = Config::default().labels(LABEL_SELECTOR);
+        let config = Config::default().labels(LOCK_AND_NOTE_SELECTOR);
         watch(
             self.watched(),
             config,
             &self.leases,
             |mut event: Event<ObservedLease>| {
+                if self.is_note(&event) {
+                    return;
+                }
                 let mut is_news = true;
                 if let Event::Apply(lease) = &mut event
                     && let Some(earlier) = self.leases.get(&ObjectRef::from_obj(lease))
@@ -211,6 +217,23 @@ impl Scope {
             },
         )
         .await;
+    }
+
+    /// Keeps notes apart from the locks.
+    fn is_note(&self, event: &Event<ObservedLease>) -> bool {
+        let mut notes = lock(&self.notes);
+        match event {
+            Event::Apply(lease) | Event::InitApply(lease) if lease.note.is_some() => {
+                notes.insert(ObjectRef::from_obj(lease), lease.clone());
+                true
+            }
+            Event::Delete(lease) => notes.remove(&ObjectRef::from_obj(lease)).is_some(),
+            Event::Init => {
+                notes.clear();
+                false
+            }
+            _ => false,
+        }
     }
 
     async fn watch_objects(&self, mut store: Writer<ChangeStreamLeader>) {

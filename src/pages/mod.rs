@@ -1,6 +1,7 @@
 //! Serves pages over HTTP, such as probes and metrics.
 
 mod auth;
+mod standbys;
 mod tls;
 
 use std::{
@@ -21,6 +22,7 @@ use tokio::net::TcpListener;
 
 #[cfg(unix)]
 pub(crate) use auth::bearer_token;
+pub(crate) use standbys::{STANDBYS_HELP, StandbysMetric};
 
 /// How long a client may take for the head of a request.
 const HEAD_LIMIT: Duration = Duration::from_secs(10);

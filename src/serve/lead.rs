@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use axum::{
     body::Body,
     extract::State,
-    http::header::CONTENT_TYPE,
+    http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
 use futures_util::stream::unfold;
@@ -44,7 +44,7 @@ pub(super) enum Line {
     Waiting,
     /// You lead. Later lines extend the time.
     Leading(Term),
-    /// You still lead, but the server is shutting down. Finish your work, and close the connection.
+    /// You still lead, but the server is shutting down, or the stream is being moved or paused. Finish your work, and close the connection.
     Stopping(Term),
     /// You do not lead, or no longer lead. This is the last line.
     Ended(Problem),
@@ -127,6 +127,12 @@ impl App {
         };
         let lock = (stream.clone(), leadership.instance().to_owned());
         self.led().insert(lock.clone());
+        let mut overdue = Box::pin(async {
+            leadership.stop().cancelled().await;
+            sleep(ttl.as_duration()).await;
+        });
+        // A remote caller may still work when its connection has closed. So may one that does not read its lines.
+        let mut may_work = !self.is_local;
         let promised = loop {
             let seen = leadership.renewed(None).await;
             let grant = Grant {
@@ -134,7 +140,10 @@ impl App {
                 valid_until: SystemClock.now() + leadership.remaining(),
             };
             self.held.insert(stream, leadership.instance(), grant);
-            let (term, stopping) = (Term { asked, grant }, self.stop.is_cancelled());
+            let (term, stopping) = (
+                Term { asked, grant },
+                self.stop.is_cancelled() || leadership.is_moving(),
+            );
             tell.send_replace(if stopping {
                 Line::Stopping(term)
             } else {
@@ -146,16 +155,22 @@ impl App {
                     tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break grant.valid_until;
                 }
+                () = &mut overdue => {
+                    let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
+                    tell.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
+                    may_work = true;
+                    break grant.valid_until;
+                }
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
                 () = self.stop.cancelled(), if !stopping => {}
+                () = leadership.stop().cancelled(), if !stopping => {}
                 () = sleep(pause) => {}
             }
         };
-        drop(tell);
+        drop((tell, overdue));
         self.held.remove(stream, leadership.instance());
-        if !self.is_local {
-            // The caller may still work, and only the network is broken.
+        if may_work {
             SystemClock.sleep_until(promised).await;
         }
         leadership.release().await;

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     FencingToken, LockService,
-    lock::{Clock, Moment, SystemClock},
+    lock::{Clock, Moment, SystemClock, pause_reason},
     mutex::lock,
 };
 
@@ -53,6 +53,7 @@ pub(super) async fn leader(
     }
     let why = match timeout(TIMEOUT, app.locks.lock_state(&stream)).await {
         Ok(Ok(state)) => {
+            let state = state.filter(|state| pause_reason(&state.holder).is_none());
             let leader = Leader {
                 token: state.as_ref().and_then(|state| state.token),
                 holder: state.map(|state| state.holder),

@@ -40,7 +40,7 @@ use self::{expiring::Expiring, guard::Guard, held::Held, leader::Leader, openapi
 pub(crate) use self::{label::Pod, listen::Listen};
 use crate::{
     LeaderElector, LockService, StreamName,
-    pages::{metrics, probes},
+    pages::{StandbysMetric, metrics, probes},
 };
 
 /// How many callers may lead or wait at the same time.
@@ -59,6 +59,7 @@ pub(crate) struct Options {
     pub(crate) token_file: Option<PathBuf>,
     /// The Pod to label while it leads.
     pub(crate) pod: Option<Pod>,
+    pub(crate) spread: bool,
 }
 
 /// The state that all requests share.
@@ -80,7 +81,7 @@ struct App {
 impl App {
     fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
         Self {
-            elector: LeaderElector::new(locks.clone()),
+            elector: LeaderElector::new(locks.clone()).obeying_claims(),
             locks,
             held: Held::default(),
             led: Mutex::default(),
@@ -107,6 +108,9 @@ pub(crate) async fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<(), Box<dyn Error>> {
     let app = Arc::new(App::new(locks, options.listen.is_local()));
+    if options.spread {
+        app.elector.spread(false);
+    }
     let (control, ended) = (Control::new(), CancellationToken::new());
     let guard = Guard::new(options.token_file)?;
     let serving = options.listen.serve(pages(&app, guard), control.clone()).await?;
@@ -115,6 +119,7 @@ pub(crate) async fn serve(
         .map(|pod| tokio::spawn(pod.label(app.held.clone(), ended.clone())));
 
     stop.await;
+    app.elector.leave(END_LIMIT).await;
     app.stop.cancel();
     app.leads.close();
     let released = async {
@@ -143,6 +148,7 @@ fn pages(app: &Arc<App>, guard: Guard) -> Router {
     let mut registry = Registry::with_prefix("leasewarden");
     guard.register(&mut registry);
     registry.register_collector(Box::new(app.held.clone()));
+    registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
     let stop = app.stop.clone();
     let state = move || {
         if stop.is_cancelled() {

@@ -48,6 +48,8 @@ pub(super) enum Code {
     Busy,
     /// The server is shutting down, and grants no new locks.
     Stopping,
+    /// The stream is being moved or paused, and you did not finish in time. Ask to lead again.
+    Moved,
 }
 
 impl Problem {

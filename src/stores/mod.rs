@@ -43,3 +43,7 @@ fn time(millis: i64) -> Option<SystemTime> {
 fn micros(moment: Moment) -> i64 {
     i64::try_from(moment.since_origin().as_micros()).unwrap_or(i64::MAX)
 }
+
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}

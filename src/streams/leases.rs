@@ -21,12 +21,16 @@ use super::{
     observed::ObservedLease,
     requests::Requests,
     row::{LeaseDetails, Row, Selection, blank_object},
+    standbys::Standbys,
     status::lease_name_of,
 };
 use crate::{
     LockError, StreamName,
     crd::ChangeStreamLeader,
-    lease::{ConnectError, Prefix, is_namespace, prefixed_lease_name, wire::LABEL_SELECTOR},
+    lease::{
+        ConnectError, Prefix, is_namespace, prefixed_lease_name,
+        wire::{LABEL_SELECTOR, NOTE_SELECTOR},
+    },
     lock::chain,
 };
 
@@ -197,6 +201,15 @@ impl Leases {
             }
             error => format!("earlier leaders are not shown: {}", explain(error)),
         })
+    }
+
+    pub(super) async fn standbys(&self, rows: &[Row]) -> Option<Standbys> {
+        let everywhere = rows.iter().any(|row| row.namespace() != Some(&self.namespace));
+        let (params, mut notes) = (ListParams::default().labels(NOTE_SELECTOR), Vec::new());
+        for_each(self.api(everywhere), params, |note| notes.push(note))
+            .await
+            .ok()?;
+        Some(Standbys::of_leases(&notes, self.now()))
     }
 
     /// The Pods of the leaders. One is missing if that leader runs elsewhere, or if this user has no permission to read Pods.

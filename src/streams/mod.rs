@@ -5,6 +5,7 @@
 //! | `source` | [`Streams`]: gets, lists and watches the streams of any store |
 //! | `row` | [`Row`]: a stream and its leader |
 //! | `release` | releases the lock of a leader that is gone |
+//! | `standbys` | reads the standbys from the notes of replicas |
 //! | `records` | reads Redis, MongoDB or a file |
 //! | `leases`, `lease_watch` | read Kubernetes |
 //! | `observed` | reads from a Lease who leads, or led last |
@@ -22,6 +23,7 @@ mod release;
 pub(crate) mod requests;
 mod row;
 mod source;
+mod standbys;
 pub(crate) mod status;
 pub(crate) mod text;
 
@@ -29,3 +31,4 @@ pub(crate) use leases::{Leases, Nodes, explain};
 pub(crate) use release::Release;
 pub(crate) use row::{Row, Selection};
 pub(crate) use source::Streams;
+pub(crate) use standbys::Standbys;

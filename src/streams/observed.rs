@@ -19,7 +19,7 @@ use super::text::printable;
 use crate::{
     crd::{Ended, PastLeader},
     lease::{mark::MarkHash, wire},
-    lock::{FencingToken, LockError},
+    lock::{FencingToken, LockError, pause_reason},
 };
 
 /// A Lease with this label gets no `ChangeStreamLeader`. It does not lock a user's stream, but belongs to this program.
@@ -77,6 +77,8 @@ pub(crate) struct ObservedLease {
     pub(crate) is_kept: bool,
     /// The leadership before the present one, if the operator saw how it ended.
     pub(crate) previous: Option<PastLeader>,
+    /// The text of a replica's note. Such a Lease is no lock.
+    pub(crate) note: Option<Box<str>>,
 }
 
 impl TryFrom<wire::Lease> for ObservedLease {
@@ -92,7 +94,7 @@ impl TryFrom<wire::Lease> for ObservedLease {
             .and_then(|at| at.checked_add(lease.contender_ttl()))
             .and_then(timestamp);
         let is_held = lease.holder_who_may_act().is_some();
-        let blocks = is_held && lease.contender_ttl() > LONGEST_TTL;
+        let blocks = is_held && lease.contender_ttl() > LONGEST_TTL && pause_reason(lease.holder()).is_none();
         Ok(Self {
             version: lease.version(),
             leadership: leadership(&lease),
@@ -117,6 +119,7 @@ impl TryFrom<wire::Lease> for ObservedLease {
             is_hidden: has(&lease.metadata.labels.others, HIDDEN),
             is_kept: has(&lease.metadata.annotations.others, KEEP),
             previous: None,
+            note: lease.note().map(Into::into),
             named_stream: lease.metadata.annotations.stream,
             metadata: ObjectMeta {
                 name: Some(lease.metadata.name),
@@ -158,6 +161,8 @@ impl ObservedLease {
     pub(crate) fn end(&self, now: Timestamp) -> Option<(Ended, Option<Timestamp>)> {
         match self.holding {
             Holding::Held if !self.has_expired(now) => None,
+            // Nothing has gone wrong if a pause ends by itself.
+            Holding::Held if self.is_pause() => Some((Ended::Released, self.expiry)),
             Holding::Held => Some((Ended::Expired, self.expiry)),
             Holding::Wiped => Some((Ended::Wiped, self.written)),
             Holding::Free => Some((Ended::Released, self.written)),
@@ -167,6 +172,13 @@ impl ObservedLease {
     /// Why the last leader's container ended, if the operator released the lock for it.
     pub(crate) fn crash_reason(&self) -> Option<&String> {
         self.leadership.as_ref()?.crash_reason.as_ref()
+    }
+
+    /// Whether the last holder is a pause, even if that has ended.
+    pub(crate) fn is_pause(&self) -> bool {
+        self.leadership
+            .as_ref()
+            .is_some_and(|last| pause_reason(&last.holder_identity).is_some())
     }
 
     /// Whether the lock was not renewed in time.

@@ -16,6 +16,7 @@ use crate::{
         ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader,
         StatusPolicy,
     },
+    lock::pause_reason,
 };
 
 /// Which streams to read. The default is all of the store, or of the namespace.
@@ -32,7 +33,10 @@ pub(crate) struct Selection {
 #[derive(Clone)]
 pub(crate) struct Row {
     pub(crate) stream: String,
+    /// The holder of the lock, which may be a [`pause`](Self::pause).
     pub(crate) leader: Option<Leader>,
+    /// Their names. `None` if no replica of the stream spreads, and until [`Streams::standbys`](super::Streams::standbys) was called.
+    pub(crate) standbys: Option<Vec<String>>,
     /// `None` outside Kubernetes.
     pub(crate) details: Option<Box<LeaseDetails>>,
 }
@@ -70,6 +74,7 @@ impl Row {
         Self {
             stream: stream.to_owned(),
             leader,
+            standbys: None,
             details: None,
         }
     }
@@ -78,18 +83,29 @@ impl Row {
         Self {
             stream: details.object.spec.stream_name.clone(),
             leader: details.leader(),
+            standbys: None,
             details: Some(Box::new(details)),
         }
     }
 
-    /// The instance that leads.
+    /// The instance that leads, or the pause.
     pub(crate) fn holder(&self) -> Option<&str> {
         Some(&self.leader.as_ref()?.holder)
     }
 
+    /// The instance that leads. `None` during a pause.
+    pub(crate) fn working_holder(&self) -> Option<&str> {
+        self.holder().filter(|_| self.pause().is_none())
+    }
+
+    /// Why the stream is paused, and by whom.
+    pub(crate) fn pause(&self) -> Option<&str> {
+        pause_reason(self.holder()?)
+    }
+
     /// The Pod or host of the leader. An instance's id is that name, an underscore and a random part. client-go uses the same format.
     pub(crate) fn pod(&self) -> Option<&str> {
-        self.holder()?.split('_').next()
+        self.working_holder()?.split('_').next()
     }
 
     pub(crate) fn token(&self) -> Option<i64> {
@@ -134,6 +150,9 @@ impl Row {
 
     /// Says in a sentence who leads, or why nobody does.
     pub(crate) fn summary(&self) -> String {
+        if let Some(reason) = self.pause() {
+            return format!("The stream is paused: {reason}.");
+        }
         match (
             self.holder(),
             self.status().and_then(|status| status.condition(HELD)),
@@ -146,6 +165,19 @@ impl Row {
 
     /// A `ChangeStreamLeader` for a Lease, or else a flat object. Scripts rely on both shapes.
     pub(crate) fn document(&self) -> serde_json::Result<Value> {
+        let mut document = self.lock_document()?;
+        if let Some(standbys) = &self.standbys {
+            let place = if self.details.is_some() {
+                &mut document["status"]
+            } else {
+                &mut document
+            };
+            place["standbys"] = json!(standbys);
+        }
+        Ok(document)
+    }
+
+    fn lock_document(&self) -> serde_json::Result<Value> {
         if let Some(details) = &self.details {
             let mut object = details.object.clone();
             object.metadata.managed_fields = serde_json::from_str(&details.managed_fields)?;

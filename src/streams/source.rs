@@ -9,6 +9,7 @@ use super::{
     leases::Leases,
     records,
     row::{Row, Selection},
+    standbys::Standbys,
 };
 use crate::{LockError, StreamName, stores::Admin};
 
@@ -66,6 +67,24 @@ impl Streams {
         match self {
             Self::Leases(leases) => lease_watch::watch(leases, selection, listed, report).await,
             Self::Records(store) => records::watch(&**store, selection, listed, report).await,
+        }
+    }
+
+    /// Adds the standbys. They stay unknown if the notes of the replicas cannot be read.
+    pub(crate) async fn standbys(&self, rows: &mut [Row]) {
+        let standbys = match self {
+            _ if rows.is_empty() => None,
+            Self::Leases(leases) => leases.standbys(rows).await,
+            Self::Records(store) => Standbys::of_store(&**store).await,
+        };
+        let standbys = standbys.unwrap_or_default();
+        for row in rows {
+            let lease = row
+                .details
+                .as_ref()
+                .map(|details| details.lease_name())
+                .unwrap_or_default();
+            row.standbys = standbys.of(row.namespace().unwrap_or_default(), &lease, &row.stream);
         }
     }
 

@@ -31,6 +31,8 @@ const CLOCK_SKEW: Duration = Duration::from_secs(5);
 const LONG_TTL: Duration = Duration::from_secs(300);
 /// The reason of `Ready` if a crashed holder would block the stream for more than a day.
 pub(crate) const TTL_TOO_LONG: &str = "TTLTooLong";
+/// The reason of `Held` during a pause.
+pub(crate) const PAUSED: &str = "Paused";
 
 /// Why a status is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -338,6 +340,14 @@ fn ready(lease: &ObservedLease, lease_name: &str, now: Timestamp) -> ConditionTe
 fn held(lease: &ObservedLease, now: Timestamp) -> ConditionText {
     let expired = lease.has_expired(now);
     match lease.holding {
+        Holding::Held if !expired && lease.is_pause() => ConditionText::new(
+            "True",
+            PAUSED,
+            "The stream is paused, so nobody leads. The holder says why. `leasewarden resume` ends the pause.",
+        ),
+        Holding::Held if lease.is_pause() => {
+            ConditionText::new("False", "LeaseReleased", "Nobody leads. The pause has ended.")
+        }
         Holding::Held if !expired && lease.ttl > Some(LONG_TTL) => ConditionText::new(
             "True",
             "LeaseHeld",

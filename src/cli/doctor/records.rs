@@ -3,6 +3,7 @@
 use super::timing::{clock_difference, latency, long_hold};
 use crate::{
     LockError, StreamName, Ttl,
+    lock::pause_reason,
     stores::{
         Admin,
         Finding::{self, Fix, Hint},
@@ -35,7 +36,10 @@ pub(super) async fn check(store: &dyn Admin, only: Option<&StreamName>, ttl: Ttl
     match store.records().await {
         Ok(records) => findings.extend(records.iter().filter_map(|(stream, record)| {
             let left = record.expires_at?.duration_since(now).ok()?;
-            let is_blocked = !record.expired && left > LONGEST_TTL && only.is_none_or(|only| only == stream);
+            let is_blocked = !record.expired
+                && left > LONGEST_TTL
+                && pause_reason(&record.holder).is_none()
+                && only.is_none_or(|only| only == stream);
             let remedy = "free it with `leasewarden release --force`";
             is_blocked.then(|| long_hold(&record.holder, &format!("the lock of {stream}"), left, remedy))
         })),

@@ -8,7 +8,7 @@ use prometheus_client::{
 use crate::{
     StreamName,
     election::ElectionEvent,
-    pages::{self, Address},
+    pages::{self, Address, StandbysMetric},
 };
 
 /// Counts the events of the stream since the start.
@@ -50,9 +50,16 @@ impl Metrics {
     ///
     /// # Errors
     /// The address cannot be used.
-    pub(super) async fn serve(self, address: &Address, stream: &StreamName) -> Result<(), String> {
+    pub(super) async fn serve(
+        self,
+        address: &Address,
+        stream: &StreamName,
+        standbys: StandbysMetric,
+    ) -> Result<(), String> {
         let labels = [("stream".into(), stream.to_string().into())];
-        let mut registry = Registry::with_prefix_and_labels("leasewarden", labels.into_iter());
+        let mut all = Registry::with_prefix("leasewarden");
+        all.register_collector(Box::new(standbys));
+        let registry = all.sub_registry_with_labels(labels.into_iter());
         registry.register(
             "stream_leader",
             "1 if this instance leads the stream",
@@ -66,7 +73,7 @@ impl Metrics {
         let help = "Requests for the lock that had no usable answer";
         registry.register("lock_request_errors", help, self.errors);
         // Standbys are ready too. Otherwise, a rolling update would never finish.
-        let pages = pages::metrics(registry).merge(pages::probes(|| Ok("ready")));
+        let pages = pages::metrics(all).merge(pages::probes(|| Ok("ready")));
         let listener = address
             .listen("metrics and probes", "--metrics-bind-address")
             .await?;

@@ -26,7 +26,10 @@ use std::{
 
 use nix::{
     fcntl::{FcntlArg, FdFlag, fcntl},
-    sys::memfd::{MFdFlags, memfd_create},
+    sys::{
+        memfd::{MFdFlags, memfd_create},
+        signal::{Signal, kill},
+    },
     unistd::{Pid, getsid},
 };
 use tokio::{
@@ -55,7 +58,7 @@ use crate::{
     backoff::backoff,
     emit::{emit, flush},
     lock::{Clock, Moment, SystemClock, chain},
-    pages::Address,
+    pages::{Address, StandbysMetric},
 };
 
 /// With `--restart`, the bounds of the backoff before the next try. It starts over if the command has run for longer than `PAUSE_MAX`.
@@ -83,6 +86,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 ///
 ///   - If you send SIGTERM to this process, the command gets it too. The lock stays
 ///     held until all its processes have ended. Other signals are passed on as well.
+///   - The same happens if the stream is transferred or paused. This process then
+///     exits with 76. With --restart, it stands by again.
 ///   - If the lock cannot be renewed in time, all its processes get SIGTERM. Those
 ///     that still run after the grace period are killed.
 ///   - If the command ends and leaves processes behind, they are stopped too.
@@ -103,7 +108,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 ///   69        the API server or other store does not respond, or refuses access
 ///   71        another failure, for example a process could not be started
 ///   75        the lock was not available in time. Use -E to change this code
-///   76        leadership was lost
+///   76        leadership was lost, or the stream was transferred or paused
 ///   126, 127  the command cannot be run, or was not found
 ///   128+n     signal n ended the command, or ended the wait for the lock
 ///   others    the exit code of the command
@@ -152,6 +157,11 @@ pub(super) struct Args {
     #[arg(long)]
     restart: bool,
 
+    /// Spread streams over the machines or Pods that have this option, so that each leads about as many. All `leasewarden run` with the
+    /// same POD_NAME or host name count together. Needs --restart.
+    #[arg(long, env = "LEASEWARDEN_SPREAD")]
+    spread: bool,
+
     /// Keep the lock for at least this long, even if the command ends earlier. Then a machine whose clock is a little late does not
     /// run the same cron job again.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s")]
@@ -192,6 +202,12 @@ fn start(args: Args) -> Result<u8, Box<dyn Error>> {
         ));
         return Ok(USAGE);
     }
+    if args.spread && !args.restart {
+        note(
+            "--spread (LEASEWARDEN_SPREAD) needs --restart, because it stops the command whenever the stream moves",
+        );
+        return Ok(USAGE);
+    }
     let signals = Signals::listen()?;
     if let Err(error) = args.log.start() {
         note(error);
@@ -223,7 +239,11 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
         .ttl(args.ttl)
         .grace_period(grace_period)
         .crash_takeover(args.crash_takeover)
-        .min_hold(args.min_hold);
+        .min_hold(args.min_hold)
+        .obeying_claims();
+    if args.spread {
+        elector.spread(true);
+    }
     if args.crash_takeover && !args.min_hold.is_zero() {
         emit(|| {
             tracing::warn!(
@@ -240,7 +260,9 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
         }
     });
     if let Some(address) = &args.metrics_bind_address {
-        metrics.serve(address, &args.stream).await?;
+        metrics
+            .serve(address, &args.stream, StandbysMetric(elector.replica.clone()))
+            .await?;
     }
     let mut wait = args.wait;
     if args.no_wait {
@@ -257,14 +279,27 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
         retries_refusals: args.restart,
         conflict_exit_code: args.conflict_exit_code,
     };
+    let code = take_turns(&args, grace_period, &standby, &mut signals).await;
+    standby.elector.leave(EXIT_TIMEOUT).await;
+    code
+}
+
+/// Runs the command whenever this process leads, or only once without `--restart`.
+async fn take_turns(
+    args: &Args,
+    grace_period: Duration,
+    standby: &Standby,
+    signals: &mut Signals,
+) -> Result<u8, Box<dyn Error>> {
     let mut restarts = 0;
     loop {
-        let leadership = match standby.lead(&mut signals).await {
+        let leadership = match standby.lead(signals).await {
             Ok(leadership) => leadership,
             Err(code) => return Ok(code),
         };
         let begun = Instant::now();
-        let (code, mut stop) = run_command(&args, grace_period, &leadership, &mut signals).await?;
+        let (code, mut stop) = run_command(args, grace_period, &leadership, signals).await?;
+        let has_moved = leadership.is_moving() && !stop;
         // Without a reply, the lock expires by itself.
         let patience = if code == LOST {
             EXIT_TIMEOUT
@@ -280,7 +315,10 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
             } => {}
         }
         if !args.restart || stop {
-            return Ok(code);
+            return Ok(if has_moved { LOST } else { code });
+        }
+        if has_moved {
+            continue;
         }
         restarts = if begun.elapsed() > PAUSE_MAX {
             1
@@ -344,7 +382,7 @@ async fn run_command(
         .and_then(|id| i32::try_from(id).ok())
         .map(Pid::from_raw);
     let _reaper = pid.map(|pid| AbortOnDropHandle::new(tokio::spawn(processes::reap_adopted(pid))));
-    let mut stop = false;
+    let (mut stop, mut is_moving) = (false, false);
     let status = loop {
         select! {
             status = supervisor.wait() => break status?,
@@ -359,9 +397,18 @@ async fn run_command(
                 terminal::reclaim();
                 return Ok((LOST, stop));
             }
-            signal = signals.next() => {
-                stop |= signal.requests_stop();
+            () = leadership.stop().cancelled(), if !is_moving && !stop => {
+                is_moving = true;
                 if let Some(pid) = pid {
+                    // It may just have ended.
+                    let _ = kill(pid, Signal::SIGTERM);
+                }
+            }
+            signal = signals.next() => {
+                // Many programs take a second SIGTERM as an order to drop their work.
+                let is_repeated = is_moving && !stop && signal.is_one_of(&[Signal::SIGTERM]);
+                stop |= signal.requests_stop();
+                if let Some(pid) = pid.filter(|_| !is_repeated) {
                     pass_on(signal, pid);
                 }
             }

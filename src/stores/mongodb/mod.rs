@@ -8,6 +8,7 @@
 mod admin;
 mod connection;
 mod error;
+mod notes;
 mod record;
 mod service;
 mod url;

@@ -4,7 +4,7 @@ use mongodb::bson::{Bson, DateTime, Document, doc};
 
 use crate::{
     lock::{FencingToken, Grant, InstanceId, LockState, StreamName, Ttl},
-    stores::{micros, time},
+    stores::{micros, millis, time},
 };
 
 pub(super) const LOCKS: &str = "_fw_locks";
@@ -49,7 +49,7 @@ impl Claim {
             "_id": "$_id",
             "instanceId": { "$literal": self.instance.as_str() },
             "acquiredAt": keep("$acquiredAt", "$$NOW".into()),
-            "expiresAt": { "$add": ["$$NOW", millis(self.ttl)] },
+            "expiresAt": { "$add": ["$$NOW", millis(self.ttl.as_duration())] },
             "leasewarden": {
                 "instanceId": { "$literal": self.instance.as_str() },
                 "process": &self.process,
@@ -134,8 +134,4 @@ pub(super) fn date(lock: &Document, field: &str) -> Option<std::time::SystemTime
             .copied()
             .map(DateTime::timestamp_millis)?,
     )
-}
-
-fn millis(ttl: Ttl) -> i64 {
-    i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX)
 }

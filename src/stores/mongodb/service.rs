@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, NotHeld, StreamName,
-        SystemClock, Ttl,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, NotHeld, Notes,
+        StreamName, SystemClock, Ttl,
     },
     runtime::runtime,
     stores::micros,
@@ -214,6 +214,10 @@ impl LockService for MongoLockService {
         // An error means that messages were lost. Then this lock may be free too.
         let told = async { while freed.recv().await.is_ok_and(|freed| freed != stream.as_str()) {} };
         let _ = timeout(POLL_INTERVAL, told).await;
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        Some(Notes(Arc::new(self.clone())))
     }
 }
 

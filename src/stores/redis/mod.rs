@@ -9,6 +9,7 @@ mod cached;
 mod error;
 mod keys;
 mod link;
+mod notes;
 mod pool;
 mod service;
 mod topology;

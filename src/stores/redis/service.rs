@@ -16,7 +16,7 @@ use super::{
 use crate::{
     cluster::choose_tls_provider,
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, Moment, NotHeld,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, Moment, NotHeld, Notes,
         StreamName, SystemClock, Ttl,
     },
     stores::{micros, time},
@@ -238,6 +238,10 @@ impl LockService for RedisLockService {
         } else {
             let _ = timeout(POLL_INTERVAL, self.link.freed(&key)).await;
         }
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        Some(Notes(Arc::new(self.clone())))
     }
 }
 

@@ -7,6 +7,7 @@ mod admin;
 mod contender;
 mod file;
 mod holders;
+mod notes;
 mod process_lock;
 mod queue;
 mod service;

@@ -1,11 +1,11 @@
 //! [`SqliteLockService`]: passes each call to the thread that works on the file.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use async_trait::async_trait;
 
 use super::{file::locate, queue::Queue, table::Request};
-use crate::lock::{Grant, InstanceId, LockError, LockService, LockState, StreamName, Ttl};
+use crate::lock::{Grant, InstanceId, LockError, LockService, LockState, Notes, StreamName, Ttl};
 
 /// Keeps locks in a SQLite file, so that the processes of one machine can elect a leader without a server. Cheap to clone.
 ///
@@ -27,6 +27,7 @@ use crate::lock::{Grant, InstanceId, LockError, LockService, LockState, StreamNa
 #[derive(Debug, Clone)]
 pub struct SqliteLockService {
     pub(super) queue: Queue,
+    pub(super) file: Arc<Path>,
 }
 
 impl SqliteLockService {
@@ -41,8 +42,11 @@ impl SqliteLockService {
                 "locks in a file do not work on this operating system. Use Redis or MongoDB".to_owned(),
             ));
         }
-        let queue = Queue::start(locate(file.as_ref())?)?;
-        Ok(Self { queue })
+        let file = locate(file.as_ref())?;
+        Ok(Self {
+            queue: Queue::start(file.clone())?,
+            file: file.into(),
+        })
     }
 }
 
@@ -97,5 +101,9 @@ impl LockService for SqliteLockService {
             std::future::pending::<()>().await;
         }
         self.queue.wait_until_free(stream).await;
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        Some(Notes(Arc::new(self.clone())))
     }
 }

@@ -2,11 +2,7 @@
 //!
 //! All processes share the clock of their machine, so a record can simply say when the lock expires.
 
-use std::{
-    collections::HashMap,
-    path::Path,
-    time::{Duration, SystemTime},
-};
+use std::{collections::HashMap, path::Path, time::SystemTime};
 
 use rusqlite::{Connection, OptionalExtension, Result, Statement};
 
@@ -14,8 +10,9 @@ use super::process_lock::has_ended;
 use crate::{
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockState, Moment, StreamName, SystemClock, Ttl,
+        pause_reason,
     },
-    stores::{micros, time},
+    stores::{micros, millis, time},
 };
 
 /// A row is deleted when its lock is released. `AUTOINCREMENT` makes SQLite remember the highest token in `sqlite_sequence`.
@@ -61,6 +58,10 @@ impl Record {
     ///
     /// The clock restarts from zero with the machine. So a record from the future was written before the restart, and its holder is gone.
     pub(super) fn is_before(&self, end: i64) -> bool {
+        if pause_reason(&self.holder).is_some() {
+            // A pause has no process, and outlasts a restart.
+            return time(self.expires_at) > Some(SystemTime::now());
+        }
         (self.written..end).contains(&micros(SystemClock.now()))
     }
 
@@ -169,7 +170,8 @@ impl<'a> Table<'a> {
                 request.stream.as_str(),
                 request.instance.as_str(),
                 process,
-                micros(now),
+                // So that older versions keep a pause after a restart too.
+                pause_reason(request.instance.as_str()).map_or(micros(now), |_| 0),
                 micros(grant.valid_until),
                 micros(now + ttl),
                 earlier.map_or_else(|| millis(wall), |record| record.acquired_at),
@@ -218,8 +220,4 @@ impl<'a> Table<'a> {
             .execute(delete, (stream.as_str(), holder))
             .map(drop)
     }
-}
-
-fn millis(since_1970: Duration) -> i64 {
-    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,0 +1,167 @@
+//! The notes of replicas, each in an annotation of the Lease `[PREFIX.]leasewarden.replica.N`.
+//!
+//! The watch for the locks brings them too, so reading them costs no request.
+
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use tokio::{sync::watch, time::timeout};
+
+use super::{
+    api::Api,
+    name::{Prefix, note_lease_name, note_slot},
+    time,
+    wire::{Lease, NOTE},
+};
+use crate::lock::{Clock, LockError, Moment, NOTE_LIFE, StoredNote};
+
+/// The time limit of a request, and of the wait for the first list.
+const LIMIT: Duration = Duration::from_secs(5);
+
+pub(super) struct NoteLeases {
+    prefix: Option<Prefix>,
+    clock: Arc<dyn Clock>,
+    seen: watch::Sender<Seen>,
+    pub(super) changes: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Seen {
+    /// `None` before the first answer to the list. The error is why the API server forbids it.
+    listed: Option<Result<(), String>>,
+    slots: HashMap<u32, Slot>,
+}
+
+struct Slot {
+    /// Without the note.
+    lease: Lease,
+    text: Arc<str>,
+    /// Its age at `since`.
+    age: Duration,
+    since: Moment,
+}
+
+impl Slot {
+    fn age(&self, now: Moment) -> Duration {
+        self.age.saturating_add(now.since(self.since))
+    }
+}
+
+impl NoteLeases {
+    pub(super) fn new(prefix: Option<Prefix>, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            prefix,
+            clock,
+            seen: watch::Sender::default(),
+            changes: watch::Sender::default(),
+        }
+    }
+
+    /// Remembers the Lease if it is one of our notes. `is_new` says that it has only just been written.
+    pub(super) fn learn(&self, lease: &Lease, is_new: bool) {
+        let Some(slot) = note_slot(self.prefix.as_ref(), &lease.metadata.name) else {
+            return;
+        };
+        // With a wrong clock, a note seems too old until it is written again, or too young for its short life.
+        let now = lease.date.unwrap_or_else(|| self.clock.wall());
+        let written = lease.metadata.written.or(lease.renew_time());
+        let age = now.duration_since(written.unwrap_or(SystemTime::UNIX_EPOCH));
+        let mut lease = lease.clone();
+        let text = lease.metadata.annotations.others.remove(NOTE).unwrap_or_default();
+        let new = Slot {
+            lease,
+            text: text.as_str().unwrap_or_default().into(),
+            age: age.ok().filter(|_| !is_new).unwrap_or_default(),
+            since: self.clock.now(),
+        };
+        self.seen.send_modify(|seen| match seen.slots.get_mut(&slot) {
+            Some(known)
+                if known.lease.metadata.uid == new.lease.metadata.uid
+                    && known.lease.version() >= new.lease.version() => {}
+            // Somebody has only edited it.
+            Some(known) if known.lease.spec == new.lease.spec && known.text == new.text => {
+                known.lease = new.lease
+            }
+            _ => drop(seen.slots.insert(slot, new)),
+        });
+        self.changes.send_replace(());
+    }
+
+    /// Learns whether the watch is permitted.
+    pub(super) fn listed(&self, result: Result<(), String>) {
+        self.seen.send_modify(|seen| seen.listed = Some(result));
+    }
+
+    pub(super) async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        let mut seen = self.seen.subscribe();
+        let Ok(Ok(seen)) = timeout(LIMIT, seen.wait_for(|seen| seen.listed.is_some())).await else {
+            return Err(LockError::Unknown(
+                "the API server has not listed the Leases".to_owned(),
+            ));
+        };
+        if let Some(Err(message)) = &seen.listed {
+            return Err(LockError::ActionRequired(format!(
+                "missing permission: list and watch all leases.coordination.k8s.io of the namespace ({message})"
+            )));
+        }
+        let notes = seen.slots.iter().map(|(&slot, seen)| StoredNote {
+            slot,
+            age: seen.age(self.clock.now()),
+            text: Arc::clone(&seen.text),
+        });
+        Ok(notes.filter(|note| note.age <= max_age).collect())
+    }
+
+    pub(super) async fn write(
+        &self,
+        api: &Api,
+        slot: u32,
+        writer: &str,
+        text: &str,
+    ) -> Result<bool, LockError> {
+        let name = note_lease_name(self.prefix.as_ref(), slot);
+        if api.pauses.end(&name).is_some() {
+            return Err(LockError::Unknown(
+                "the API server has asked for a pause".to_owned(),
+            ));
+        }
+        // The second round knows the present version.
+        for _ in 0..2 {
+            let mut lease = match self.seen.borrow().slots.get(&slot) {
+                Some(seen) if seen.lease.holder() != writer && seen.age(self.clock.now()) < NOTE_LIFE => {
+                    return Ok(false);
+                }
+                seen => seen.map(|seen| seen.lease.clone()).unwrap_or_default(),
+            };
+            lease.metadata.name.clone_from(&name);
+            lease
+                .metadata
+                .annotations
+                .others
+                .insert(NOTE.to_owned(), text.into());
+            lease.label_as_note();
+            lease.spec.holder_identity = Some(writer.to_owned());
+            lease.spec.lease_duration_seconds = NOTE_LIFE.as_secs().try_into().ok();
+            lease.spec.renew_time = time::micro_time(self.clock.wall());
+            let written = match lease.metadata.resource_version {
+                Some(_) => api.update(&lease, LIMIT).await?,
+                None => api.create(&lease, LIMIT).await?,
+            };
+            if let Some(written) = written {
+                self.learn(&written, true);
+                return Ok(true);
+            }
+            // After a restore of etcd, the present version may be lower than the known one.
+            self.seen.send_modify(|seen| drop(seen.slots.remove(&slot)));
+            if let Some(present) = api.get(&name, LIMIT).await? {
+                self.learn(&present, false);
+            }
+        }
+        Err(LockError::Unknown(format!(
+            "Lease {name} changed each time before this process could write it"
+        )))
+    }
+}

@@ -1,0 +1,36 @@
+//! A pause is an ordinary lock, so that every version and every tool obeys it. Only the name of its holder tells it from a leader.
+
+use super::{error::InvalidInput, types::InstanceId};
+
+const PREFIX: &str = "paused: ";
+
+/// The holder of a pause: `paused: REASON (USER)`. No id that an elector makes ends with a parenthesis.
+pub(crate) fn pause_holder(reason: &str, user: &str) -> Result<InstanceId, InvalidInput> {
+    let unusable = || InvalidInput("the reason for a pause must be one line of 1 to 500 bytes".to_owned());
+    if reason.trim().is_empty() || reason.len() > 500 || reason.contains(char::is_control) {
+        return Err(unusable());
+    }
+    InstanceId::new(format!("{PREFIX}{reason} ({user})"))
+}
+
+/// `REASON (USER)`, if this holder is a pause.
+pub(crate) fn pause_reason(holder: &str) -> Option<&str> {
+    holder.strip_prefix(PREFIX).filter(|rest| rest.ends_with(')'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_is_told_from_any_leader() {
+        let holder = pause_holder("schema (v2)", "kim").unwrap();
+        assert_eq!(pause_reason(holder.as_str()), Some("schema (v2) (kim)"));
+        let leader = InstanceId::unique(holder.as_str()).unwrap();
+        assert_eq!(pause_reason(leader.as_str()), None);
+        for reason in ["", " ", "a\nb", &"x".repeat(501)] {
+            let error = pause_holder(reason, "kim").unwrap_err();
+            assert!(error.to_string().contains("one line"), "{reason:?}");
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads the notes of a store, and writes one note into a slot of its own.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::note::Note;
+use crate::{
+    emit::emit,
+    lock::{LockError, NOTE_LIFE, Notes, StoredNote},
+    telemetry::ELECTION,
+};
+
+/// How often a note is written if it does not change.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// How far back the first read looks, for the note of a process that has crashed in this place.
+const MEMORY: Duration = Duration::from_secs(600);
+/// Each read overlaps the last one, because a write may become visible later than its time says.
+const OVERLAP: Duration = Duration::from_secs(2);
+/// The most replicas that spread, and commands, at one time.
+const SLOTS: u32 = 1000;
+/// How many slots one write tries.
+const TRIES: usize = 16;
+
+pub(super) struct Board {
+    store: Notes,
+    slots: BTreeMap<u32, Slot>,
+    last_read: Option<Instant>,
+    own_slot: Option<u32>,
+    /// The last note that was written, and when.
+    written: Option<(Note, Instant)>,
+    has_warned: bool,
+}
+
+struct Slot {
+    stored: StoredNote,
+    read: Instant,
+    /// `None` if the text is no note.
+    note: Option<Arc<Note>>,
+}
+
+impl Slot {
+    fn age(&self) -> Duration {
+        self.stored.age + self.read.elapsed()
+    }
+}
+
+impl Board {
+    pub(super) fn new(store: Notes) -> Self {
+        Self {
+            store,
+            slots: BTreeMap::new(),
+            last_read: None,
+            own_slot: None,
+            written: None,
+            has_warned: false,
+        }
+    }
+
+    /// Reads what was written since the last read.
+    pub(super) async fn read(&mut self) -> Result<(), LockError> {
+        let began = Instant::now();
+        let max_age = self.last_read.map_or(MEMORY, |last| began - last + OVERLAP);
+        for stored in self.store.0.read_notes(max_age).await? {
+            let note = match self.slots.remove(&stored.slot) {
+                Some(known) if known.stored.text == stored.text => known.note,
+                _ => self.parse(&stored),
+            };
+            let read = Instant::now();
+            self.slots.insert(stored.slot, Slot { stored, read, note });
+        }
+        self.slots.retain(|_, slot| slot.age() <= MEMORY);
+        self.last_read = Some(began);
+        Ok(())
+    }
+
+    fn parse(&mut self, stored: &StoredNote) -> Option<Arc<Note>> {
+        let error = match Note::parse(&stored.text) {
+            Ok(note) => return Some(Arc::new(note)),
+            Err(error) => error,
+        };
+        if !std::mem::replace(&mut self.has_warned, true) {
+            let slot = stored.slot;
+            emit(move || {
+                tracing::warn!(target: ELECTION, error, "ignoring the note of replica {slot}, which cannot be read");
+            });
+        }
+        None
+    }
+
+    /// If reads fail, all notes soon stop counting.
+    pub(super) fn live(&self) -> Vec<Arc<Note>> {
+        live_notes(
+            self.slots
+                .values()
+                .filter_map(|slot| Some((slot.note.clone()?, slot.age()))),
+        )
+    }
+
+    /// The note of a process that had the name and a stream of `own`, and has ended without saying so.
+    pub(super) fn crashed_predecessor(&self, own: &Note) -> Option<&Note> {
+        let dead = self.slots.values().filter(|slot| slot.age() >= NOTE_LIFE);
+        dead.filter_map(|slot| slot.note.as_deref())
+            .filter(|note| note.name == own.name && note.id != own.id)
+            .filter(|note| note.streams().any(|stream| own.has(stream)))
+            .max_by_key(|note| note.started)
+    }
+
+    /// Whether others may still see streams or claims of this writer.
+    pub(super) fn is_shown(&self) -> bool {
+        self.own_slot.is_some()
+    }
+
+    /// Writes the note if it has changed, or if it would soon stop counting. An empty one is written only to withdraw an earlier one.
+    pub(super) async fn write(&mut self, note: &Note) -> Result<(), LockError> {
+        let is_empty = !note.has_streams() && note.claims.is_empty();
+        let is_fresh = |(last, at): &(Note, Instant)| last == note && at.elapsed() < HEARTBEAT;
+        if (is_empty && !self.is_shown()) || self.written.as_ref().is_some_and(is_fresh) {
+            return Ok(());
+        }
+        let is_unused = |slot: &u32| {
+            self.slots.get(slot).is_none_or(|slot| {
+                slot.age() >= NOTE_LIFE || slot.note.as_ref().is_some_and(|last| last.id == note.id)
+            })
+        };
+        let slots: Vec<_> = self
+            .own_slot
+            .into_iter()
+            .chain((0..SLOTS).filter(is_unused))
+            .take(TRIES)
+            .collect();
+        let (text, began) = (note.text(), Instant::now());
+        self.written = None;
+        for slot in slots {
+            // Before the request, because its reply may be lost.
+            self.own_slot = Some(slot);
+            if self.store.0.write_note(slot, &note.id, &text).await? {
+                self.own_slot = Some(slot).filter(|_| !is_empty);
+                self.written = Some((note.clone(), began));
+                return Ok(());
+            }
+        }
+        self.own_slot = None;
+        Err(LockError::Unknown(format!(
+            "found no free place for this replica's note. There are {SLOTS}"
+        )))
+    }
+}
+
+/// The notes that still count, given with their ages. They are sorted by id. If a writer has changed its slot, its later note counts.
+pub(crate) fn live_notes(notes: impl Iterator<Item = (Arc<Note>, Duration)>) -> Vec<Arc<Note>> {
+    let mut live: Vec<_> = notes.filter(|(_, age)| *age < NOTE_LIFE).collect();
+    live.sort_by(|(a, a_age), (b, b_age)| (&a.id, a_age).cmp(&(&b.id, b_age)));
+    live.dedup_by(|(later, _), (first, _)| later.id == first.id);
+    live.into_iter().map(|(note, _)| note).collect()
+}

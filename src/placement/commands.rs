@@ -1,0 +1,296 @@
+//! Transfers, pauses and resumes a stream. A command claims the stream in a note of its own, and withdraws that when it ends.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{
+    select,
+    time::{sleep, timeout},
+};
+
+use super::{
+    board::Board,
+    note::{Claim, Note, key},
+    view::View,
+};
+use crate::lock::{
+    InstanceId, LockError, LockService, LockState, StreamName, Ttl, pause_holder, pause_reason,
+};
+
+/// How often to look at the lock.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Outside Kubernetes, a stream has no record between two leaders. So it is unknown only after this many looks.
+const LOOKS: usize = 8;
+/// How often a transfer stops a leader, if others than the target keep winning the lock.
+const MOVES: usize = 3;
+/// The time limit for each request that cleans up.
+const CLEAN_UP: Duration = Duration::from_secs(5);
+
+/// One command for one stream.
+pub(crate) struct Command {
+    locks: Arc<dyn LockService>,
+    stream: StreamName,
+    board: Board,
+    note: Note,
+    /// The last leader that was asked to stop.
+    asked: Option<String>,
+    /// The last error that may pass.
+    problem: Option<LockError>,
+}
+
+impl Command {
+    /// Fails if the stream is unknown. `user` is who gives the command.
+    pub(crate) async fn new(
+        locks: Arc<dyn LockService>,
+        stream: StreamName,
+        user: &str,
+    ) -> Result<Self, LockError> {
+        let store = locks
+            .notes()
+            .ok_or_else(|| refusal("this lock service cannot pass messages between replicas".to_owned()))?;
+        let mut board = Board::new(store.clone());
+        for look in 1.. {
+            let is_known = store.0.has_stream(&stream).await?;
+            board.read().await?;
+            if is_known || View::new(board.live()).standbys(stream.as_str()).is_some() {
+                break;
+            }
+            if look == LOOKS {
+                return Err(refusal(format!(
+                    "there is no stream {stream:?}. `leasewarden status` lists the streams. Check the store, the namespace and the name prefix"
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let note = Note {
+            id: InstanceId::unique(user)?.to_string(),
+            name: user.to_owned(),
+            ..Note::default()
+        };
+        Ok(Self {
+            locks,
+            stream,
+            board,
+            note,
+            asked: None,
+            problem: None,
+        })
+    }
+
+    pub(crate) fn standbys(&self) -> Option<Vec<String>> {
+        View::new(self.board.live()).standbys(self.stream.as_str())
+    }
+
+    /// Returns the new leader. Gives up when `stop` completes.
+    pub(crate) async fn transfer(
+        mut self,
+        to: Option<&str>,
+        stop: impl Future<Output = ()>,
+    ) -> Result<LockState, LockError> {
+        let moved = select! {
+            biased;
+            moved = self.move_to(to) => Some(moved),
+            () = stop => None,
+        };
+        self.withdraw().await;
+        moved.unwrap_or_else(|| {
+            Err(self.gave_up("has not moved. If its leader is already stopping, it will still move"))
+        })
+    }
+
+    async fn move_to(&mut self, to: Option<&str>) -> Result<LockState, LockError> {
+        let stream = self.stream.clone();
+        let leader = self.locks.lock_state(&stream).await?;
+        let mut leader = leader
+            .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
+        self.refuse_if_paused(&leader.holder)?;
+        let target = match to.map(|to| (to, self.target(to))) {
+            Some((to, Err(_))) if name_of(&leader.holder) == to && !self.is_standby(to) => return Ok(leader),
+            Some((_, target)) => Some(target?),
+            None => None,
+        };
+        for _ in 0..MOVES {
+            leader = loop {
+                self.claim(&leader, target.as_ref().map(|target| target.id.clone()))
+                    .await?;
+                sleep(POLL_INTERVAL).await;
+                let state = self.locks.lock_state(&stream).await;
+                match self.tolerate(state)?.flatten() {
+                    Some(next) if (&next.holder, next.token) != (&leader.holder, leader.token) => break next,
+                    _ => {}
+                }
+            };
+            self.refuse_if_paused(&leader.holder)?;
+            if target
+                .as_ref()
+                .is_none_or(|target| target.name == name_of(&leader.holder))
+            {
+                return Ok(leader);
+            }
+        }
+        Err(refusal(format!(
+            "the target did not acquire the lock in {MOVES} tries, so {} leads {stream}. The target's log may say why",
+            leader.holder
+        )))
+    }
+
+    fn is_standby(&self, name: &str) -> bool {
+        self.standbys()
+            .unwrap_or_default()
+            .iter()
+            .any(|standby| standby == name)
+    }
+
+    /// The one standby with this name or id.
+    fn target(&self, to: &str) -> Result<Arc<Note>, LockError> {
+        let (stream, mut standbys) = (&self.stream, self.board.live());
+        let key = key(stream.as_str());
+        standbys.retain(|note| note.stands_by.contains(&key));
+        let named: Vec<_> = standbys
+            .iter()
+            .filter(|note| note.name == to || note.id == to)
+            .collect();
+        Err(refusal(match named[..] {
+            [target] => return Ok(Arc::clone(target)),
+            [] if standbys.is_empty() => format!(
+                "{to:?} is no standby of {stream}, which has none that can be chosen. Only replicas with spreading switched on can be"
+            ),
+            [] => format!(
+                "{to:?} is no standby of {stream}. Choose one of {}",
+                list(standbys.iter().map(|note| &note.name))
+            ),
+            _ => format!(
+                "several standbys of {stream} are named {to:?}. Choose one of {}",
+                list(named.iter().map(|note| &note.id))
+            ),
+        }))
+    }
+
+    /// Succeeds when nobody can lead any more. Gives up when `stop` completes, and then leaves no pause behind.
+    pub(crate) async fn pause(
+        mut self,
+        reason: &str,
+        length: Ttl,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), LockError> {
+        let holder = pause_holder(reason, &self.note.name)?;
+        let before = self.locks.lock_state(&self.stream).await?;
+        let was_paused = before.is_some_and(|before| before.holder == holder.as_str());
+        let paused = select! {
+            biased;
+            paused = self.hold(&holder, length) => Some(paused),
+            () = stop => None,
+        };
+        self.withdraw().await;
+        if !matches!(paused, Some(Ok(()))) && !was_paused {
+            // A request without a reply may have been applied.
+            let released = timeout(CLEAN_UP, self.locks.release(&self.stream, &holder)).await;
+            if paused.is_none() && !matches!(released, Ok(Ok(()))) {
+                return Err(self.gave_up("may be paused or not. `leasewarden status` shows which"));
+            }
+        }
+        paused.unwrap_or_else(|| {
+            Err(self.gave_up(if was_paused {
+                "is still paused"
+            } else {
+                "is not paused"
+            }))
+        })
+    }
+
+    async fn hold(&mut self, holder: &InstanceId, length: Ttl) -> Result<(), LockError> {
+        let stream = self.stream.clone();
+        loop {
+            let leader = match self.locks.try_acquire(&stream, holder, length).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_definite() => self.locks.lock_state(&stream).await,
+                Err(error) => Err(error),
+            };
+            match self.tolerate(leader)?.flatten() {
+                Some(leader) => {
+                    self.refuse_if_paused(&leader.holder)?;
+                    self.claim(&leader, Some(self.note.id.clone())).await?;
+                    let _ = timeout(POLL_INTERVAL * 4, self.locks.changed(&stream, holder, false)).await;
+                }
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Ends a pause, but never a leadership. Returns whether the stream was paused.
+    pub(crate) async fn resume(self) -> Result<bool, LockError> {
+        let state = self.locks.lock_state(&self.stream).await?;
+        let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {
+            return Ok(false);
+        };
+        self.locks
+            .release(&self.stream, &InstanceId::new(pause.holder)?)
+            .await?;
+        Ok(true)
+    }
+
+    /// Asks `leader` to stop. Call it again and again, so that the note keeps counting.
+    async fn claim(&mut self, leader: &LockState, to: Option<String>) -> Result<(), LockError> {
+        self.asked = Some(leader.holder.clone());
+        // A holder without a token is another tool, or has not finished its acquisition.
+        let claim = leader.token.map(|token| Claim {
+            stream: key(self.stream.as_str()),
+            token: token.get(),
+            to,
+        });
+        self.note.claims = Vec::from_iter(claim);
+        let written = self.board.write(&self.note).await;
+        self.tolerate(written).map(drop)
+    }
+
+    /// If this fails, the note soon stops counting by itself.
+    async fn withdraw(&mut self) {
+        self.note.claims.clear();
+        let _ = timeout(CLEAN_UP, self.board.write(&self.note)).await;
+    }
+
+    /// Returns `None` for an error that may pass.
+    fn tolerate<T>(&mut self, answer: Result<T, LockError>) -> Result<Option<T>, LockError> {
+        self.problem = answer.as_ref().err().cloned();
+        match answer {
+            Err(LockError::Unknown(_)) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
+    fn refuse_if_paused(&self, holder: &str) -> Result<(), LockError> {
+        pause_reason(holder).map_or(Ok(()), |reason| {
+            Err(refusal(format!(
+                "{} is paused: {reason}. Resume it first",
+                self.stream
+            )))
+        })
+    }
+
+    fn gave_up(&self, result: &str) -> LockError {
+        let why = match (&self.problem, &self.asked) {
+            (Some(problem), _) => problem.to_string(),
+            (None, Some(leader)) => format!(
+                "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like version 0.1.0, other \
+                 tools, and programs that call `lead` without a coordinator"
+            ),
+            (None, None) => "The store has not answered".to_owned(),
+        };
+        LockError::Unknown(format!("{} {result}. {why}", self.stream))
+    }
+}
+
+/// The name of the replica in an instance id.
+fn name_of(holder: &str) -> &str {
+    holder.rsplit_once('_').map_or(holder, |(name, _)| name)
+}
+
+fn list<'a>(names: impl Iterator<Item = &'a String>) -> String {
+    names
+        .map(|name| format!("{name:?}"))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn refusal(text: String) -> LockError {
+    LockError::ActionRequired(text)
+}

@@ -1,0 +1,161 @@
+//! The task of a replica: it reads the notes, stops the streams that others claim, and writes its own note.
+
+use std::{
+    future::pending,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tokio::{
+    select,
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{board::Board, note::STREAMS_MAX, state::State, view::View};
+use crate::{
+    backoff::backoff,
+    emit::emit,
+    last_logged::LastLogged,
+    lock::{LockError, Notes},
+    mutex::lock,
+    telemetry::ELECTION,
+};
+
+/// How often the notes are read, and the most often that a replica writes its own.
+const TICK: Duration = Duration::from_secs(1);
+/// The pause before the first note, so that it has all streams that start together. Also the shortest time between two reads.
+const GATHER: Duration = Duration::from_millis(50);
+/// The time between two moves. Hand-overs at the same moment would wait for each other in the store, without a leader.
+const PACE: Duration = Duration::from_millis(25);
+const WARN_AGAIN: Duration = Duration::from_secs(3600);
+
+/// Shared by a replica and its task.
+pub(super) struct Exchange {
+    pub(super) store: Notes,
+    pub(super) state: Mutex<State>,
+    /// Notifies of each new view. Never send while `state` is locked.
+    pub(super) views: watch::Sender<()>,
+    pub(super) left: CancellationToken,
+}
+
+impl Exchange {
+    pub(super) fn new(store: Notes, state: State) -> Self {
+        Self {
+            store,
+            state: Mutex::new(state),
+            views: watch::Sender::default(),
+            left: CancellationToken::new(),
+        }
+    }
+
+    /// Runs until the replica has left, and its note says so.
+    pub(super) async fn run(&self) {
+        let mut board = Board::new(self.store.clone());
+        self.left.run_until_cancelled(self.exchange(&mut board)).await;
+        let farewell = lock(&self.state).identity.clone();
+        // If this fails, the note soon stops counting by itself.
+        let _ = board.write(&farewell).await;
+    }
+
+    async fn exchange(&self, board: &mut Board) {
+        let mut changes = self.store.0.note_changes();
+        let (mut next_tick, mut next_move) = (Instant::now(), Instant::now());
+        let (mut failures, mut logged, mut has_inherited) = (0, LastLogged::default(), false);
+        loop {
+            sleep(GATHER).await;
+            let is_needed = board.is_shown() || !lock(&self.state).attempts.is_empty();
+            let mut result = if is_needed { board.read().await } else { Ok(()) };
+            self.show(board);
+            self.obey_claims(&mut next_move);
+            if Instant::now() >= next_tick {
+                next_tick = Instant::now() + TICK - GATHER;
+                if result.is_ok() {
+                    result = self.write_note(board, &mut has_inherited).await;
+                }
+            }
+            failures = if result.is_ok() { 0 } else { failures + 1 };
+            if let Err(error) = result {
+                let is_refused = matches!(error, LockError::ActionRequired(_));
+                next_tick = Instant::now() + backoff(TICK, TICK * if is_refused { 60 } else { 4 }, failures);
+                if (is_refused || failures >= 3) && logged.is_due((), WARN_AGAIN) {
+                    self.log(error);
+                }
+            }
+            let changed = async {
+                match &mut changes {
+                    Some(changes) => changes.changed().await,
+                    None => pending().await,
+                }
+            };
+            select! {
+                () = sleep_until(next_tick) => {}
+                Ok(()) = changed => {}
+            }
+        }
+    }
+
+    fn show(&self, board: &Board) {
+        let live = board.live();
+        if lock(&self.state).view.notes() != live {
+            let view = Arc::new(View::new(live));
+            lock(&self.state).view = view;
+            self.views.send_replace(());
+        }
+    }
+
+    fn obey_claims(&self, next_move: &mut Instant) {
+        let now = Instant::now();
+        for (stream, stop) in lock(&self.state).due_to_move(now) {
+            let due = now.max(*next_move);
+            *next_move = due + PACE;
+            tokio::spawn(async move {
+                sleep_until(due).await;
+                emit(move || {
+                    tracing::info!(target: ELECTION, %stream, "stopping {stream}, because it is being moved or paused");
+                });
+                stop();
+            });
+        }
+    }
+
+    async fn write_note(&self, board: &mut Board, has_inherited: &mut bool) -> Result<(), LockError> {
+        let note = {
+            let (state, now) = (&mut *lock(&self.state), Instant::now());
+            let Some(settled_at) = state.settled_at else {
+                return Ok(());
+            };
+            let mut note = state.note();
+            if note.leads.len() + note.stands_by.len() > STREAMS_MAX {
+                return Err(LockError::ActionRequired(format!(
+                    "a replica can spread at most {STREAMS_MAX} streams"
+                )));
+            }
+            // A replica that crashes again and again must not get its share each time.
+            if !*has_inherited
+                && now < settled_at
+                && let Some(predecessor) = board.crashed_predecessor(&note)
+            {
+                *has_inherited = true;
+                state.claims.fail(predecessor.failures, now);
+            }
+            state
+                .claims
+                .update(&state.view, &mut note, now >= settled_at, now);
+            note
+        };
+        board.write(&note).await
+    }
+
+    fn log(&self, error: LockError) {
+        let spreads = lock(&self.state).settled_at.is_some();
+        emit(move || {
+            if spreads {
+                tracing::warn!(target: ELECTION, %error, "cannot spread streams. Leader election goes on without that");
+            } else {
+                tracing::debug!(target: ELECTION, %error, "cannot read the notes of replicas, so `pause` and `transfer` cannot stop this one");
+            }
+        });
+    }
+}

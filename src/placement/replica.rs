@@ -1,0 +1,177 @@
+//! A process as a replica: each of its attempts to lead takes a [`Seat`], which says when to try and when to stop.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, SystemTime},
+};
+
+use tokio::{
+    select,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    exchange::Exchange,
+    note::{Key, Note, key},
+    state::{Attempt, State},
+};
+use crate::{
+    lock::{FencingToken, InstanceId, Notes, StreamName, Ttl},
+    mutex::lock,
+};
+
+/// A new replica claims nothing for this long, or for two TTLs if that is shorter. In a rolling update, it gets its share anyway when an old
+/// one stops.
+const SETTLE: Duration = Duration::from_secs(30);
+
+/// Obeys claims. After [`spread`](Self::spread), it also writes a note and claims its share. Dropping it withdraws the note.
+pub(crate) struct Replica {
+    exchange: Arc<Exchange>,
+    /// Cancelled when the task has ended. `None` until the first seat starts it.
+    task: Mutex<Option<CancellationToken>>,
+}
+
+impl Replica {
+    pub(crate) fn new(store: Notes, id: &InstanceId, name: &str) -> Self {
+        let started = store.0.clock().wall().duration_since(SystemTime::UNIX_EPOCH);
+        let mut state = State::default();
+        state.identity = Note {
+            id: id.to_string(),
+            name: name.to_owned(),
+            started: u64::try_from(started.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+            ..Note::default()
+        };
+        Self {
+            exchange: Arc::new(Exchange::new(store, state)),
+            task: Mutex::default(),
+        }
+    }
+
+    /// With `shares_load`, all such replicas with this name count as one.
+    pub(crate) fn spread(&self, ttl: Ttl, shares_load: bool) {
+        let mut state = self.state();
+        state.settled_at = Some(Instant::now() + SETTLE.min(ttl.as_duration() * 2));
+        state.identity.shares_load = shares_load;
+    }
+
+    /// Begins to stand by. Call it on the runtime of the instances.
+    pub(crate) fn seat(self: &Arc<Self>, stream: &StreamName) -> Seat {
+        lock(&self.task).get_or_insert_with(|| {
+            let (exchange, ended) = (Arc::clone(&self.exchange), CancellationToken::new());
+            let guard = ended.clone().drop_guard();
+            tokio::spawn(async move {
+                exchange.run().await;
+                drop(guard);
+            });
+            ended
+        });
+        let (mut state, key) = (self.state(), key(stream.as_str()));
+        let number = state.next_attempt;
+        state.next_attempt += 1;
+        let attempt = Attempt {
+            stream: stream.clone(),
+            key,
+            token: None,
+            stop: None,
+        };
+        state.attempts.insert(number, attempt);
+        let replica = Arc::clone(self);
+        Seat { replica, number, key }
+    }
+
+    /// Withdraws the note, so that nobody waits for this replica any more. Call it before the streams stop.
+    pub(crate) async fn leave(&self, limit: Duration) {
+        self.exchange.left.cancel();
+        let task = lock(&self.task).clone();
+        let spreads = self.state().settled_at.is_some();
+        if let Some(ended) = task.filter(|_| spreads) {
+            let _ = timeout(limit.min(Duration::from_secs(1)), ended.cancelled()).await;
+        }
+    }
+
+    /// The number of standbys of each stream that this replica leads, if it spreads.
+    #[cfg(feature = "cli")]
+    pub(crate) fn standbys(&self) -> std::collections::BTreeMap<StreamName, usize> {
+        let state = self.state();
+        let led = state
+            .attempts
+            .values()
+            .filter(|attempt| attempt.token.and(state.settled_at).is_some());
+        led.filter_map(|attempt| {
+            Some((
+                attempt.stream.clone(),
+                state.view.standbys(attempt.stream.as_str())?.len(),
+            ))
+        })
+        .collect()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.exchange.state)
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.exchange.left.cancel();
+    }
+}
+
+impl fmt::Debug for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replica").finish_non_exhaustive()
+    }
+}
+
+/// One attempt to lead a stream. Drop it after the release.
+pub(crate) struct Seat {
+    replica: Arc<Replica>,
+    number: u64,
+    key: Key,
+}
+
+impl Seat {
+    /// Completes at once if this replica is next in line. Otherwise, it completes when the lock has stayed free for a head start.
+    pub(crate) async fn wait_for_turn(&self, stream: &StreamName, instance: &InstanceId) {
+        let (exchange, head_start) = (&self.replica.exchange, || {
+            self.replica.state().head_start(self.key)
+        });
+        let store = &exchange.store.0;
+        while !head_start().is_zero() {
+            if store.looks_free(stream, instance).await {
+                let mut views = exchange.views.subscribe();
+                select! {
+                    () = sleep(head_start()) => {}
+                    _ = views.wait_for(|()| head_start().is_zero()) => {}
+                }
+                if store.looks_free(stream, instance).await {
+                    return;
+                }
+            }
+            store.changed(stream, instance, false).await;
+        }
+    }
+
+    /// Begins to lead. `stop` is called if the stream should move.
+    pub(crate) fn lead(&self, token: Option<FencingToken>, stop: impl FnOnce() + Send + 'static) {
+        if let Some(attempt) = self.replica.state().attempts.get_mut(&self.number) {
+            attempt.token = Some(token.map_or(0, FencingToken::get));
+            attempt.stop = Some(Box::new(stop));
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut state = self.replica.state();
+        if state
+            .attempts
+            .remove(&self.number)
+            .is_some_and(|attempt| attempt.stop.is_some())
+        {
+            state.claims.work_ended(self.key, Instant::now());
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The streams of one replica, and what the notes ask of them. Nothing here does I/O or reads a clock.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{
+    claims::Claims,
+    note::{Claim, Key, Note},
+    view::View,
+};
+use crate::lock::StreamName;
+
+/// How long the others let the next in line try first. It may be broken, so they never wait longer.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// The same after a claim. A store without notifications takes up to a second to tell the claimant of the release.
+const CLAIMANT_HEAD_START: Duration = Duration::from_secs(3);
+/// A leader stops only for a claim that it has seen for this long. By then, the standbys have read it too.
+const NOTICE: Duration = Duration::from_secs(2);
+
+/// Asks the work of a leadership to stop.
+pub(super) type Stop = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The note without streams and claims.
+    pub(super) identity: Note,
+    /// From when on this replica may claim. `None` if it does not spread.
+    pub(super) settled_at: Option<Instant>,
+    pub(super) view: Arc<View>,
+    pub(super) claims: Claims,
+    /// One for each attempt to lead. `serve` may have several for one stream.
+    pub(super) attempts: BTreeMap<u64, Attempt>,
+    pub(super) next_attempt: u64,
+    /// The claims on our leaderships, and when each was first seen. They stay until the claim ends.
+    noticed: BTreeMap<Key, (Claim, Instant)>,
+}
+
+pub(super) struct Attempt {
+    pub(super) stream: StreamName,
+    pub(super) key: Key,
+    /// `None` for a standby.
+    pub(super) token: Option<i64>,
+    /// `None` for a standby, and once a claim has used it.
+    pub(super) stop: Option<Stop>,
+}
+
+impl State {
+    /// The note with the present streams, but without claims.
+    pub(super) fn note(&self) -> Note {
+        let mut note = self.identity.clone();
+        for attempt in self.attempts.values() {
+            match attempt.token {
+                Some(token) => drop(note.leads.insert(attempt.key, token)),
+                None => drop(note.stands_by.insert(attempt.key)),
+            }
+        }
+        note
+    }
+
+    /// How long to leave a free lock to others.
+    pub(super) fn head_start(&self, stream: Key) -> Duration {
+        let (id, view) = (self.identity.id.as_str(), &self.view);
+        let claimant = view.claim(stream).and_then(|claim| claim.to.as_deref());
+        // Without a note, this replica is nobody's choice, and must not wait for the others each time.
+        let takes_part = view.note(id).is_some_and(|note| note.has(stream));
+        if claimant == Some(id) {
+            Duration::ZERO
+        } else if claimant.is_some() || self.noticed.contains_key(&stream) {
+            CLAIMANT_HEAD_START
+        } else if takes_part && view.next_in_line(stream).is_some_and(|next| next != id) {
+            HEAD_START
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// The leaderships that must now make way for a claim. Each is returned once.
+    pub(super) fn due_to_move(&mut self, now: Instant) -> Vec<(StreamName, Stop)> {
+        let view = &self.view;
+        self.noticed
+            .retain(|&stream, (claim, _)| view.claim(stream) == Some(claim));
+        let mut due = Vec::new();
+        for attempt in self.attempts.values_mut() {
+            if let Some(claim) = view.claim(attempt.key)
+                && attempt.token == Some(claim.token)
+                && now - self.noticed.entry(attempt.key).or_insert((claim.clone(), now)).1 >= NOTICE
+                && let Some(stop) = attempt.stop.take()
+            {
+                due.push((attempt.stream.clone(), stop));
+            }
+        }
+        due
+    }
+}

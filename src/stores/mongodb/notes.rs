@@ -1,0 +1,70 @@
+//! The notes of replicas. They are in the collection of the tokens, so the rights of locks cover them. The `_id` of a note is a number, and
+//! that of a token is a text.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt;
+use mongodb::bson::{Document, doc};
+
+use super::{connection::update, record::TOKENS, service::MongoLockService};
+use crate::{
+    lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
+    stores::millis,
+};
+
+/// In milliseconds. After a failover, the clock may be behind that of the last primary.
+fn age() -> Document {
+    let written = doc! { "$convert": { "input": "$time", "to": "long", "onError": 0, "onNull": 0 } };
+    doc! { "$abs": { "$subtract": [{ "$toLong": "$$NOW" }, written] } }
+}
+
+#[async_trait]
+impl NoteStore for MongoLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        let recent = [
+            doc! { "$match": { "_id": { "$gte": 0 } } },
+            doc! { "$set": { "age": age() } },
+            doc! { "$match": { "age": { "$lte": millis(max_age) } } },
+        ];
+        let notes: Vec<Document> = self
+            .connection
+            .call(|store| async {
+                store
+                    .database
+                    .collection::<Document>(TOKENS)
+                    .aggregate(recent)
+                    .await?
+                    .try_collect()
+                    .await
+            })
+            .await?;
+        let note = |note: &Document| {
+            Some(StoredNote {
+                slot: note.get_i64("_id").ok()?.try_into().ok()?,
+                age: Duration::from_millis(note.get_i64("age").ok()?.unsigned_abs()),
+                text: note.get_str("note").unwrap_or_default().into(),
+            })
+        };
+        Ok(notes.iter().filter_map(note).collect())
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        let is_mine = doc! { "$eq": ["$writer", { "$literal": writer }] };
+        let may_write = doc! { "$or": [is_mine, { "$gte": [age(), millis(NOTE_LIFE)] }] };
+        let note = doc! { "_id": "$_id", "writer": { "$literal": writer }, "time": "$$NOW", "note": { "$literal": text } };
+        let change = doc! { "$replaceWith": { "$cond": [may_write, note, "$$ROOT"] } };
+        let written = self.connection.call(|store| async {
+            update(
+                &store.database.collection(TOKENS),
+                doc! { "_id": i64::from(slot) },
+                change,
+                true,
+            )
+            .await
+        });
+        Ok(written
+            .await?
+            .is_some_and(|note| note.get_str("writer").ok() == Some(writer)))
+    }
+}

@@ -1,0 +1,31 @@
+//! The notes of replicas. They have the second key of a stream without a name, so the rights of locks cover them.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::service::RedisLockService;
+use crate::{
+    lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
+    stores::millis,
+};
+
+const SCRIPT: &str = include_str!("notes.lua");
+
+#[async_trait]
+impl NoteStore for RedisLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        let notes: Vec<(u32, u64, Vec<u8>)> = self.eval(SCRIPT, &self.prefix, millis(max_age)).await?;
+        let note = |(slot, age, text): (_, _, Vec<u8>)| StoredNote {
+            slot,
+            age: Duration::from_millis(age),
+            text: String::from_utf8_lossy(&text).into(),
+        };
+        Ok(notes.into_iter().map(note).collect())
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        self.eval(SCRIPT, &self.prefix, (millis(NOTE_LIFE), slot, writer, text))
+            .await
+    }
+}

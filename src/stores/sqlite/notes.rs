@@ -1,0 +1,97 @@
+//! The notes of replicas. They have a file of their own, so that reading them never keeps others from their locks.
+
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use async_trait::async_trait;
+use rusqlite::Connection;
+
+use super::{
+    file::{connect, explain},
+    service::SqliteLockService,
+};
+use crate::{
+    lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
+    runtime::runtime,
+    stores::millis,
+};
+
+/// `written` is in milliseconds since 1970, because the other clock starts again with the machine.
+const TABLE: &str = "CREATE TABLE IF NOT EXISTS notes (
+    slot INTEGER PRIMARY KEY CHECK (slot BETWEEN 0 AND 4294967295), writer TEXT NOT NULL, written INTEGER NOT NULL, note TEXT NOT NULL
+) STRICT";
+
+const READ: &str = "SELECT slot, abs(?1 - written) AS age, note FROM notes WHERE age <= ?2";
+
+const WRITE: &str = "INSERT INTO notes VALUES (?1, ?2, ?3, ?4)
+    ON CONFLICT DO UPDATE SET writer = ?2, written = ?3, note = ?4 WHERE writer = ?2 OR abs(?3 - written) >= ?5";
+
+/// Beside the target of a symbolic link, so that all who share the locks share the notes.
+fn notes_file(locks: &Path) -> PathBuf {
+    let mut file = locks
+        .canonicalize()
+        .unwrap_or_else(|_| locks.to_owned())
+        .into_os_string();
+    file.push("-notes");
+    file.into()
+}
+
+fn open(file: &Path) -> rusqlite::Result<Connection> {
+    let connection = connect(file)?;
+    // No note is worth anything after a power failure, but the file must survive it.
+    connection.pragma_update(None, "synchronous", "NORMAL")?;
+    connection.execute_batch(TABLE)?;
+    Ok(connection)
+}
+
+fn now() -> i64 {
+    millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
+}
+
+impl SqliteLockService {
+    async fn with_notes<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, LockError> {
+        let locks = self.file.clone();
+        let done = runtime().spawn_blocking(move || {
+            let file = notes_file(&locks);
+            work(&file).map_err(|error| explain(&file, &error))
+        });
+        done.await
+            .map_err(|error| LockError::Unknown(error.to_string()))?
+    }
+}
+
+#[async_trait]
+impl NoteStore for SqliteLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        let note = |row: &rusqlite::Row<'_>| {
+            Ok(StoredNote {
+                slot: row.get(0)?,
+                age: Duration::from_millis(row.get::<_, i64>(1)?.unsigned_abs()),
+                text: row.get::<_, String>(2)?.into(),
+            })
+        };
+        self.with_notes(move |file| {
+            if !file.exists() {
+                return Ok(Vec::new());
+            }
+            open(file)?
+                .prepare(READ)?
+                .query_map((now(), millis(max_age)), note)?
+                .collect()
+        })
+        .await
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        let (writer, text) = (writer.to_owned(), text.to_owned());
+        self.with_notes(move |file| {
+            Ok(open(file)?.execute(WRITE, (slot, writer, now(), text, millis(NOTE_LIFE)))? > 0)
+        })
+        .await
+    }
+}

@@ -1,0 +1,60 @@
+//! Reads the standbys of streams from the notes of replicas that spread.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use jiff::Timestamp;
+use kube::ResourceExt;
+
+use super::observed::ObservedLease;
+use crate::{
+    LockService,
+    lease::prefix_of,
+    lock::NOTE_LIFE,
+    placement::{Note, View, live_notes},
+};
+
+/// The notes by namespace and name prefix. Both are empty outside Kubernetes. Notes that cannot be read are left out: the replicas warn of
+/// them.
+#[derive(Default)]
+pub(crate) struct Standbys(HashMap<(String, String), View>);
+
+impl Standbys {
+    pub(crate) fn of_leases<'a>(leases: impl IntoIterator<Item = &'a ObservedLease>, now: Timestamp) -> Self {
+        let mut notes = HashMap::<_, Vec<_>>::new();
+        for lease in leases {
+            let place = (
+                lease.namespace().unwrap_or_default(),
+                prefix_of(&lease.name_any()).to_owned(),
+            );
+            let age = |written| now.duration_since(written).try_into().unwrap_or_default();
+            notes
+                .entry(place)
+                .or_default()
+                .extend(lease.note.as_deref().zip(lease.written.map(age)));
+        }
+        Self(
+            notes
+                .into_iter()
+                .map(|(place, notes)| (place, view(notes)))
+                .collect(),
+        )
+    }
+
+    pub(super) async fn of_store(store: &dyn LockService) -> Option<Self> {
+        let notes = store.notes()?.0.read_notes(NOTE_LIFE).await.ok()?;
+        let view = view(notes.iter().map(|note| (&*note.text, note.age)).collect());
+        Some(Self([(Default::default(), view)].into()))
+    }
+
+    /// Their names. `None` if no replica of the stream spreads.
+    pub(crate) fn of(&self, namespace: &str, lease: &str, stream: &str) -> Option<Vec<String>> {
+        self.0
+            .get(&(namespace.to_owned(), prefix_of(lease).to_owned()))?
+            .standbys(stream)
+    }
+}
+
+fn view(notes: Vec<(&str, Duration)>) -> View {
+    let parse = |(text, age)| Some((Arc::new(Note::parse(text).ok()?), age));
+    View::new(live_notes(notes.into_iter().filter_map(parse)))
+}
