@@ -76,6 +76,7 @@ pub(super) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         stream: args.stream,
         all_namespaces: everywhere,
         labels: args.selector,
+        renewals: false,
     };
     let mut rows = streams.list(&selection).await?;
     match (rows.first(), leases) {

@@ -14,7 +14,7 @@ use kube::runtime::{
 use tokio::time::{interval, sleep};
 
 use super::{
-    leases::Leases,
+    leases::{Leases, explain},
     observed::ObservedLease,
     row::{LeaseDetails, Row, Selection},
 };
@@ -64,7 +64,7 @@ pub(super) async fn watch<E>(
                     is_listed = true;
                 }
                 Err(error) => {
-                    report(Err(LockError::Unknown(error.to_string()))).await?;
+                    report(Err(problem(error))).await?;
                     failures = if begun.elapsed() > LONGEST_PAUSE { 1 } else { failures + 1 };
                     sleep(backoff(FIRST_PAUSE, LONGEST_PAUSE, failures)).await;
                     // kube would resume at the same resourceVersion, which may fail for ever. Until the new list is there, locks
@@ -77,17 +77,32 @@ pub(super) async fn watch<E>(
             // Not only after an event, because there is none when a lock expires.
             _ = look.tick(), if is_listed => {}
         }
-        report(Ok(changes(leases, &cache, &mut known))).await?;
+        report(Ok(changes(leases, &cache, &mut known, selection.renewals))).await?;
         // With many streams, that takes a while. The events need their turn.
         look.reset();
     }
 }
 
+fn problem(error: watcher::Error) -> LockError {
+    use watcher::Error::{InitialListFailed, WatchFailed, WatchStartFailed};
+    match error {
+        InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error) => explain(error),
+        error => LockError::Unknown(error.to_string()),
+    }
+}
+
 /// Brings `known` up to date, and returns what has changed.
-fn changes(leases: &Leases, cache: &Store<ObservedLease>, known: &mut Vec<LeaseDetails>) -> Vec<Row> {
+fn changes(
+    leases: &Leases,
+    cache: &Store<ObservedLease>,
+    known: &mut Vec<LeaseDetails>,
+    renewals: bool,
+) -> Vec<Row> {
     let mut changed = Vec::new();
+    let expiry = |details: &LeaseDetails| details.lease.as_ref().filter(|_| renewals)?.expiry;
     known.retain_mut(|details| {
-        if details.update(cache.get(&details.lease_ref()), leases.now()) {
+        let before = expiry(details);
+        if details.update(cache.get(&details.lease_ref()), leases.now()) || expiry(details) != before {
             changed.push(Row::of_lease(details.clone()));
         }
         details.lease.is_some()

@@ -36,7 +36,7 @@ pub(super) async fn watch<E>(
         sleep(POLL_INTERVAL).await;
         match list(store, selection).await {
             Ok(rows) => {
-                report(Ok(changes(&known, &rows))).await?;
+                report(Ok(changes(&known, &rows, selection.renewals))).await?;
                 (known, failures) = (rows, 0);
             }
             Err(error) => {
@@ -48,12 +48,15 @@ pub(super) async fn watch<E>(
     }
 }
 
-fn changes(before: &[Row], after: &[Row]) -> Vec<Row> {
+fn changes(before: &[Row], after: &[Row], renewals: bool) -> Vec<Row> {
+    let expiry = |row: &Row| row.expires_at().filter(|_| renewals);
     let mut before: BTreeMap<_, _> = before.iter().map(|row| (&row.stream, row)).collect();
     let mut changed = Vec::new();
     for row in after {
         let known = before.remove(&row.stream);
-        if known.is_none_or(|known| (known.holder(), known.token()) != (row.holder(), row.token())) {
+        if known.is_none_or(|known| {
+            (known.holder(), known.token(), expiry(known)) != (row.holder(), row.token(), expiry(row))
+        }) {
             changed.push(row.clone());
         }
     }

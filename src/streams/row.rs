@@ -27,6 +27,8 @@ pub(crate) struct Selection {
     pub(crate) all_namespaces: bool,
     /// A label selector. Only for Leases.
     pub(crate) labels: Option<String>,
+    /// Whether a watch also reports renewals.
+    pub(crate) renewals: bool,
 }
 
 /// A stream and its leader. Names are as others wrote them, so escape them for your output.
@@ -110,6 +112,10 @@ impl Row {
 
     pub(crate) fn token(&self) -> Option<i64> {
         self.leader.as_ref()?.token
+    }
+
+    pub(crate) fn expires_at(&self) -> Option<Timestamp> {
+        self.leader.as_ref()?.expires_at
     }
 
     pub(crate) fn namespace(&self) -> Option<&str> {
