@@ -53,6 +53,7 @@ has node npm || get node || skip "Node.js $how" node_ _node
 has mvn javac || get mvn || skip "Maven with a JDK $how" java instances_of_flowwarden
 has python3 || skip "python3 is missing" python run::transparency run::stopping
 python3 -m pip --version >/dev/null 2>&1 || skip "pip is missing" conformance::python forked_python
+has chromium || skip "Chromium is missing" in_chromium::
 has curl || skip "curl is missing" bash
 # PostgreSQL refuses to run as root, and no other user may read root's cache.
 compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || has postgres || { [ "$(id -u)" != 0 ] && get postgres; } ||

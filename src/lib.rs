@@ -87,6 +87,8 @@ pub mod cli;
 pub mod cluster;
 #[cfg(feature = "crd")]
 pub mod crd;
+#[cfg(feature = "cli")]
+mod dashboard;
 pub mod election;
 mod emit;
 mod last_logged;

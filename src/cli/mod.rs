@@ -11,6 +11,7 @@ mod completion;
 mod config;
 mod control;
 mod crd;
+mod dashboard;
 mod doctor;
 mod history;
 mod inherit;
@@ -64,6 +65,7 @@ enum Command {
     #[cfg(unix)]
     Serve(serve::Args),
     Status(Box<status::Args>),
+    Dashboard(Box<dashboard::Args>),
     Who(who::Args),
     Wait(wait::Args),
     History(history::Args),
@@ -92,7 +94,8 @@ pub fn main() -> ExitCode {
     if program == "kubectl_complete-leasewarden" {
         return exit_code(completion::for_kubectl(definition(true), args).map(done), 1);
     }
-    let command = values::lenient(definition(program == "kubectl-leasewarden"));
+    let is_plugin = program == "kubectl-leasewarden";
+    let command = values::lenient(definition(is_plugin));
     let matches = inherit::parse(command, &args).inspect(values::check_stream);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
@@ -111,6 +114,7 @@ pub fn main() -> ExitCode {
         #[cfg(unix)]
         Command::Serve(args) => serve::run(args).map(done),
         Command::Status(args) => block_on(status::run(*args)).map(done),
+        Command::Dashboard(args) => dashboard::run(*args, is_plugin).map(done),
         Command::Who(args) => block_on(who::run(args)).map(answer),
         Command::Wait(args) => block_on(wait::run(args)).map(answer),
         Command::History(args) => block_on(history::run(args)).map(done),

@@ -56,16 +56,15 @@ impl Store {
     }
 
     /// Like [`connect`](Self::connect), for subcommands that only read or release locks.
-    pub(super) async fn streams(self) -> Result<Streams, Box<dyn Error>> {
+    pub(super) async fn streams(&self) -> Result<Streams, Box<dyn Error>> {
         if let Some(store) = self.outside_kubernetes()? {
             return Ok(Streams::Records(store));
         }
-        let (config, prefix) = self.locks.config().await?;
+        let (config, prefix) = self.locks.clone().config().await?;
         Ok(Streams::Leases(Leases::new(config, prefix.as_deref())?))
     }
 
     /// A value of `--store` that means this store in any folder. A password in a file stays there.
-    #[cfg(target_os = "linux")]
     pub(super) fn absolute(&self) -> std::ffi::OsString {
         match (
             self.file.get(),

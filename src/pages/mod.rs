@@ -93,7 +93,6 @@ impl Address {
     }
 
     /// Whether only programs on the same machine, or in the same Pod, can connect.
-    #[cfg(unix)]
     pub(crate) fn is_loopback(&self) -> bool {
         self.addresses.iter().all(|address| address.ip().is_loopback())
     }

@@ -1,0 +1,173 @@
+// Asks the server once a second for what to show, says if that is stale, and handles the user's input.
+//
+// All times are as of the store's last answer. The page has no clock of its own, so nothing seems to go on while its data is stale.
+
+import { element, show } from "./dom.js";
+import { copied, counts, details, empty, loads, number, row, sentence } from "./parts.js";
+import { LEGEND, short } from "./timeline.js";
+
+/** @import { View } from "./types" */
+
+const INTERVAL = 1000;
+/** Older data is stale, even if nothing has failed yet. */
+const STALE = 5000;
+const REQUEST_LIMIT = 20000;
+
+/** @param {string} id */
+const part = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const search = /** @type {HTMLInputElement} */ (part("search"));
+const namespace = /** @type {HTMLSelectElement} */ (part("namespace"));
+const span = /** @type {HTMLSelectElement} */ (part("span"));
+const dialog = /** @type {HTMLDialogElement} */ (part("dialog"));
+
+const query = { search: "", namespace: "", page: "0", open: "" };
+/** @type {View | null} */
+let view = null;
+let receivedAt = 0;
+let isCutOff = false;
+let request = new AbortController();
+let timer = 0;
+
+/** @param {Partial<typeof query>} choices */
+async function refresh(choices = {}) {
+    Object.assign(query, choices);
+    clearTimeout(timer);
+    request.abort();
+    const own = (request = new AbortController());
+    timer = setTimeout(refresh, REQUEST_LIMIT);
+    const received = await fetch(`view.json?${new URLSearchParams(query)}`, { signal: own.signal })
+        .then((reply) => (reply.ok ? reply.json() : null))
+        .catch(() => null);
+    if (own.signal.aborted) return;
+    clearTimeout(timer);
+    timer = setTimeout(refresh, INTERVAL);
+    isCutOff = received === null;
+    if (received !== null) {
+        [view, receivedAt] = [received, Date.now()];
+    }
+    render();
+}
+
+/** Why the data is stale, and how old it is. null if it is live. */
+function staleness() {
+    const silence = view ? Date.now() - receivedAt : 0;
+    const age = view && view.age !== null ? view.age + silence : null;
+    if (isCutOff || silence > STALE) {
+        return { age, why: "The command leasewarden dashboard does not answer. Check that it still runs." };
+    }
+    if (view?.problem) return { age, why: sentence(view.problem) };
+    return age !== null && age > STALE ? { age, why: "The store is slow to answer." } : null;
+}
+
+function renderFreshness() {
+    const stale = staleness();
+    const hasData = view !== null && view.age !== null;
+    const leaderless = view?.counts["no-leader"];
+    document.body.classList.toggle("is-stale", stale !== null);
+    document.title = `${stale ? "Stale · " : leaderless ? `${number(leaderless)} without a leader · ` : ""}Leasewarden`;
+    // The age is not in the alert, because a screen reader would repeat that each second.
+    const age = stale && stale.age !== null ? `, read ${short(stale.age)} ago` : "";
+    show(part("freshness"), stale ? `▲ Stale${age}` : hasData ? "● Live" : "Reading the streams…");
+    const heading = hasData ? "This page is stale. " : "Cannot read the streams. ";
+    const alert = () => stale && element("p", {}, element("strong", {}, heading), `${stale.why} Trying again.`);
+    show(part("stale"), alert());
+    // An open dialog hides the page.
+    show(part("dialog-stale"), alert());
+}
+
+function render() {
+    renderFreshness();
+    if (!view) return;
+    const shown = view;
+    const { found, page, pageSize, streams } = shown;
+    const focused = document.activeElement?.getAttribute("data-open");
+    const reach = Number(span.value);
+
+    show(part("title"), shown.title);
+    part("board").hidden = shown.total === 0;
+    part("empty").hidden = shown.total > 0 || shown.age === null;
+    show(part("empty"), ...(part("empty").hidden ? [] : empty(shown)));
+    show(part("counts"), ...counts(shown));
+    show(part("loads"), ...loads(shown));
+    renderNamespaces(shown);
+    show(part("axis"), element("span", {}, `${span.selectedOptions[0].text} ago`), element("span", {}, "now"));
+    show(part("streams"), ...streams.map((stream) => row(stream, shown, reach)));
+    const first = page * pageSize;
+    show(part("found"), found === 0 ? "No stream matches." : `${number(first + 1)}–${number(first + streams.length)} of ${number(found)}`);
+    for (const [button, isAtEnd] of Object.entries({ previous: page === 0, next: first + pageSize >= found })) {
+        part(button).hidden = found <= pageSize;
+        // A button with `disabled` would lose the focus.
+        part(button).ariaDisabled = String(isAtEnd);
+    }
+    show(part("notice"), shown.notice !== null && sentence(shown.notice));
+
+    if (shown.open?.stream.id === query.open) {
+        show(part("details"), ...details(shown.open, shown.now, reach));
+        if (!dialog.open) dialog.showModal();
+    } else if (shown.open === null && !isCutOff) {
+        dialog.close();
+    }
+    // The rows change their order, and the focus stays with its stream.
+    if (focused && !dialog.open) focus(focused);
+}
+
+/** @param {View} shown */
+function renderNamespaces(shown) {
+    const names = [...new Set([...shown.namespaces.map(([name]) => name), query.namespace])].filter(Boolean);
+    part("namespaces").hidden = names.length < 2 && query.namespace === "";
+    show(namespace, element("option", { value: "" }, "All"), ...names.map((name) => element("option", { value: name }, name)));
+    if (namespace.value !== query.namespace) namespace.value = query.namespace;
+}
+
+/** @param {string} id */
+function focus(id) {
+    const button = part("streams").querySelector(`[data-open="${CSS.escape(id)}"]`);
+    if (button instanceof HTMLElement) button.focus({ preventScroll: true });
+}
+
+/** @param {HTMLElement} button */
+async function copy(button) {
+    const line = button.dataset.copy ?? "";
+    try {
+        await navigator.clipboard.writeText(line);
+        copied.line = line;
+        render();
+    } catch {
+        // The browser has refused. The user can still press Ctrl-C.
+        getSelection()?.selectAllChildren(button.previousElementSibling ?? button);
+    }
+}
+
+/** @param {number} pages */
+const turn = (pages) => refresh({ page: String(Math.max(0, (view?.page ?? 0) + pages)) });
+
+search.addEventListener("input", () => refresh({ search: search.value, page: "0" }));
+namespace.addEventListener("change", () => refresh({ namespace: namespace.value, page: "0" }));
+span.addEventListener("change", render);
+part("previous").addEventListener("click", () => turn(-1));
+part("next").addEventListener("click", () => turn(1));
+part("close").addEventListener("click", () => dialog.close());
+// The event `close` comes later than the closing. An update in between would open the dialog again.
+new MutationObserver(() => {
+    if (dialog.open) return;
+    focus(query.open);
+    query.open = "";
+}).observe(dialog, { attributeFilter: ["open"] });
+document.addEventListener("click", ({ target }) => {
+    const button = target instanceof Element ? target.closest("button") : null;
+    if (button?.dataset.open) refresh({ open: button.dataset.open });
+    if (button?.dataset.copy) copy(button);
+});
+document.addEventListener("keydown", (event) => {
+    if (event.key === "/" && event.target !== search && !dialog.open) {
+        event.preventDefault();
+        search.focus();
+    }
+});
+// A browser slows down the timers of a hidden page.
+document.addEventListener("visibilitychange", () => refresh());
+
+show(part("legend"), LEGEND);
+// This also runs while a request hangs.
+setInterval(renderFreshness, INTERVAL);
+refresh({ search: search.value });

@@ -1,0 +1,199 @@
+//! The page, as a person sees and uses it.
+
+use leasewarden_servers::Chromium;
+use serde_json::{Value, json};
+
+use crate::support::{Dashboard, Store};
+
+async fn open(dashboard: &Dashboard) -> Chromium {
+    let mut browser = Chromium::start().await;
+    browser.open(&dashboard.url).await;
+    browser
+}
+
+/// An expression for the texts of all elements that match, and are not hidden.
+fn texts(selector: &str) -> String {
+    format!(
+        "[...document.querySelectorAll({selector:?})].filter((node) => node.checkVisibility()).map((node) => node.textContent)"
+    )
+}
+
+/// The same for a column of the list, counted from 1.
+fn column(number: usize) -> String {
+    texts(&format!("#streams tr > :nth-child({number})"))
+}
+
+fn says(id: &str, text: &str) -> String {
+    format!("document.getElementById({id:?}).textContent.includes({text:?})")
+}
+
+fn has_no_errors(browser: &Chromium) {
+    assert_eq!(browser.errors, Vec::<Value>::new());
+}
+
+#[tokio::test]
+async fn a_first_stream_and_a_takeover_appear_without_a_reload() {
+    let (store, _proxy) = Store::leases().await;
+    let dashboard = store.dashboard(&[]).await;
+    let mut browser = open(&dashboard).await;
+    let first = format!("leasewarden run orders {} -- sleep 600", store.options.join(" "));
+    browser.until(&texts("#empty code"), json!([first])).await;
+    browser.value("window.isFirstLoad = true").await;
+
+    store.lead("orders", "shop-a_1").await;
+    browser.until(&column(3), json!(["shop-a_1"])).await;
+    store.release("orders", "shop-a_1").await;
+    browser.until(&column(3), json!(["Released: shop-a"])).await;
+    browser.until(&column(2), json!(["✕No leader"])).await;
+    let token = store.lead("orders", "shop-b_2").await;
+    browser.until(&column(3), json!(["shop-b_2"])).await;
+    browser.until(&column(6), json!([token])).await;
+    browser.until(&texts("#loads li"), json!(["shop-b1"])).await;
+    browser.until(&texts("#streams .sign"), json!(["○"])).await;
+    browser.until("window.isFirstLoad", true).await;
+    has_no_errors(&browser);
+}
+
+#[tokio::test]
+async fn an_outage_shows_and_so_does_its_end() {
+    let (store, proxy) = Store::leases().await;
+    store.lead("orders", "a").await;
+    let mut dashboard = store.dashboard(&[]).await;
+    let mut browser = open(&dashboard).await;
+    browser.until(&texts("#freshness"), json!(["● Live"])).await;
+
+    proxy.cut_all();
+    dashboard.view("", |view| view["problem"].is_string()).await;
+    browser.until(&says("stale", "This page is stale"), true).await;
+    store.release("orders", "a").await;
+    store.lead("orders", "b").await;
+    browser.until(&column(3), json!(["a"])).await;
+
+    proxy.restore();
+    browser.until(&column(3), json!(["b"])).await;
+    browser
+        .until(&texts("#stale p, #freshness"), json!(["● Live"]))
+        .await;
+
+    dashboard.process.kill().await.unwrap();
+    browser
+        .until(&says("stale", "leasewarden dashboard does not answer"), true)
+        .await;
+    browser.until("document.title", "Stale · Leasewarden").await;
+    has_no_errors(&browser);
+}
+
+#[tokio::test]
+async fn names_stay_text() {
+    let store = Store::file();
+    let stream = "\"><img src=x>\u{202e}";
+    store.lead(stream, "<b>x</b>").await;
+    let dashboard = store.dashboard(&[]).await;
+    let mut browser = open(&dashboard).await;
+    browser.until(&column(1), json!([r#""><img src=x>\u202e"#])).await;
+    browser.until(&column(3), json!(["<b>x</b>"])).await;
+    browser
+        .value("document.querySelector('#streams button').click()")
+        .await;
+    browser.until(&texts("#terms .holder"), json!(["<b>x</b>"])).await;
+    browser
+        .until("document.querySelectorAll('b, main img, dialog img').length", 0)
+        .await;
+    has_no_errors(&browser);
+}
+
+#[tokio::test]
+async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
+    let store = Store::file();
+    for number in 0..60 {
+        store.lead(&format!("calm-{number:02}"), "a").await;
+    }
+    store.lead("paused", "paused: migration").await;
+    store.lead("released", "b").await;
+    let dashboard = store.dashboard(&[]).await;
+    for number in 0..6 {
+        let holder = format!("c_{number}");
+        store.lead("flapping", &holder).await;
+        dashboard
+            .view(&format!("search={holder}"), |view| view["found"] == 1)
+            .await;
+        if number < 5 {
+            store.release("flapping", &holder).await;
+        }
+    }
+    store.release("released", "b").await;
+    let mut browser = open(&dashboard).await;
+    let top = |number| format!("{}.slice(0, 4)", column(number));
+    browser
+        .until(&top(1), json!(["released", "paused", "flapping", "calm-00"]))
+        .await;
+    browser
+        .until(&top(2), json!(["✕No leader", "‖Paused", "▲Flapping", "✓Steady"]))
+        .await;
+    browser.until(&texts("#loads li"), json!(["a60", "c1"])).await;
+
+    browser.value("document.getElementById('next').focus()").await;
+    browser.press("Enter").await;
+    browser.until(&texts("#found"), json!(["51–63 of 63"])).await;
+    for key in ["/", "P", "a", "u"] {
+        browser.press(key).await;
+    }
+    browser.until(&column(1), json!(["paused"])).await;
+    for key in ["Tab", "Tab", "Enter"] {
+        browser.press(key).await;
+    }
+    browser
+        .until(&says("details", "leasewarden resume paused --store="), true)
+        .await;
+    browser.press("Tab").await;
+    browser.press("Enter").await;
+    browser
+        .until(&texts("[data-copy]"), json!(["Copied", "Copy"]))
+        .await;
+    browser.press("Escape").await;
+    browser
+        .until("document.activeElement.dataset.open", "paused")
+        .await;
+    has_no_errors(&browser);
+}
+
+#[tokio::test]
+async fn the_streams_of_a_cluster_can_be_filtered_by_namespace() {
+    let ((shop, _proxy), (bank, _other)) = (Store::leases().await, Store::leases().await);
+    let plane = leasewarden_controlplane::ControlPlane::shared().await;
+    // The label leaves out the Leases of other tests.
+    let label = format!("test={}", shop.namespace);
+    for (store, holder) in [(&shop, "a"), (&bank, "b")] {
+        store.lead("orders", holder).await;
+        let mut kubectl = plane.kubectl();
+        kubectl.args([
+            "label",
+            "lease",
+            "orders",
+            &label,
+            "--namespace",
+            &store.namespace,
+        ]);
+        assert!(kubectl.status().unwrap().success());
+    }
+    let dashboard = shop.dashboard(&["-A", "-l", &label]).await;
+    let mut browser = open(&dashboard).await;
+    browser
+        .until(&format!("{}.sort()", column(3)), json!(["a", "b"]))
+        .await;
+    let choose = format!(
+        "{{ const list = document.getElementById('namespace'); list.value = {:?}; list.dispatchEvent(new Event('change')) }}",
+        bank.namespace
+    );
+    browser.value(&choose).await;
+    browser
+        .until(&column(1), json!([format!("{}/orders", bank.namespace)]))
+        .await;
+    browser
+        .value("document.querySelector('#streams button').click()")
+        .await;
+    browser
+        .until(&says("details", &format!("--namespace={}", bank.namespace)), true)
+        .await;
+    has_no_errors(&browser);
+}
