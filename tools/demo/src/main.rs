@@ -2,6 +2,7 @@
 //! The locks are on a real Kubernetes API server, or outside Kubernetes.
 
 mod cluster;
+mod dashboard;
 mod place;
 mod programs;
 mod store;
@@ -70,11 +71,17 @@ async fn run(cli: Cli) -> Result<()> {
     });
     let result = async {
         let mut demo = Demo::start(cluster.as_ref(), cli.store).await?;
+        // It starts before the story, so that its time line has the takeovers in each store.
+        let mut address = None;
+        if cli.keep {
+            address = Some(dashboard::start(&demo.place, &mut demo.programs).await?);
+        }
         tokio::select! {
             result = demo.tell() => result.inspect_err(|_| demo.programs.print_logs())?,
             () = &mut stop => return Err("stopped".into()),
         }
-        if cli.keep {
+        if let Some(address) = address {
+            println!("\nSee the leaders in your browser: {address}");
             demo.print_what_to_try();
             stop.await;
         }

@@ -152,6 +152,11 @@ async fn on_your_cluster_it_deletes_what_it_made() {
     demo.args(["--current-cluster", "--keep"])
         .env("KUBECONFIG", plane.kubeconfig_path());
     let mut child = start(demo.stderr(Stdio::inherit()), log.path(), "Press Ctrl-C");
+    let printed = std::fs::read_to_string(log.path()).unwrap();
+    assert!(
+        printed.contains("in your browser: http://127.0.0.1:"),
+        "{printed}"
+    );
     kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), Signal::INT).unwrap();
     assert!(child.wait().unwrap().success());
     assert_eq!(
