@@ -42,7 +42,7 @@ help: ## List the targets
 	  "make test ARGS='--test integration'     runs some of the tests" \
 	  "make demo STORE=local                   the demo without Kubernetes. Or STORE=redis" \
 	  "make demo CLUSTER=current               the demo on the cluster of your kubeconfig" \
-	  "make demo KEEP=1                        leaves the demo running until you press Ctrl-C"
+	  "make demo KEEP=1                        leaves the demo and its dashboard running until you press Ctrl-C"
 
 .PHONY: build
 build: ## Compile the program, the tools and the examples
@@ -113,6 +113,11 @@ bench-crash: build $(TOOLS)/cargo-auditable ## Measure crash takeover on a real 
 	$(BIN)/controlplane path clientgo-elector > /dev/null
 	WORKSPACE='$(WORKSPACE)' SUITE=bench_crash hack/e2e.sh
 
+.PHONY: bench-dashboard
+bench-dashboard: bench-programs ## Measure how soon the dashboard shows 10,000 streams, beside status; needs Chromium (ARGS='--store redis')
+	@for server in redis-server mongod; do file=$$(type -P $$server || hack/tools.sh $$server) && PATH=$$PATH:$${file%/*}; done; \
+		$(dir $(BIN))release/leasewarden-bench-dashboard $(ARGS)
+
 .PHONY: bench-operator
 bench-operator: bench-programs ## Measure how quickly the operator updates statuses, and its memory and CPU (10 minutes; ARGS=--json)
 	@$(dir $(BIN))release/leasewarden-bench-operator $(ARGS)
@@ -152,7 +157,7 @@ clippy: ## Lint all code. Warnings are errors
 	cargo clippy $(WORKSPACE) --test e2e --test bench_crash -- -D warnings
 
 .PHONY: lint-clients
-lint-clients: ## Lint the clients and their programs: ruff, mypy, eslint, tsc and javac
+lint-clients: ## Lint the clients, their programs and the dashboard's page: ruff, mypy, eslint, tsc and javac
 	hack/clients.sh lint
 
 .PHONY: released-api

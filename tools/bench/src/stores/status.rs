@@ -6,25 +6,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use leasewarden::{InstanceId, StreamName, Ttl};
 use leasewarden_bench::process::memory;
 use leasewarden_servers::LIMIT;
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 
-use crate::store::{Result, Store};
-
-const PREFIX: &str = "listed-";
+use crate::store::{LISTED, Result, Store};
 
 /// Acquires this many locks. Returns the highest memory in MiB that `status` needs for a table, and for JSON.
 pub(crate) async fn measure(store: &Store, streams: usize) -> Result<(f64, f64)> {
-    let (locks, instance) = (store.connect().await?, InstanceId::unique("bench")?);
-    let acquired = stream::iter(0..streams).map(async |number| {
-        let stream = StreamName::new(format!("{PREFIX}{number}"))?;
-        locks.try_acquire(&stream, &instance, Ttl::MAX).await.map(drop)
-    });
-    acquired.buffer_unordered(32).try_collect::<()>().await?;
+    store.fill(streams).await?;
     Ok((
         peak(store, &[], streams).await?,
         peak(store, &["-o", "json"], streams).await?,
@@ -33,7 +24,11 @@ pub(crate) async fn measure(store: &Store, streams: usize) -> Result<(f64, f64)>
 
 async fn peak(store: &Store, options: &[&str], streams: usize) -> Result<f64> {
     let output = NamedTempFile::new()?;
-    let mut process = store.status()?.args(options).stdout(output.reopen()?).spawn()?;
+    let mut process = store
+        .command("status")?
+        .args(options)
+        .stdout(output.reopen()?)
+        .spawn()?;
     let (begun, mut peak) = (Instant::now(), None);
     // The kernel keeps the highest value only until the process ends.
     while let Ok((_, highest)) = memory(process.id()) {
@@ -46,7 +41,7 @@ async fn peak(store: &Store, options: &[&str], streams: usize) -> Result<f64> {
     let status = process.wait()?;
     let output = fs::read_to_string(&output)?;
     let numbers = output
-        .split(PREFIX)
+        .split(LISTED)
         .skip(1)
         .map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
     let listed = numbers.collect::<HashSet<_>>().len();

@@ -2,9 +2,10 @@
 
 use std::{any::Any, env, error::Error, path::Path, process::Command, sync::Arc};
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use leasewarden::{
-    LeaseLockService, LockService,
+    InstanceId, LeaseLockService, LockService, StreamName, Ttl,
     stores::{MongoLockService, RedisLockService, SqliteLockService},
 };
 use leasewarden_controlplane::ControlPlane;
@@ -15,6 +16,7 @@ pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The benchmark has the API server to itself.
 pub(crate) const NAMESPACE: &str = "default";
+pub(crate) const LISTED: &str = "listed-";
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum, Serialize, Deserialize)]
 #[value(rename_all = "lower")]
@@ -72,14 +74,25 @@ impl Store {
         })
     }
 
-    /// `leasewarden status` for this store.
-    pub(crate) fn status(&self) -> Result<Command> {
+    /// Acquires this many locks for good, shared among 20 replicas. Their names are [`LISTED`] and a number.
+    pub(crate) async fn fill(&self, streams: usize) -> Result<()> {
+        let locks = self.connect().await?;
+        let acquired = stream::iter(0..streams).map(async |number| {
+            let stream = StreamName::new(format!("{LISTED}{number}"))?;
+            let instance = InstanceId::unique(&format!("bench-{}", number % 20))?;
+            locks.try_acquire(&stream, &instance, Ttl::MAX).await.map(drop)
+        });
+        Ok(acquired.buffer_unordered(32).try_collect::<()>().await?)
+    }
+
+    /// A subcommand of `leasewarden` for this store.
+    pub(crate) fn command(&self, name: &str) -> Result<Command> {
         let program = env::current_exe()?.with_file_name("leasewarden");
         if !program.is_file() {
             return Err(format!("{} is missing. `make bench-stores` builds it", program.display()).into());
         }
         let mut command = Command::new(program);
-        command.arg("status").env_clear();
+        command.arg(name).env_clear();
         match self.kind {
             Kind::Redis | Kind::MongoDB => command.args(["--store", &self.address]),
             Kind::SQLite => command.arg(format!("--store=local:{}", self.address)),
