@@ -21,8 +21,10 @@ pub(super) struct Board {
     pub(super) read: Option<(Timestamp, Instant)>,
     /// Why the store cannot be read.
     pub(super) problem: Option<String>,
-    /// What is missing although the store can be read, such as the operator's history.
+    /// Why the operator's history is missing.
     pub(super) notice: Option<String>,
+    /// Why the namespace cannot have streams.
+    pub(super) why_empty: Option<String>,
 }
 
 impl Board {

@@ -59,18 +59,18 @@ async fn list_and_watch(
     let now = streams.now().await;
     board.send_modify(|board| board.replace(&rows, now));
     // The page can already show the leaders while these are read.
-    let notice = match streams.leases() {
-        Some(leases) if rows.is_empty() && !selection.all_namespaces => leases.namespace_problem().await,
-        Some(leases) => leases
-            .add_history(selection.all_namespaces, &mut rows)
-            .await
-            .err(),
-        None => None,
-    };
-    board.send_modify(|board| {
-        board.update(&rows, now);
-        board.notice = notice;
-    });
+    if let Some(leases) = streams.leases() {
+        if !rows.is_empty() {
+            let history = leases.add_history(selection.all_namespaces, &mut rows).await;
+            board.send_modify(|board| {
+                board.update(&rows, now);
+                board.notice = history.err();
+            });
+        } else if !selection.all_namespaces {
+            let why_empty = leases.namespace_problem().await;
+            board.send_modify(|board| board.why_empty = why_empty);
+        }
+    }
 
     let (mut checked, mut reports) = (Instant::now(), 0_u8);
     let report = async |changed: Result<Vec<Row>, LockError>| {

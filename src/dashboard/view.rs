@@ -84,6 +84,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
         "age": board.read.map(|(_, at)| at.elapsed().as_secs_f64() * 1000.0),
         "problem": board.problem.as_deref().map(printable),
         "notice": board.notice.as_deref().map(printable),
+        "whyEmpty": board.why_empty.as_deref().map(printable),
         "total": board.streams.len(),
         "namespaces": namespaces.into_iter().collect::<Vec<_>>(),
         "counts": counts,

@@ -99,7 +99,7 @@ function render() {
         // A button with `disabled` would lose the focus.
         part(button).ariaDisabled = String(isAtEnd);
     }
-    show(part("notice"), shown.notice !== null && sentence(shown.notice));
+    show(part("notice"), shown.notice !== null && `The time lines begin with the start of the dashboard. ${sentence(shown.notice)}`);
 
     if (shown.open?.stream.id === query.open) {
         show(part("details"), ...details(shown.open, shown.now, reach));

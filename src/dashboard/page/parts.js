@@ -155,6 +155,6 @@ export function empty(view) {
         element("p", {}, "A stream appears here when a program first asks for its lock."),
         command({ purpose: "To lead your first stream, run this in another terminal:", line: view.firstStream }),
         element("p", { class: "quiet" }, "If your programs already run, check that they use the same store and namespace as this page."),
-        view.notice !== null && element("p", { class: "quiet" }, sentence(view.notice)),
+        view.whyEmpty !== null && element("strong", {}, sentence(view.whyEmpty)),
     ];
 }

@@ -39,7 +39,9 @@ export interface View {
     /** How long ago that was. null if it never has. */
     age: number | null;
     problem: string | null;
+    /** Why the operator's history is missing. */
     notice: string | null;
+    whyEmpty: string | null;
     total: number;
     namespaces: [name: string, streams: number][];
     /** Counts and loads are those of the chosen namespace. The search does not change them. */
