@@ -8,7 +8,7 @@ use std::{
 use jiff::{SignedDuration, Timestamp};
 
 use super::stream::{Stream, id};
-use crate::streams::Row;
+use crate::streams::{Row, Standbys};
 
 /// How long a stream is still shown after its record has gone. Programs that lock a new name for each job would fill the memory.
 const KEEP_GONE: SignedDuration = SignedDuration::from_hours(1);
@@ -38,6 +38,13 @@ impl Board {
         self.streams
             .retain(|_, stream| stream.gone_at.is_none_or(is_recent));
         self.read = Some((now, Instant::now()));
+    }
+
+    pub(super) fn set_standbys(&mut self, standbys: &Standbys) {
+        for stream in self.streams.values_mut() {
+            let lease = stream.lease.as_ref().map_or("", |(_, name)| name);
+            stream.standbys = standbys.of(stream.namespace().unwrap_or_default(), lease, &stream.name);
+        }
     }
 
     /// Takes all streams, after a time in which changes were missed.

@@ -13,8 +13,8 @@ use crate::{
     streams::{Row, Selection, Streams, explain},
 };
 
-/// How often to check that the API server still answers.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often to check that the API server still answers, and to read the standbys.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The pauses after a failure. They are short, because somebody is waiting for the page.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -72,12 +72,14 @@ async fn list_and_watch(
         }
     }
 
-    let (mut checked, mut reports) = (Instant::now(), 0_u8);
+    let (mut checked, mut reports) = (None::<Instant>, 0_u8);
     let report = async |changed: Result<Vec<Row>, LockError>| {
         let changed = changed?;
-        if checked.elapsed() >= CHECK_INTERVAL {
+        if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) {
             check(streams, selection).await?;
-            checked = Instant::now();
+            let standbys = streams.all_standbys(selection.all_namespaces).await;
+            board.send_modify(|board| board.set_standbys(&standbys));
+            checked = Some(Instant::now());
         }
         let now = streams.now().await;
         // The first report on Leases comes from a list. So it also comes if the user has no permission to watch.

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::{
     crd::{Ended, HISTORY_MAX, PastLeader},
+    lock::pause_reason,
     streams::{Row, status::ending, text::printable},
 };
 
@@ -80,7 +81,7 @@ impl Term {
 
     /// The reason, if this is a pause.
     pub(super) fn pause(&self) -> Option<&str> {
-        self.holder.strip_prefix("paused: ")
+        pause_reason(&self.holder)
     }
 
     /// The Pod or host, as in [`Row::pod`]. `None` for a pause.
@@ -145,6 +146,10 @@ impl Stream {
             .leader
             .take()
             .map(|last| match self.expires_at.filter(|_| self.lease.is_none()) {
+                // Nothing has gone wrong if a pause ends by itself.
+                Some(expiry) if expiry <= now && last.pause().is_some() => {
+                    last.end(Ended::Released, Some(expiry))
+                }
                 Some(expiry) if expiry <= now => last.end(Ended::Expired, Some(expiry)),
                 Some(_) => last.end(
                     Ended::Released,

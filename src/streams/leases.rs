@@ -203,8 +203,7 @@ impl Leases {
         })
     }
 
-    pub(super) async fn standbys(&self, rows: &[Row]) -> Option<Standbys> {
-        let everywhere = rows.iter().any(|row| row.namespace() != Some(&self.namespace));
+    pub(super) async fn standbys(&self, everywhere: bool) -> Option<Standbys> {
         let (params, mut notes) = (ListParams::default().labels(NOTE_SELECTOR), Vec::new());
         for_each(self.api(everywhere), params, |note| notes.push(note))
             .await

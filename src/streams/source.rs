@@ -70,14 +70,24 @@ impl Streams {
         }
     }
 
-    /// Adds the standbys. They stay unknown if the notes of the replicas cannot be read.
-    pub(crate) async fn standbys(&self, rows: &mut [Row]) {
+    /// The standbys of all streams. They are unknown if the notes of the replicas cannot be read.
+    pub(crate) async fn all_standbys(&self, all_namespaces: bool) -> Standbys {
         let standbys = match self {
-            _ if rows.is_empty() => None,
-            Self::Leases(leases) => leases.standbys(rows).await,
+            Self::Leases(leases) => leases.standbys(all_namespaces).await,
             Self::Records(store) => Standbys::of_store(&**store).await,
         };
-        let standbys = standbys.unwrap_or_default();
+        standbys.unwrap_or_default()
+    }
+
+    /// Adds the standbys to these rows.
+    pub(crate) async fn standbys(&self, rows: &mut [Row]) {
+        if rows.is_empty() {
+            return;
+        }
+        let namespace = self.leases().map(|leases| leases.namespace.as_str());
+        let standbys = self
+            .all_standbys(rows.iter().any(|row| row.namespace() != namespace))
+            .await;
         for row in rows {
             let lease = row
                 .details

@@ -108,7 +108,7 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
     for number in 0..60 {
         store.lead(&format!("calm-{number:02}"), "a").await;
     }
-    store.lead("paused", "paused: migration").await;
+    store.lead("paused", "paused: migration (kim)").await;
     store.lead("released", "b").await;
     let dashboard = store.dashboard(&[]).await;
     for number in 0..6 {

@@ -135,6 +135,27 @@ async fn without_the_permission_to_watch_it_says_so() {
         .await;
 }
 
+/// Runs a line in bash, and returns its output. On a busy machine, a request of the command may run out of time.
+async fn paste(line: &str) -> String {
+    eventually(async || {
+        let mut bash = Command::new("bash");
+        bash.env_remove("LEASEWARDEN_NAMESPACE")
+            .args(["-c", &format!("PATH=$0; {line}")]);
+        let output = bash
+            .arg(Path::new(PROGRAM).parent().unwrap())
+            .output()
+            .await
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        output
+            .status
+            .success()
+            .then_some(text)
+            .ok_or(format!("{line}: {output:?}"))
+    })
+    .await
+}
+
 #[tokio::test]
 async fn a_copied_command_works_with_any_name() {
     let store = Store::file();
@@ -149,17 +170,64 @@ async fn a_copied_command_works_with_any_name() {
             .finish();
         let view = dashboard.view(&query, |view| view["total"] == 3).await;
         let line = view["open"]["commands"][0]["line"].as_str().unwrap();
-        let script = format!("PATH=$0; {line}");
-        let mut bash = Command::new("bash");
-        let output = bash
-            .args(["-c", &script])
-            .arg(Path::new(PROGRAM).parent().unwrap())
-            .output();
-        let output = output.await.unwrap();
-        let table = String::from_utf8_lossy(&output.stdout);
+        let table = paste(line).await;
         assert!(
             table.lines().count() == 2 && table.contains(&format!("holder-{number}")),
-            "{line}: {output:?}"
+            "{line}: {table}"
         );
     }
+}
+
+/// Two replicas that spread, and the commands that the page offers for their stream.
+async fn shows_standbys_and_offers_commands(store: Store) {
+    let _replicas = ["a", "b"].map(|name| {
+        let mut run = store.command(&["run", "orders", "--spread", "--restart", "--ttl=10m"]);
+        run.args(["--", "/bin/sleep", "3600"])
+            .env("POD_NAME", name)
+            .spawn()
+            .unwrap()
+    });
+    let dashboard = store.dashboard(&[]).await;
+    let has_standby = |view: &Value| {
+        let pair = json!([term(view, 0)["replica"], view["streams"][0]["standbys"]]);
+        pair == json!(["a", ["b"]]) || pair == json!(["b", ["a"]])
+    };
+    let view = dashboard.view("", has_standby).await;
+    let standby = &view["streams"][0]["standbys"][0];
+    assert_eq!(
+        (&view["loads"][1]["name"], &view["loads"][1]["streams"]),
+        (standby, &json!(0))
+    );
+
+    let query = format!("open={}", view["streams"][0]["id"].as_str().unwrap());
+    let offered = async |part: &str| {
+        let find = |view: &Value| {
+            let mut lines = view["open"]["commands"]
+                .as_array()?
+                .iter()
+                .filter_map(|command| command["line"].as_str());
+            lines.find(|line| line.contains(part)).map(str::to_owned)
+        };
+        find(&dashboard.view(&query, |view| find(view).is_some()).await).unwrap()
+    };
+    offered(&format!(" transfer orders --to={} ", standby.as_str().unwrap())).await;
+    paste(&offered(" pause ").await).await;
+    dashboard.view("", |view| view["counts"]["paused"] == 1).await;
+    paste(&offered(" resume ").await).await;
+    dashboard
+        .view("", |view| {
+            term(view, 0)["replica"].is_string() && term(view, 0)["ended"].is_null()
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn it_shows_standbys_and_pauses_on_leases() {
+    let (store, _proxy) = Store::leases().await;
+    shows_standbys_and_offers_commands(store).await;
+}
+
+#[tokio::test]
+async fn it_shows_standbys_and_pauses_in_a_file() {
+    shows_standbys_and_offers_commands(Store::file()).await;
 }
