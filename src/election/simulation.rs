@@ -20,6 +20,12 @@ pub(crate) fn secs(seconds: f64) -> Duration {
     Duration::from_secs_f64(seconds)
 }
 
+pub(crate) fn elector_of(locks: impl LockService + 'static) -> LeaderElector {
+    let mut elector = LeaderElector::new(locks);
+    elector.is_simulated = true;
+    elector
+}
+
 #[derive(Debug, Clone, Copy)]
 struct PausedClock(Instant);
 
@@ -88,9 +94,7 @@ impl Store {
     }
 
     pub(crate) fn elector(self: &Arc<Self>, ttl: u64) -> LeaderElector {
-        let mut elector = LeaderElector::new(Arc::clone(self)).ttl(Ttl::from_secs(ttl).unwrap());
-        elector.is_simulated = true;
-        elector
+        elector_of(Arc::clone(self)).ttl(Ttl::from_secs(ttl).unwrap())
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {

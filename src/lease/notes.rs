@@ -18,8 +18,10 @@ use super::{
 };
 use crate::lock::{Clock, LockError, Moment, NOTE_LIFE, StoredNote};
 
-/// The time limit of a request, and of the wait for the first list.
+/// The time limit of a request.
 const LIMIT: Duration = Duration::from_secs(5);
+/// How long to wait for the first list, which may have thousands of Leases.
+const LIST_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct NoteLeases {
     prefix: Option<Prefix>,
@@ -97,7 +99,7 @@ impl NoteLeases {
 
     pub(super) async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let mut seen = self.seen.subscribe();
-        let Ok(Ok(seen)) = timeout(LIMIT, seen.wait_for(|seen| seen.listed.is_some())).await else {
+        let Ok(Ok(seen)) = timeout(LIST_LIMIT, seen.wait_for(|seen| seen.listed.is_some())).await else {
             return Err(LockError::Unknown(
                 "the API server has not listed the Leases".to_owned(),
             ));

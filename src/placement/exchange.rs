@@ -56,7 +56,10 @@ impl Exchange {
         self.left.run_until_cancelled(self.exchange(&mut board)).await;
         let farewell = lock(&self.state).identity.clone();
         // If this fails, the note soon stops counting by itself.
-        let _ = board.write(&farewell).await;
+        if board.is_shown() && board.write(&farewell).await.is_ok() {
+            // Until the others have read it, they would deal out the streams of replicas that leave together to the same standby.
+            sleep(GATHER * 2).await;
+        }
     }
 
     async fn exchange(&self, board: &mut Board) {

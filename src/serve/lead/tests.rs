@@ -2,8 +2,9 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{
-    LockService,
+    LeaderElector, LockService,
     election::simulation::{Fault, Store},
+    lock::InMemoryLockService,
 };
 
 #[tokio::test(start_paused = true)]
@@ -31,4 +32,37 @@ async fn a_client_survives_what_the_docs_say() {
             assert!(matches!(next, Ok(Ok(()))), "TTL {ttl}: {fault:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
+    let locks = Arc::new(InMemoryLockService::new());
+    let app = App::new(locks.clone(), true);
+    let (stream, ttl) = (StreamName::new("orders").unwrap(), Ttl::from_secs(9).unwrap());
+    let (tell, mut lines) = watch::channel(Line::Waiting);
+    tokio::spawn(async move { app.lead(&stream, ttl, SystemClock.now(), tell).await });
+    lines
+        .wait_for(|line| matches!(line, Line::Leading(_)))
+        .await
+        .unwrap();
+    let pause = async {
+        let admin = LeaderElector::new(locks);
+        admin
+            .pause("orders", "why", None, Duration::from_secs(300))
+            .await
+            .unwrap();
+        SystemClock.now()
+    };
+    let last_promise = async {
+        let mut promised = None;
+        while lines.changed().await.is_ok() {
+            if let Line::Stopping(term) = *lines.borrow_and_update() {
+                promised = Some(term.grant.valid_until);
+            }
+        }
+        promised.unwrap()
+    };
+    let (paused, promised) = tokio::join!(pause, last_promise);
+    assert!(paused >= promised);
+    assert_eq!(serde_json::to_value(&*lines.borrow()).unwrap()["code"], "moved");
 }

@@ -1,0 +1,306 @@
+//! Replicas that join, leave and crash, and a log of their work.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use crate::{
+    Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
+    election::{
+        DeploymentMode, LeaderElectionCoordinator,
+        simulation::{Store, elector_of, secs},
+    },
+    lock::{Clock, InMemoryLockService, NoteStore, Notes, StoredNote},
+    mutex::lock,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Spreads,
+    /// It obeys claims, but writes no note.
+    Plain,
+    /// It knows nothing of notes, like version 0.1.0.
+    Old,
+    /// It spreads, but cannot acquire any lock.
+    Deaf,
+    /// It spreads, but its work ends at once.
+    Failing,
+}
+
+/// One process's connection to the store.
+#[derive(Clone)]
+struct Connection {
+    world: Arc<Shared>,
+    kind: Kind,
+    is_cut: Arc<AtomicBool>,
+}
+
+pub(super) struct Shared {
+    pub(super) store: Arc<Store>,
+    pub(super) notes: InMemoryLockService,
+    /// How long a note takes to be read. With `None`, the store notifies of notes at once, as Kubernetes does.
+    lag: Option<Duration>,
+    changes: watch::Sender<()>,
+    log: Mutex<Log>,
+}
+
+#[derive(Default)]
+pub(super) struct Log {
+    pub(super) workers: HashMap<String, String>,
+    ended: HashMap<String, Instant>,
+    pub(super) moves: usize,
+    pub(super) longest_gap: Duration,
+    pub(super) note_writes: usize,
+    overlaps: usize,
+}
+
+impl Connection {
+    fn check(&self) -> Result<(), LockError> {
+        if self.is_cut.load(Relaxed) {
+            return Err(LockError::Unknown("no connection".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl LockService for Connection {
+    async fn try_acquire(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+        self.check()?;
+        if self.kind == Kind::Deaf {
+            return Err(LockError::Unknown("503".to_owned()));
+        }
+        // Otherwise, the same replica would win each race.
+        sleep(Duration::from_millis(fastrand::u64(0..4))).await;
+        self.world.store.try_acquire(stream, id, ttl).await
+    }
+
+    async fn renew(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+        self.check()?;
+        self.world.store.renew(stream, id, ttl).await
+    }
+
+    async fn release(&self, stream: &StreamName, id: &InstanceId) -> Result<(), LockError> {
+        self.check()?;
+        self.world.store.release(stream, id).await
+    }
+
+    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        self.world.store.record(stream).await
+    }
+
+    async fn changed(&self, stream: &StreamName, id: &InstanceId, held: bool) {
+        self.world.store.changed(stream, id, held).await;
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        self.world.store.clock()
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        (self.kind != Kind::Old).then(|| Notes(Arc::new(self.clone())))
+    }
+}
+
+#[async_trait]
+impl NoteStore for Connection {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        self.check()?;
+        let notes = self.world.notes.read_notes(max_age).await;
+        sleep(self.world.lag.unwrap_or_default()).await;
+        notes
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        self.check()?;
+        sleep(secs(0.003)).await;
+        lock(&self.world.log).note_writes += 1;
+        let written = self.world.notes.write_note(slot, writer, text).await;
+        self.world.changes.send_replace(());
+        written
+    }
+
+    fn note_changes(&self) -> Option<watch::Receiver<()>> {
+        self.world.lag.is_none().then(|| self.world.changes.subscribe())
+    }
+}
+
+/// Work on a stream, from its beginning until it is dropped.
+struct Work(Arc<Shared>, String);
+
+impl Work {
+    fn begin(world: Arc<Shared>, stream: String, name: String) -> Self {
+        let mut log = lock(&world.log);
+        log.moves += 1;
+        log.overlaps += usize::from(log.workers.insert(stream.clone(), name).is_some());
+        let gap = log.ended.remove(&stream).map(|at| at.elapsed());
+        log.longest_gap = log.longest_gap.max(gap.unwrap_or_default());
+        drop(log);
+        Self(world, stream)
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        let mut log = lock(&self.0.log);
+        log.workers.remove(&self.1);
+        log.ended.insert(self.1.clone(), Instant::now());
+    }
+}
+
+pub(super) struct Pod {
+    pub(super) name: String,
+    pub(super) kind: Kind,
+    pub(super) coordinator: LeaderElectionCoordinator,
+    is_cut: Arc<AtomicBool>,
+}
+
+impl Pod {
+    pub(super) async fn leave(self) {
+        self.coordinator.shutdown(secs(25.0)).await.unwrap();
+    }
+
+    pub(super) fn crash(self) {
+        self.is_cut.store(true, Relaxed);
+    }
+}
+
+pub(super) struct World {
+    pub(super) shared: Arc<Shared>,
+    pub(super) streams: usize,
+    pub(super) pods: Vec<Pod>,
+    started: usize,
+}
+
+impl World {
+    pub(super) fn new(streams: usize, lag: Option<Duration>) -> Self {
+        let store = Store::new();
+        store.state().latency = secs(0.003);
+        let shared = Shared {
+            notes: store.locks(&StreamName::new("notes").unwrap()),
+            store,
+            lag,
+            changes: watch::Sender::default(),
+            log: Mutex::default(),
+        };
+        Self {
+            shared: Arc::new(shared),
+            streams,
+            pods: Vec::new(),
+            started: 0,
+        }
+    }
+
+    fn connect(&self, name: &str, kind: Kind) -> (LeaderElector, Arc<AtomicBool>) {
+        let connection = Connection {
+            world: Arc::clone(&self.shared),
+            kind,
+            is_cut: Arc::default(),
+        };
+        let is_cut = Arc::clone(&connection.is_cut);
+        (elector_of(connection).name(name).unwrap(), is_cut)
+    }
+
+    pub(super) fn elector(&self, name: &str, kind: Kind) -> LeaderElector {
+        self.connect(name, kind).0
+    }
+
+    pub(super) fn join(&mut self, kind: Kind) {
+        self.started += 1;
+        self.join_as(&format!("pod-{}", self.started), kind, 0..self.streams);
+    }
+
+    pub(super) fn join_as(&mut self, name: &str, kind: Kind, streams: impl IntoIterator<Item = usize>) {
+        let (elector, is_cut) = self.connect(name, kind);
+        let mut coordinator = LeaderElectionCoordinator::new(elector);
+        if kind != Kind::Plain {
+            coordinator = coordinator.spread();
+        }
+        for stream in streams {
+            let (world, name) = (Arc::clone(&self.shared), name.to_owned());
+            let work = move |leadership: crate::Leadership| {
+                let work = Work::begin(Arc::clone(&world), leadership.stream().to_string(), name.clone());
+                async move {
+                    if kind != Kind::Failing {
+                        leadership.stop_requested().await;
+                    }
+                    drop(work);
+                }
+            };
+            coordinator
+                .register(format!("s{stream}"), DeploymentMode::SingleLeader, work)
+                .unwrap();
+        }
+        coordinator.start_all().unwrap();
+        self.pods.push(Pod {
+            name: name.to_owned(),
+            kind,
+            coordinator,
+            is_cut,
+        });
+    }
+
+    /// Starts replicas one after the other, and lets them come to rest. The counts then start from zero.
+    pub(super) async fn running(&mut self, count: usize, kind: Kind) {
+        for _ in 0..count {
+            self.join(kind);
+            self.run(2.0).await;
+        }
+        self.rest().await;
+        self.reset();
+    }
+
+    pub(super) fn reset(&self) {
+        let mut log = self.log();
+        (log.moves, log.longest_gap, log.note_writes) = (0, Duration::ZERO, 0);
+    }
+
+    pub(super) async fn run(&self, seconds: f64) {
+        sleep(secs(seconds)).await;
+        assert_eq!(self.log().overlaps, 0);
+    }
+
+    /// Runs until nothing has moved for longer than a new replica waits.
+    pub(super) async fn rest(&self) {
+        for _ in 0..20 {
+            let before = self.log().moves;
+            self.run(45.0).await;
+            if self.log().moves == before {
+                return assert_eq!(self.log().workers.len(), self.streams, "all streams are led");
+            }
+        }
+        panic!("streams still move");
+    }
+
+    pub(super) fn log(&self) -> MutexGuard<'_, Log> {
+        lock(&self.shared.log)
+    }
+
+    pub(super) fn leader(&self, stream: &str) -> Option<String> {
+        self.log().workers.get(stream).cloned()
+    }
+
+    /// Of the healthy replicas that spread.
+    pub(super) fn loads(&self) -> Vec<usize> {
+        let log = self.log();
+        let pods = self.pods.iter().filter(|pod| pod.kind == Kind::Spreads);
+        pods.map(|pod| log.workers.values().filter(|name| **name == pod.name).count())
+            .collect()
+    }
+
+    pub(super) fn is_even(&self) -> bool {
+        let loads = self.loads();
+        loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1
+    }
+}
