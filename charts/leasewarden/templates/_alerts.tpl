@@ -32,6 +32,24 @@ expressions aggregate them. {{ "{{" }} … }} writes the double braces of Promet
     description: >-
       If the holder of the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}) has crashed,
       no instance takes over until the TTL has passed.
+- alert: LeasewardenNoStandby
+  expr: max by (namespace, name, stream) (leasewarden_stream_standbys{ {{- . -}} }) == 0
+  for: 15m
+  labels:
+    severity: warning
+  annotations:
+    summary: The stream {{ "{{ $labels.stream }}" }} has no standby
+    description: >-
+      For 15 minutes, no replica has been ready to take over the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}).
+- alert: LeasewardenPaused
+  expr: max by (namespace, name, stream) (leasewarden_stream_paused{ {{- . -}} }) == 1
+  for: 1d
+  labels:
+    severity: warning
+  annotations:
+    summary: The stream {{ "{{ $labels.stream }}" }} has been paused for a day
+    description: >-
+      Nobody processes the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}) until it is resumed.
 - alert: LeasewardenOperatorDown
   expr: absent(leasewarden_operator_leader{ {{- . -}} } == 1)
   for: 5m

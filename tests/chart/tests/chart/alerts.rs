@@ -33,7 +33,7 @@ fn promtool_accepts_the_rules() {
             .arg(&file),
     )
     .unwrap();
-    assert!(said.contains("5 rules found"), "{said}");
+    assert!(said.contains("7 rules found"), "{said}");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn alerts_can_be_left_out_and_labelled() {
         "disabled": ["LeasewardenNoLeader"], "runbookUrl": "https://example.com/",
     }}});
     let rules = rules(&values);
-    assert_eq!(names(&rules).len(), 4);
+    assert_eq!(names(&rules).len(), 6);
     assert!(!names(&rules).contains("LeasewardenNoLeader"));
     for rule in rules["groups"][0]["rules"].as_array().unwrap() {
         assert_eq!(

@@ -66,6 +66,46 @@ tests:
               description: The stream orders (ChangeStreamLeader shop/orders) has changed its leader 10 times in 10 minutes.
               runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenLeaderFlapping.md
 
+  - name: a stream without a standby
+    interval: 1m
+    input_series:
+      - series: 'leasewarden_stream_standbys{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+        values: '0x30'
+      - series: 'leasewarden_stream_standbys{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="returns"}'
+        values: '0x5 1x25'
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: LeasewardenNoStandby
+        exp_alerts: []
+      - eval_time: 16m
+        alertname: LeasewardenNoStandby
+        exp_alerts:
+          - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
+            exp_annotations:
+              summary: The stream orders has no standby
+              description: For 15 minutes, no replica has been ready to take over the stream orders (ChangeStreamLeader shop/orders).
+              runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenNoStandby.md
+
+  - name: a pause that was forgotten
+    interval: 2m
+    input_series:
+      - series: 'leasewarden_stream_paused{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+        values: '1x800'
+      - series: 'leasewarden_stream_paused{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="returns"}'
+        values: '1x60 stale'
+    alert_rule_test:
+      - eval_time: 23h
+        alertname: LeasewardenPaused
+        exp_alerts: []
+      - eval_time: 25h
+        alertname: LeasewardenPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
+            exp_annotations:
+              summary: The stream orders has been paused for a day
+              description: Nobody processes the stream orders (ChangeStreamLeader shop/orders) until it is resumed.
+              runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenPaused.md
+
   - name: a lock with a TTL of decades
     interval: 1m
     input_series:

@@ -7,12 +7,14 @@ use serde_json::{Value, json};
 use crate::support::{one, output, program, render, root, values_file};
 
 /// The operator's metrics and their labels, as it serves them.
-pub(crate) const METRICS: [(&str, &[&str]); 13] = [
+pub(crate) const METRICS: [(&str, &[&str]); 15] = [
     ("leasewarden_crash_releases_total", &["namespace", "reason"]),
     (
         "leasewarden_stream_ttl_too_long",
         &["namespace", "name", "stream"],
     ),
+    ("leasewarden_stream_paused", &["namespace", "name", "stream"]),
+    ("leasewarden_stream_standbys", &["namespace", "name", "stream"]),
     ("leasewarden_stream_held", &["namespace", "name", "stream"]),
     (
         "leasewarden_stream_expiration_timestamp_seconds",
