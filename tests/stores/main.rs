@@ -16,6 +16,8 @@ mod mongodb_in_production;
 mod moving;
 #[cfg(any(feature = "mongodb", feature = "redis"))]
 mod network;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod placement;
 #[cfg(feature = "cli")]
 mod program;
 #[cfg(feature = "redis")]

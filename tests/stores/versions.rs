@@ -1,7 +1,7 @@
 //! A rolling upgrade: replicas of the latest release and of this version compete for one stream.
 
 #[path = "../compatibility/released.rs"]
-mod released;
+pub(crate) mod released;
 
 use std::{fs::File, path::Path, process::Stdio, time::Duration};
 

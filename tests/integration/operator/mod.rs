@@ -9,6 +9,7 @@ mod discovery;
 mod events;
 mod killed;
 mod outages;
+mod pauses;
 mod permissions;
 mod poison;
 mod process;

@@ -5,6 +5,7 @@ mod lead;
 mod limits;
 mod locks;
 mod manifests;
+mod spread;
 
 use std::{
     path::Path,

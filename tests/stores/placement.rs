@@ -1,0 +1,342 @@
+//! Spreading, transfers and pauses of real programs, on all four stores. Redis gives them only the rights that locks need.
+
+use std::{collections::BTreeMap, fs, path::Path, process::Stdio, time::Duration};
+
+use leasewarden_controlplane::ControlPlane;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tokio::{
+    process::{Child, Command},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{Mongo, Redis, versions::released};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_leasewarden");
+/// On a busy machine, a claim may fail. Its replica then waits for a minute or two.
+const PATIENCE: Duration = Duration::from_secs(400);
+
+/// `flock` fails while another command works on the stream. After SIGTERM, the work goes on until the file `slow` is gone.
+const WORK: &str = r#"exec 9> "$LEASEWARDEN_STREAM.lock"; flock --nonblock 9 || echo two >> errors
+    trap 'touch draining; while [ -e slow ]; do sleep 0.1; done; rm "$LEASEWARDEN_STREAM.worker"; exit' TERM
+    echo "$POD_NAME" > "$LEASEWARDEN_STREAM.worker"; sleep 3600 9>&- & wait"#;
+
+struct Site {
+    options: Vec<String>,
+    folder: tempfile::TempDir,
+}
+
+impl Site {
+    fn new(options: &[&str]) -> Self {
+        Self {
+            options: options.iter().map(ToString::to_string).collect(),
+            folder: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    fn command(&self, program: impl AsRef<Path>, line: &str) -> Command {
+        let mut command = Command::new(program.as_ref());
+        command
+            .args(line.split(' '))
+            .args(&self.options)
+            .current_dir(&self.folder);
+        command.env("USER", "kim").stdin(Stdio::null()).kill_on_drop(true);
+        command
+    }
+
+    fn run(&self, program: impl AsRef<Path>, pod: &str, line: &str) -> Child {
+        let mut command = self.command(program, &format!("run {line} --ttl=10m"));
+        command
+            .args(["--", "sh", "-c", WORK])
+            .env("POD_NAME", pod)
+            .spawn()
+            .unwrap()
+    }
+
+    /// Checks the exit code, and that one of the outputs has the text. Returns standard output.
+    async fn says(&self, line: &str, code: i32, text: &str) -> String {
+        let mut command = self.command(PROGRAM, line);
+        let output = timeout(PATIENCE, command.output()).await.expect(line).unwrap();
+        let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        assert!(
+            output.status.code() == Some(code) && (out.contains(text) || err.contains(text)),
+            "{line}: {text}: {output:?}"
+        );
+        out.into_owned()
+    }
+
+    fn worker(&self, stream: &str) -> Option<String> {
+        let name = fs::read_to_string(self.folder.path().join(format!("{stream}.worker"))).ok()?;
+        name.strip_suffix('\n').map(str::to_owned)
+    }
+
+    async fn standbys(&self, stream: &str) -> Value {
+        let output = self
+            .command(PROGRAM, &format!("status {stream} -ojson"))
+            .output()
+            .await
+            .unwrap();
+        let shown: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let standbys = shown.pointer("/0/standbys").or(shown.pointer("/status/standbys"));
+        standbys.cloned().unwrap_or_default()
+    }
+}
+
+async fn until(what: &str, is_true: impl AsyncFn() -> bool) {
+    let begun = Instant::now();
+    while !is_true().await {
+        assert!(begun.elapsed() < PATIENCE, "{what}");
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
+fn signal(process: &Child, signal: Signal) {
+    kill_process(
+        Pid::from_raw(process.id().unwrap().cast_signed()).unwrap(),
+        signal,
+    )
+    .unwrap();
+}
+
+async fn end(processes: Vec<Child>) {
+    for mut process in processes {
+        signal(&process, Signal::TERM);
+        timeout(PATIENCE, process.wait()).await.unwrap().unwrap();
+    }
+}
+
+async fn all_cases(options: &[&str]) {
+    let sites = [(); 2].map(|()| Site::new(options));
+    tokio::join!(
+        a_pod_that_joins_gets_its_share(&sites[0]),
+        a_pause_drains_and_holds_back_all_versions(&sites[1])
+    );
+    for site in sites {
+        assert!(
+            !site.folder.path().join("errors").exists(),
+            "two commands worked at once"
+        );
+    }
+}
+
+async fn a_pod_that_joins_gets_its_share(site: &Site) {
+    const STREAMS: [&str; 3] = ["a", "b", "c"];
+    let start = |pod| {
+        Vec::from(STREAMS.map(|stream| site.run(PROGRAM, pod, &format!("{stream} --spread --restart"))))
+    };
+    let loads_are = async |expected: &[usize]| {
+        let is_reached = async || {
+            let mut loads = BTreeMap::<_, usize>::new();
+            STREAMS
+                .iter()
+                .filter_map(|stream| site.worker(stream))
+                .for_each(|pod| *loads.entry(pod).or_default() += 1);
+            loads.into_values().eq(expected.iter().copied())
+        };
+        until(&format!("the loads are {expected:?}"), is_reached).await;
+    };
+    let mut processes = start("one");
+    loads_are(&[3]).await;
+    processes.extend(start("two"));
+    loads_are(&[2, 1]).await;
+
+    // With loads of 1 and 2, nothing moves back.
+    let stream = STREAMS
+        .into_iter()
+        .find(|stream| site.worker(stream).unwrap() == "one")
+        .unwrap();
+    until("two stands by", async || {
+        site.standbys(stream).await == serde_json::json!(["two"])
+    })
+    .await;
+    site.says(&format!("transfer {stream} --to=three"), 1, "is no standby")
+        .await;
+    site.says(&format!("transfer {stream} --to=two --timeout=5m"), 0, "two_")
+        .await;
+    loads_are(&[1, 2]).await;
+    until("the table names the standby", async || {
+        let table = site
+            .command(PROGRAM, &format!("status {stream} -owide"))
+            .output()
+            .await
+            .unwrap()
+            .stdout;
+        let table = String::from_utf8(table).unwrap();
+        table.contains("STANDBYS") && table.split_whitespace().any(|cell| cell == "one")
+    })
+    .await;
+    end(processes).await;
+}
+
+async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
+    let file = |name| site.folder.path().join(name);
+    for line in ["pause typo --reason=x", "resume typo", "transfer typo"] {
+        site.says(line, 1, "there is no stream").await;
+    }
+    let mut first = site.run(PROGRAM, "first", "orders");
+    until("first works", async || site.worker("orders").is_some()).await;
+    let second = site.run(PROGRAM, "second", "orders --restart");
+    site.says("resume orders", 0, "was not paused").await;
+
+    // Ctrl-C while the leader drains.
+    fs::write(file("slow"), "").unwrap();
+    let mut pause = site
+        .command(PROGRAM, "pause orders --reason=x --timeout=1h")
+        .spawn()
+        .unwrap();
+    until("first drains", async || file("draining").exists()).await;
+    signal(&pause, Signal::INT);
+    assert_eq!(pause.wait().await.unwrap().code(), Some(1));
+    site.says("who orders", 0, "first_").await;
+    fs::remove_file(file("slow")).unwrap();
+    assert_eq!(
+        timeout(PATIENCE, first.wait()).await.unwrap().unwrap().code(),
+        Some(76)
+    );
+    until("second works", async || {
+        site.worker("orders").is_some_and(|pod| pod == "second")
+    })
+    .await;
+
+    site.says(
+        "pause orders --reason=migration --timeout=5m",
+        0,
+        "orders is paused",
+    )
+    .await;
+    assert_eq!(site.worker("orders"), None);
+    let table = site
+        .says("status orders -owide", 0, "paused: migration (kim)")
+        .await;
+    assert!(table.contains("never"), "{table}");
+    for line in [
+        "who orders",
+        "transfer orders",
+        "release orders --yes",
+        "pause orders --reason=other",
+    ] {
+        site.says(line, 1, "is paused: migration (kim)").await;
+    }
+    let doctor = site
+        .command(PROGRAM, "doctor orders")
+        .output()
+        .await
+        .unwrap()
+        .stdout;
+    assert!(!String::from_utf8(doctor).unwrap().contains("migration"));
+    for program in released::programs() {
+        let mut once = site.command(program, "run orders --no-wait --ttl=5m");
+        assert_eq!(once.args(["--", "true"]).status().await.unwrap().code(), Some(75));
+    }
+    site.says("resume orders", 0, "is resumed").await;
+    until("second works again", async || site.worker("orders").is_some()).await;
+
+    site.says(
+        "pause orders --reason=backup --for=10s --timeout=5m",
+        0,
+        "paused for 10s",
+    )
+    .await;
+    until("the pause ends by itself", async || {
+        site.worker("orders").is_some()
+    })
+    .await;
+    end(vec![second]).await;
+}
+
+#[tokio::test]
+async fn on_leases() {
+    let plane = ControlPlane::shared().await;
+    let namespace = plane.namespace("placement").await.unwrap();
+    let kubeconfig = plane.kubeconfig_path().to_str().unwrap();
+    all_cases(&[
+        "--kubeconfig",
+        kubeconfig,
+        "-n",
+        namespace.name(),
+        "--name-prefix=shop",
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn on_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    all_cases(&[&format!(
+        "--store=local:{}",
+        folder.path().join("locks.db").display()
+    )])
+    .await;
+}
+
+#[tokio::test]
+async fn on_redis() {
+    let server = Redis::start("").await;
+    let page = include_str!("../../docs/stores.md");
+    let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
+    server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
+    all_cases(&[&format!(
+        "--store=redis://locks:PASSWORD@127.0.0.1:{}",
+        server.port
+    )])
+    .await;
+}
+
+/// nextest runs the tests of such modules before the machine gets busy.
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_one_server() {
+        let server = Mongo::start().await;
+        all_cases(&["--store", &server.url]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restart() {
+    let site = Site::new(&["--store=local:locks.db"]);
+    site.says("status", 0, "").await;
+    let open = |name| rusqlite::Connection::open(site.folder.path().join(name)).unwrap();
+    let create = "CREATE TABLE notes (slot INTEGER PRIMARY KEY, writer TEXT, written INTEGER, note TEXT);
+        INSERT INTO notes VALUES (7, 'x', unixepoch() * 1000, '{'), (8, 'y', unixepoch() * 1000, hex(zeroblob(200000)))";
+    open("locks.db-notes").execute_batch(create).unwrap();
+    let mut run = site.command(PROGRAM, "run orders --ttl=10m");
+    let leader = run
+        .args(["--", "sh", "-c", WORK])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    until("it works", async || site.worker("orders").is_some()).await;
+    site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
+        .await;
+    let log = String::from_utf8(leader.wait_with_output().await.unwrap().stderr).unwrap();
+    assert_eq!(log.matches("ignoring the note").count(), 1, "{log}");
+
+    // The clock of the machine starts again from zero, so it says nothing about the pause.
+    open("locks.db")
+        .execute_batch("UPDATE locks SET valid_until = 1, expires = 1")
+        .unwrap();
+    site.says("who orders", 1, "is paused").await;
+    open("locks.db")
+        .execute_batch("UPDATE locks SET expires_at = 1")
+        .unwrap();
+    site.says("who orders", 1, "Nobody leads").await;
+}
+
+#[tokio::test]
+async fn spreading_needs_restart() {
+    let site = Site::new(&["--store=local:locks.db"]);
+    let output = site
+        .command(PROGRAM, "run orders --spread")
+        .args(["--", "true"])
+        .output()
+        .await
+        .unwrap();
+    assert_eq!(output.status.code(), Some(64));
+    assert!(
+        String::from_utf8(output.stderr)
+            .unwrap()
+            .contains("needs --restart")
+    );
+}
