@@ -40,7 +40,8 @@ async function refresh(choices = {}) {
         .catch(() => null);
     if (own.signal.aborted) return;
     clearTimeout(timer);
-    timer = setTimeout(refresh, INTERVAL);
+    // Until the first read, the server itself waits before it answers.
+    timer = setTimeout(refresh, received?.age === null && received.problem === null ? 0 : INTERVAL);
     isCutOff = received === null;
     if (received !== null) {
         [view, receivedAt] = [received, Date.now()];
@@ -152,6 +153,7 @@ new MutationObserver(() => {
     if (dialog.open) return;
     focus(query.open);
     query.open = "";
+    copied.line = "";
 }).observe(dialog, { attributeFilter: ["open"] });
 document.addEventListener("click", ({ target }) => {
     const button = target instanceof Element ? target.closest("button") : null;

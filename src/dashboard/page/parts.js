@@ -14,6 +14,8 @@ const STATES = {
     steady: ["✓", "Steady", "No known change in the last 10 minutes"],
 };
 const NONE = "–";
+/** Ten years. A pause without a limit has a longer TTL. */
+const NEVER = 10 * 365 * 86400 * 1000;
 
 /** @param {number} count */
 export function number(count) {
@@ -70,8 +72,7 @@ export function loads(view) {
 export function row(stream, view, span) {
     const { id, name, namespace, since, expiresAt, standbys } = stream;
     const term = stream.state === "no-leader" ? null : stream.terms[0];
-    // A pause without a limit has a TTL of decades.
-    const left = expiresAt === null || (stream.state === "paused" && expiresAt - view.now > 3e11) ? null : expiresAt - view.now;
+    const left = expiresAt === null || expiresAt - view.now > NEVER ? null : expiresAt - view.now;
     const prefix = view.namespaces.length > 1 && element("span", { class: "quiet" }, `${namespace}/`);
     const button = element("button", { type: "button", "data-open": id, title: name, "aria-haspopup": "dialog" }, prefix, name);
     const standbysTitle = standbys?.join(", ") ?? "Unknown, because the replicas do not use --spread";
@@ -145,7 +146,7 @@ function command({ purpose, line }) {
     return element("div", { class: "command" }, element("span", { class: "quiet" }, purpose), element("code", {}, line), copy);
 }
 
-/** The command that is in the clipboard. */
+/** The command that the user has just copied. */
 export const copied = { line: "" };
 
 /** @param {View} view */
