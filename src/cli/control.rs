@@ -9,7 +9,7 @@ use std::{
 use tokio::{select, time::sleep};
 
 use super::{
-    config::{duration, ttl},
+    config::duration,
     operator::stop_signal,
     print::{printable, short},
     store::Store,
@@ -22,7 +22,8 @@ use crate::{InstanceId, StreamName, Ttl, placement::commands::Command};
 ///   leasewarden transfer orders --to orders-6c9f-b7wnq
 ///
 /// The leader finishes its work, and releases the lock. This command waits, and
-/// prints the new leader. If there is no standby, the same replica leads again.
+/// prints the new leader. If there is no standby, the same replica leads again. But
+/// `leasewarden run` without --restart exits, and then nobody leads.
 ///
 /// The stream is not pinned there. If the replicas spread their streams, another
 /// one may move back.
@@ -76,7 +77,7 @@ pub(super) struct Pause {
     reason: String,
 
     /// End the pause after this time. Default: never.
-    #[arg(long = "for", value_name = "DURATION", value_parser = ttl)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = length)]
     length: Option<Ttl>,
 
     /// How long to wait for the leader to stop.
@@ -134,6 +135,13 @@ pub(super) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
         "was not paused"
     };
     say(&format!("{} {result}", args.stream))
+}
+
+fn length(text: &str) -> Result<Ttl, String> {
+    let length = Ttl::new(duration(text)?)
+        .ok()
+        .filter(|length| length.as_millis() >= 1000);
+    length.ok_or_else(|| "a pause must last from 1s to 68 years".to_owned())
 }
 
 async fn command(store: &Store, stream: StreamName) -> Result<Command, Box<dyn Error>> {

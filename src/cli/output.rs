@@ -46,6 +46,10 @@ impl<'a> Printer<'a> {
         }
     }
 
+    pub(super) fn may_show_standbys(&self) -> bool {
+        self.output != Output::Name && (self.has_standbys || !self.has_header)
+    }
+
     /// Prints a line or a document for each stream.
     pub(super) async fn print(&mut self, rows: &[Row]) -> Result<(), Box<dyn Error>> {
         if matches!(self.output, Output::Table | Output::Wide) {

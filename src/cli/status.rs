@@ -101,7 +101,9 @@ pub(super) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             let changed =
                 changed.inspect_err(|error| note(format!("cannot watch the streams, trying again: {error}")));
             let mut changed = changed.unwrap_or_default();
-            streams.standbys(&mut changed).await;
+            if printer.may_show_standbys() {
+                streams.standbys(&mut changed).await;
+            }
             printer.print(&changed).await
         };
         streams.watch(&selection, rows, report).await

@@ -102,7 +102,11 @@ pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                     return Ok(true);
                 }
                 if is_over {
-                    note(format!("gave up after {:?}: {}", args.timeout, stream.summary()));
+                    note(format!(
+                        "gave up after {}s: {}",
+                        args.timeout.as_secs_f64(),
+                        stream.summary()
+                    ));
                     return Ok(false);
                 }
             }

@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::{
     crd::{Ended, HISTORY_MAX, PastLeader},
     lock::pause_reason,
+    placement::commands::name_of,
     streams::{Row, status::ending, text::printable},
 };
 
@@ -84,9 +85,9 @@ impl Term {
         pause_reason(&self.holder)
     }
 
-    /// The Pod or host, as in [`Row::pod`]. `None` for a pause.
+    /// The Pod or host, as the standbys name it. `None` for a pause.
     pub(super) fn replica(&self) -> Option<&str> {
-        self.holder.split('_').next().filter(|_| self.pause().is_none())
+        Some(name_of(&self.holder)).filter(|_| self.pause().is_none())
     }
 
     fn is_same(&self, other: &Self) -> bool {

@@ -87,7 +87,12 @@ impl Instance {
         };
         let held_until = state.borrow().grant.sent + self.min_hold;
         let stays_held = match self.renew_until_end(state).await {
-            Some(valid_until) if accepted.try_recv().is_ok() => self.extend_to(held_until, valid_until).await,
+            // After a move, a minimum hold would keep the next leader waiting.
+            Some(valid_until)
+                if accepted.try_recv().is_ok() && !seat.as_ref().is_some_and(Seat::is_moving) =>
+            {
+                self.extend_to(held_until, valid_until).await
+            }
             _ => false,
         };
         if !stays_held {

@@ -85,7 +85,7 @@ impl NoteLeases {
                     && known.lease.version() >= new.lease.version() => {}
             // Somebody has only edited it.
             Some(known) if known.lease.spec == new.lease.spec && known.text == new.text => {
-                known.lease = new.lease
+                known.lease = new.lease;
             }
             _ => drop(seen.slots.insert(slot, new)),
         });

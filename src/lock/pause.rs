@@ -6,7 +6,12 @@ const PREFIX: &str = "paused: ";
 
 /// The holder of a pause: `paused: REASON (USER)`. No id that an elector makes ends with a parenthesis.
 pub(crate) fn pause_holder(reason: &str, user: &str) -> Result<InstanceId, InvalidInput> {
-    let unusable = || InvalidInput("the reason for a pause must be one line of 1 to 500 bytes".to_owned());
+    let unusable = || {
+        InvalidInput(
+            "the reason for a pause must be one line of 1 to 500 bytes, without control characters"
+                .to_owned(),
+        )
+    };
     if reason.trim().is_empty() || reason.len() > 500 || reason.contains(char::is_control) {
         return Err(unusable());
     }

@@ -113,20 +113,12 @@ impl Collector for Streams {
             "1 if the stream is paused",
             of_each(&|object| is_paused(object).then_some(1)),
         )?;
-        let notes: Vec<_> = scopes
-            .iter()
-            .flat_map(|scope| lock(&scope.notes).clone().into_values())
-            .collect();
-        let standbys = Standbys::of_leases(&notes, self.requests.now());
-        let count = |object: &ChangeStreamLeader| {
-            let names = standbys.of(
-                &object.namespace()?,
-                &lease_name_of(object),
-                &object.spec.stream_name,
-            )?;
-            names.len().try_into().ok()
-        };
-        gauge("stream_standbys", STANDBYS_HELP, of_each(&count))?;
+        let standbys = self.standbys();
+        gauge(
+            "stream_standbys",
+            STANDBYS_HELP,
+            of_each(&|object| count_standbys(&standbys, object)),
+        )?;
         let holders = objects.iter().filter_map(|object| {
             let holder = object.status.as_ref()?.holder_identity.clone()?;
             Some(([labels(object), vec![("holder", holder)]].concat(), 1))
@@ -149,6 +141,26 @@ impl Collector for Streams {
         }
         Ok(())
     }
+}
+
+impl Streams {
+    fn standbys(&self) -> Standbys {
+        let notes: Vec<_> = self
+            .scopes
+            .iter()
+            .flat_map(|scope| lock(&scope.notes).clone().into_values())
+            .collect();
+        Standbys::of_leases(&notes, self.requests.now())
+    }
+}
+
+fn count_standbys(standbys: &Standbys, object: &ChangeStreamLeader) -> Option<i64> {
+    let names = standbys.of(
+        &object.namespace()?,
+        &lease_name_of(object),
+        &object.spec.stream_name,
+    )?;
+    names.len().try_into().ok()
 }
 
 fn labels(object: &ChangeStreamLeader) -> Vec<(&'static str, String)> {

@@ -4,12 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     select,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     board::Board,
     note::{Claim, Note, key},
+    state::NOTICE,
     view::View,
 };
 use crate::lock::{
@@ -22,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LOOKS: usize = 8;
 /// How often a transfer stops a leader, if others than the target keep winning the lock.
 const MOVES: usize = 3;
+/// How often a single request is tried, if it gets no answer.
+const TRIES: usize = 3;
 /// The time limit for each request that cleans up.
 const CLEAN_UP: Duration = Duration::from_secs(5);
 
@@ -31,8 +34,10 @@ pub(crate) struct Command {
     stream: StreamName,
     board: Board,
     note: Note,
-    /// The last leader that was asked to stop.
-    asked: Option<String>,
+    /// The last leader that was asked to stop, and since when.
+    asked: Option<(String, Instant)>,
+    /// Whether the lock was seen free since then.
+    has_stopped: bool,
     /// The last error that may pass.
     problem: Option<LockError>,
 }
@@ -49,8 +54,11 @@ impl Command {
             .ok_or_else(|| refusal("this lock service cannot pass messages between replicas".to_owned()))?;
         let mut board = Board::new(store.clone());
         for look in 1.. {
-            let is_known = store.0.has_stream(&stream).await?;
-            board.read().await?;
+            let is_known = persist(|| store.0.has_stream(&stream)).await?;
+            match board.read().await {
+                Err(LockError::Unknown(_)) if look < TRIES => continue,
+                read => read?,
+            }
             if is_known || View::new(board.live()).standbys(stream.as_str()).is_some() {
                 break;
             }
@@ -72,6 +80,7 @@ impl Command {
             board,
             note,
             asked: None,
+            has_stopped: false,
             problem: None,
         })
     }
@@ -92,6 +101,12 @@ impl Command {
             () = stop => None,
         };
         self.withdraw().await;
+        if moved.is_none() && self.has_stopped {
+            let stream = &self.stream;
+            return Err(LockError::Unknown(format!(
+                "the leader of {stream} has stopped, but no replica has taken over. Start one"
+            )));
+        }
         moved.unwrap_or_else(|| {
             Err(self.gave_up("has not moved. If its leader is already stopping, it will still move"))
         })
@@ -99,12 +114,16 @@ impl Command {
 
     async fn move_to(&mut self, to: Option<&str>) -> Result<LockState, LockError> {
         let stream = self.stream.clone();
-        let leader = self.locks.lock_state(&stream).await?;
+        let leader = self.holder().await?;
         let mut leader = leader
             .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
         self.refuse_if_paused(&leader.holder)?;
         let target = match to.map(|to| (to, self.target(to))) {
-            Some((to, Err(_))) if name_of(&leader.holder) == to && !self.is_standby(to) => return Ok(leader),
+            Some((to, Err(_)))
+                if [&leader.holder, name_of(&leader.holder)].contains(&to) && !self.is_standby(to) =>
+            {
+                return Ok(leader);
+            }
             Some((_, target)) => Some(target?),
             None => None,
         };
@@ -114,11 +133,15 @@ impl Command {
                     .await?;
                 sleep(POLL_INTERVAL).await;
                 let state = self.locks.lock_state(&stream).await;
-                match self.tolerate(state)?.flatten() {
-                    Some(next) if (&next.holder, next.token) != (&leader.holder, leader.token) => break next,
+                match self.tolerate(state)? {
+                    Some(Some(next)) if (&next.holder, next.token) != (&leader.holder, leader.token) => {
+                        break next;
+                    }
+                    Some(None) => self.has_stopped = true,
                     _ => {}
                 }
             };
+            self.has_stopped = false;
             self.refuse_if_paused(&leader.holder)?;
             if target
                 .as_ref()
@@ -173,7 +196,7 @@ impl Command {
         stop: impl Future<Output = ()>,
     ) -> Result<(), LockError> {
         let holder = pause_holder(reason, &self.note.name)?;
-        let before = self.locks.lock_state(&self.stream).await?;
+        let before = self.holder().await?;
         let was_paused = before.is_some_and(|before| before.holder == holder.as_str());
         let paused = select! {
             biased;
@@ -218,19 +241,24 @@ impl Command {
 
     /// Ends a pause, but never a leadership. Returns whether the stream was paused.
     pub(crate) async fn resume(self) -> Result<bool, LockError> {
-        let state = self.locks.lock_state(&self.stream).await?;
+        let state = self.holder().await?;
         let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {
             return Ok(false);
         };
-        self.locks
-            .release(&self.stream, &InstanceId::new(pause.holder)?)
-            .await?;
+        let holder = InstanceId::new(pause.holder)?;
+        persist(|| self.locks.release(&self.stream, &holder)).await?;
         Ok(true)
+    }
+
+    async fn holder(&self) -> Result<Option<LockState>, LockError> {
+        persist(|| self.locks.lock_state(&self.stream)).await
     }
 
     /// Asks `leader` to stop. Call it again and again, so that the note keeps counting.
     async fn claim(&mut self, leader: &LockState, to: Option<String>) -> Result<(), LockError> {
-        self.asked = Some(leader.holder.clone());
+        self.asked.take_if(|(asked, _)| *asked != leader.holder);
+        self.asked
+            .get_or_insert_with(|| (leader.holder.clone(), Instant::now()));
         // A holder without a token is another tool, or has not finished its acquisition.
         let claim = leader.token.map(|token| Claim {
             stream: key(self.stream.as_str()),
@@ -269,18 +297,30 @@ impl Command {
     fn gave_up(&self, result: &str) -> LockError {
         let why = match (&self.problem, &self.asked) {
             (Some(problem), _) => problem.to_string(),
-            (None, Some(leader)) => format!(
+            (None, Some((leader, since))) if since.elapsed() > NOTICE * 2 => format!(
                 "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like version 0.1.0, other \
                  tools, and programs that call `lead` without a coordinator"
             ),
-            (None, None) => "The store has not answered".to_owned(),
+            _ => "The request was withdrawn early. A hand-over takes a few seconds".to_owned(),
         };
         LockError::Unknown(format!("{} {result}. {why}", self.stream))
     }
 }
 
+async fn persist<T, F: Future<Output = Result<T, LockError>>>(
+    request: impl Fn() -> F,
+) -> Result<T, LockError> {
+    for _ in 1..TRIES {
+        match request().await {
+            Err(LockError::Unknown(_)) => sleep(POLL_INTERVAL).await,
+            answer => return answer,
+        }
+    }
+    request().await
+}
+
 /// The name of the replica in an instance id.
-fn name_of(holder: &str) -> &str {
+pub(crate) fn name_of(holder: &str) -> &str {
     holder.rsplit_once('_').map_or(holder, |(name, _)| name)
 }
 

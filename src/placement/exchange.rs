@@ -18,7 +18,7 @@ use crate::{
     backoff::backoff,
     emit::emit,
     last_logged::LastLogged,
-    lock::{LockError, Notes},
+    lock::{LockError, NOTE_LIFE, Notes},
     mutex::lock,
     telemetry::ELECTION,
 };
@@ -65,36 +65,43 @@ impl Exchange {
     async fn exchange(&self, board: &mut Board) {
         let mut changes = self.store.0.note_changes();
         let (mut next_tick, mut next_move) = (Instant::now(), Instant::now());
-        let (mut failures, mut logged, mut has_inherited) = (0, LastLogged::default(), false);
+        let (mut failures, mut logged) = (0, LastLogged::default());
+        // By then, the note of a process that crashed just before this one started has stopped counting.
+        let mut inherit_until = Some(Instant::now() + NOTE_LIFE * 2);
         loop {
             sleep(GATHER).await;
             let is_needed = board.is_shown() || !lock(&self.state).attempts.is_empty();
             let mut result = if is_needed { board.read().await } else { Ok(()) };
             self.show(board);
             self.obey_claims(&mut next_move);
-            if Instant::now() >= next_tick {
+            let is_tick = Instant::now() >= next_tick;
+            if is_tick {
                 next_tick = Instant::now() + TICK - GATHER;
                 if result.is_ok() {
-                    result = self.write_note(board, &mut has_inherited).await;
+                    result = self.write_note(board, &mut inherit_until).await;
                 }
             }
-            failures = if result.is_ok() { 0 } else { failures + 1 };
+            if is_tick && result.is_ok() {
+                failures = 0;
+            }
             if let Err(error) = result {
+                failures += 1;
                 let is_refused = matches!(error, LockError::ActionRequired(_));
                 next_tick = Instant::now() + backoff(TICK, TICK * if is_refused { 60 } else { 4 }, failures);
                 if (is_refused || failures >= 3) && logged.is_due((), WARN_AGAIN) {
                     self.log(error);
                 }
             }
-            let changed = async {
+            let notified = async {
                 match &mut changes {
                     Some(changes) => changes.changed().await,
                     None => pending().await,
                 }
             };
             select! {
+                biased;
                 () = sleep_until(next_tick) => {}
-                Ok(()) = changed => {}
+                Ok(()) = notified => {}
             }
         }
     }
@@ -123,7 +130,11 @@ impl Exchange {
         }
     }
 
-    async fn write_note(&self, board: &mut Board, has_inherited: &mut bool) -> Result<(), LockError> {
+    async fn write_note(
+        &self,
+        board: &mut Board,
+        inherit_until: &mut Option<Instant>,
+    ) -> Result<(), LockError> {
         let note = {
             let (state, now) = (&mut *lock(&self.state), Instant::now());
             let Some(settled_at) = state.settled_at else {
@@ -136,11 +147,10 @@ impl Exchange {
                 )));
             }
             // A replica that crashes again and again must not get its share each time.
-            if !*has_inherited
-                && now < settled_at
+            if inherit_until.is_some_and(|until| now < until)
                 && let Some(predecessor) = board.crashed_predecessor(&note)
             {
-                *has_inherited = true;
+                *inherit_until = None;
                 state.claims.fail(predecessor.failures, now);
             }
             state

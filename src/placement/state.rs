@@ -16,7 +16,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// The same after a claim. A store without notifications takes up to a second to tell the claimant of the release.
 const CLAIMANT_HEAD_START: Duration = Duration::from_secs(3);
 /// A leader stops only for a claim that it has seen for this long. By then, the standbys have read it too.
-const NOTICE: Duration = Duration::from_secs(2);
+pub(super) const NOTICE: Duration = Duration::from_secs(2);
 
 /// Asks the work of a leadership to stop.
 pub(super) type Stop = Box<dyn FnOnce() + Send>;

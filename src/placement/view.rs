@@ -126,11 +126,13 @@ impl View {
                 movable[leader].push((token, stream));
             }
         }
-        movable.iter_mut().for_each(|streams| streams.sort_unstable());
+        for streams in &mut movable {
+            streams.sort_unstable();
+        }
         let mut takers: Vec<_> = (0..self.notes.len())
             .filter(|&index| !self.notes[index].reserve)
             .collect();
-        let (mut loads, mut moves, mut taken) = (self.loads(), Vec::new(), HashSet::new());
+        let (mut loads, mut moves, mut dealt) = (self.loads(), Vec::new(), HashSet::new());
         // What each taker has not yet looked at, of each giver. So no stream is looked at twice by the same taker.
         let mut unseen = HashMap::new();
         while moves.len() < limit
@@ -146,14 +148,14 @@ impl View {
                 let streams = unseen
                     .entry((taker, giver))
                     .or_insert_with(|| movable[giver].iter());
-                let fits = |stream| self.notes[taker].stands_by.contains(stream) && !taken.contains(stream);
+                let fits = |stream| self.notes[taker].stands_by.contains(stream) && !dealt.contains(stream);
                 Some((giver, *streams.find(|(_, stream)| fits(stream))?))
             });
             let Some((giver, (token, stream))) = found else {
                 takers.retain(|&other| other != taker);
                 continue;
             };
-            taken.insert(stream);
+            dealt.insert(stream);
             loads[self.units[giver]] -= 1;
             loads[self.units[taker]] += 1;
             if self.notes[taker].id == id {

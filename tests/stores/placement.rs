@@ -223,7 +223,12 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
         .await
         .unwrap()
         .stdout;
-    assert!(!String::from_utf8(doctor).unwrap().contains("migration"));
+    let doctor = String::from_utf8(doctor).unwrap();
+    let about_it: Vec<_> = doctor.lines().filter(|line| line.contains("migration")).collect();
+    assert!(
+        matches!(about_it[..], [line] if line.starts_with("hint")),
+        "{doctor}"
+    );
     for program in released::programs() {
         let mut once = site.command(program, "run orders --no-wait --ttl=5m");
         assert_eq!(once.args(["--", "true"]).status().await.unwrap().code(), Some(75));
@@ -322,6 +327,19 @@ async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restar
         .execute_batch("UPDATE locks SET expires_at = 1")
         .unwrap();
     site.says("who orders", 1, "Nobody leads").await;
+}
+
+#[tokio::test]
+async fn a_former_leader_that_gives_up_waiting_says_that_the_lock_is_held() {
+    let site = Site::new(&["--store=local:locks.db"]);
+    let mut leader = site.run(PROGRAM, "first", "orders --restart --wait=20s -E42");
+    until("it works", async || site.worker("orders").is_some()).await;
+    site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
+        .await;
+    assert_eq!(
+        timeout(PATIENCE, leader.wait()).await.unwrap().unwrap().code(),
+        Some(42)
+    );
 }
 
 #[tokio::test]

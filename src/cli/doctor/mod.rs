@@ -201,6 +201,9 @@ async fn locks(streams: &Leases, names: &[String]) -> Vec<Finding> {
 
 fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
     let holder = &lease.leadership.as_ref()?.holder_identity;
+    if lease.is_pause() && lease.end(now).is_none() {
+        return timing::pause(lease.stream(), holder);
+    }
     let left = lease.blocked_until?.duration_since(now).unsigned_abs();
     let (name, namespace) = (lease.name_any(), lease.namespace()?);
     let remedy = format!("run `kubectl delete lease {name} -n {namespace}`, and restart the standbys");

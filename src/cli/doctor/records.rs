@@ -1,9 +1,8 @@
 //! The checks for Redis, MongoDB and a file. Each store adds those of its own settings.
 
-use super::timing::{clock_difference, latency, long_hold};
+use super::timing::{clock_difference, latency, long_hold, pause};
 use crate::{
     LockError, StreamName, Ttl,
-    lock::pause_reason,
     stores::{
         Admin,
         Finding::{self, Fix, Hint},
@@ -35,13 +34,13 @@ pub(super) async fn check(store: &dyn Admin, only: Option<&StreamName>, ttl: Ttl
     findings.extend(store.check().await);
     match store.records().await {
         Ok(records) => findings.extend(records.iter().filter_map(|(stream, record)| {
+            if record.expired || only.is_some_and(|only| only != stream) {
+                return None;
+            }
             let left = record.expires_at?.duration_since(now).ok()?;
-            let is_blocked = !record.expired
-                && left > LONGEST_TTL
-                && pause_reason(&record.holder).is_none()
-                && only.is_none_or(|only| only == stream);
             let remedy = "free it with `leasewarden release --force`";
-            is_blocked.then(|| long_hold(&record.holder, &format!("the lock of {stream}"), left, remedy))
+            let blocks = || long_hold(&record.holder, &format!("the lock of {stream}"), left, remedy);
+            pause(stream.as_str(), &record.holder).or_else(|| (left > LONGEST_TTL).then(blocks))
         })),
         Err(error) => findings.push(Hint(format!("cannot check the locks: {error}"))),
     }

@@ -65,3 +65,11 @@ pub(super) fn long_hold(holder: &str, lock: &str, left: Duration, remedy: &str) 
         short(left)
     ))
 }
+
+/// Says that nobody can lead, if this holder is a pause.
+pub(super) fn pause(stream: &str, holder: &str) -> Option<Finding> {
+    let reason = crate::lock::pause_reason(holder)?;
+    Some(Finding::Hint(format!(
+        "{stream} is paused: {reason}. `leasewarden resume` ends that"
+    )))
+}

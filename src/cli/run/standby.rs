@@ -142,6 +142,10 @@ impl Standby {
             Some(error) if error.is_definite() => {
                 timeout(ANSWER_TIMEOUT, self.elector.try_lead(&self.stream)).await.map_err(failure)?
             }
+            // It has left the lock to the next in line, and so has not tried yet.
+            None if state.is_some() => {
+                timeout(ANSWER_TIMEOUT, self.elector.try_lead(&self.stream)).await.map_err(failure)?
+            }
             Some(error) => Err(error),
             None => Err(LockError::Unknown(
                 "this instance could not acquire the lock in time. On Kubernetes, `leasewarden doctor` looks for the reason".to_owned(),

@@ -87,6 +87,7 @@ fn parse(subcommand: &str, option: Option<String>) -> Option<String> {
     let command = lenient(definition(false)).args_override_self(true);
     let mut words = vec!["leasewarden", subcommand];
     words.extend((subcommand == "wait").then_some("--for=free"));
+    words.extend((subcommand == "pause").then_some("--reason=why"));
     let option = option.unwrap_or_default();
     words.extend(Some(&*option).filter(|option| !option.is_empty()));
     for arg in command.find_subcommand(subcommand).unwrap().get_positionals() {

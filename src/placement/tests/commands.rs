@@ -169,3 +169,20 @@ async fn a_command_that_ends_at_any_moment_strands_no_stream() {
     }
     assert!(world.log().longest_gap < secs(3.1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_move_ends_a_minimum_hold_and_a_stream_left_without_a_leader_is_reported() {
+    let world = World::new(1, None);
+    let elector = world
+        .elector("job", Kind::Plain)
+        .min_hold(MINUTE * 60)
+        .obeying_claims();
+    let leadership = elector.lead("s0").await.unwrap();
+    let admin = world.elector("kim", Kind::Plain);
+    let (moved, ()) = tokio::join!(admin.transfer("s0", None, MINUTE), async {
+        leadership.stop_requested().await;
+        leadership.release().await;
+    });
+    says(moved, "has stopped, but no replica has taken over");
+    assert!(admin.try_lead("s0").await.is_ok());
+}

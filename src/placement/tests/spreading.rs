@@ -267,7 +267,7 @@ async fn lie(world: &World) {
 async fn after_random_events_with_false_and_late_notes_all_is_led_even_and_still() {
     for seed in 0..6 {
         fastrand::seed(seed);
-        let lag = [None, Some(secs(1.0)), Some(secs(5.0))][seed as usize % 3];
+        let lag = [None, Some(secs(1.0)), Some(secs(5.0))][usize::try_from(seed).unwrap() % 3];
         let mut world = World::new(12, lag);
         world.running(2, Kind::Spreads).await;
         for _ in 0..30 {

@@ -28,6 +28,12 @@ end
 if notes[slot .. ':writer'] ~= writer and age(slot) < limit then
     return 0
 end
+-- Each call reads all slots, so those that no replica needs any more must go.
+for field in pairs(notes) do
+    if age(field:match('^[^:]*')) > 600000 then
+        redis.call('HDEL', key, field)
+    end
+end
 redis.call('HSET', key, slot, text, slot .. ':writer', writer, slot .. ':written', string.format('%.0f', now))
 redis.call('PEXPIREAT', key, string.format('%.0f', now + 3600000))
 return 1
