@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
 mod delivery;
+mod moves;
 mod proof;
 mod recovery;
 mod replicas;

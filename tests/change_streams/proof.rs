@@ -1,5 +1,5 @@
-//! Three replicas follow twelve collections under constant inserts, while their leader is paused, killed and terminated, and the
-//! primary steps down. Three programs go through this side by side, on one replica set of three.
+//! Three replicas follow twelve collections under constant inserts, while their leader is paused, killed and terminated, the
+//! stream is transferred, and the primary steps down. Three programs go through this side by side, on one replica set of three.
 
 use std::{cell::Cell, collections::HashSet, env, time::Duration};
 
@@ -79,6 +79,9 @@ async fn prove(shop: &Shop, program: Program, step_down: impl Future<Output = ()
         step_down.await;
         catches_up().await;
 
+        deployment.transfer().await;
+        catches_up().await;
+
         deployment.take_leader(&mut replicas).await.signal(Signal::KILL);
         replicas.push(deployment.start("fourth"));
         catches_up().await;
@@ -124,7 +127,7 @@ async fn insert_forever(shop: &Shop, next_id: &Cell<i32>) {
     }
 }
 
-/// `examples/follow.rs`, with `run` instead of `run_in_transactions`.
+/// `examples/follow.rs`, with spreading, and with `run` instead of `run_in_transactions`.
 async fn audit_without_transactions() {
     tracing_subscriber::fmt().init();
     let mut terminate = signal(SignalKind::terminate()).unwrap();
@@ -146,7 +149,8 @@ async fn audit_without_transactions() {
         }
     };
     let coordinator =
-        LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await.unwrap()));
+        LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await.unwrap()))
+            .spread();
     coordinator
         .register(STREAM, DeploymentMode::SingleLeader, work)
         .unwrap();

@@ -3,14 +3,14 @@
 use std::{fs, path::Path};
 
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::{Api, api::ListParams};
+use kube::Api;
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
 use leasewarden_servers::{free_port, require};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
 
-use crate::shop::{Shop, eventually, within};
+use crate::shop::{STREAM, Shop, eventually, within};
 
 const LEASEWARDEN: &str = env!("CARGO_BIN_EXE_leasewarden");
 /// The environment variable that makes a test a replica.
@@ -20,7 +20,7 @@ pub(crate) const REPLICA: &str = "LEASEWARDEN_TEST_FOLLOWER";
 pub(crate) enum Program {
     /// `examples/follow.rs`.
     Rust,
-    /// `examples/follow.py`, with `leasewarden serve` beside it.
+    /// `examples/follow.py`, with `leasewarden serve --spread` beside it.
     Python,
     /// The test with this name.
     Test(&'static str),
@@ -80,7 +80,7 @@ impl Deployment {
                 require("python-with-pymongo");
                 let address = format!("127.0.0.1:{}", free_port());
                 sidecar = Some(spawn(
-                    Command::new(LEASEWARDEN).args(["serve", "--listen", &address]),
+                    Command::new(LEASEWARDEN).args(["serve", "--spread", "--listen", &address]),
                 ));
                 let mut command = Command::new("python-with-pymongo");
                 command
@@ -97,10 +97,23 @@ impl Deployment {
         }
     }
 
+    /// Runs `leasewarden transfer`. It is refused while nobody leads, so this tries until it succeeds.
+    pub(crate) async fn transfer(&self) {
+        eventually("the stream is transferred", async || {
+            let mut transfer = Command::new(LEASEWARDEN);
+            transfer
+                .args(["transfer", STREAM])
+                .env("KUBECONFIG", self.kubeconfig.path());
+            let status = transfer.kill_on_drop(true).status().await.unwrap();
+            status.success().then_some(())
+        })
+        .await;
+    }
+
     /// Waits until one of the replicas holds the Lease, and takes it from the list.
     pub(crate) async fn take_leader(&self, replicas: &mut Vec<Replica>) -> Replica {
         let index = eventually("a replica leads", async || {
-            let lease = self.leases.list(&ListParams::default()).await.ok()?.items.pop()?;
+            let lease = self.leases.get(STREAM).await.ok()?;
             let holder = lease.spec?.holder_identity?;
             replicas
                 .iter()

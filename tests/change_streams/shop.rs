@@ -26,7 +26,8 @@ use tokio::{
 
 /// The stream of the examples.
 pub(crate) const STREAM: &str = "audit";
-const LIMIT: Duration = Duration::from_secs(120);
+/// A replica whose claim has failed tries again only after a minute or two.
+const LIMIT: Duration = Duration::from_secs(300);
 
 pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     timeout(LIMIT, Box::pin(future)).await.expect(what)
