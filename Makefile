@@ -62,7 +62,7 @@ test-oldest: ## Test the lock and the operator, each on the oldest Kubernetes th
 # Compiles only the programs that the demo runs, but with the features of the whole workspace. So `make test` need not compile
 # them again.
 .PHONY: demo
-demo: ## See leaders elected, killed and replaced on a real API server, or without Kubernetes (STORE=local)
+demo: ## See takeovers, and a new replica get its share, on a real API server or without Kubernetes (STORE=local)
 	@echo "Compiling the demo. The first time, this takes about 4 minutes on two idle cores."
 	cargo build $(WORKSPACE) --bin leasewarden --bin leasewarden-demo --bin controlplane --example worker
 	@$(if $(filter redis,$(STORE)),PATH=$$PATH:$$(dirname "$$(type -P redis-server || hack/tools.sh redis-server)")) \

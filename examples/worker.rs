@@ -1,5 +1,5 @@
-//! A service with several streams, each led by one of its replicas. `make demo` runs three replicas, kills one and stops
-//! another.
+//! A service with several streams, each led by one of its replicas. `make demo` runs three replicas, stops one, kills
+//! another, and starts a fourth, which gets its share of the streams.
 //!
 //! ```text
 //! POD_NAME=w1 worker PLACE HOST:PORT orders payments
@@ -33,7 +33,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: worker PLACE HOST:PORT STREAM...".into());
     };
     let elector = LeaderElector::new(locks(&place).await?).ttl(Ttl::from_secs(5)?);
-    let coordinator = LeaderElectionCoordinator::new(elector);
+    let coordinator = LeaderElectionCoordinator::new(elector).spread();
     for stream in arguments {
         let store = store.clone();
         coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
@@ -45,7 +45,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
         })?;
         coordinator.start(&stream)?;
-        // Leaves the next stream to the other replicas.
+        // Leaves the next stream to the other replicas, so that the demo does not have to wait for the first moves.
         sleep(Duration::from_millis(500)).await;
     }
     terminate.recv().await;

@@ -122,7 +122,9 @@ impl Leaders {
             }),
             Self::Status(text) => text.lines().any(|line| {
                 let words: Vec<_> = line.split_whitespace().collect();
-                words.starts_with(&[stream, holder]) && words.last() == Some(&&*token.to_string())
+                let from_token = text.find("TOKEN").and_then(|column| line.get(column..));
+                let shown = from_token.and_then(|cells| cells.split_whitespace().next());
+                words.starts_with(&[stream, holder]) && shown == Some(&token.to_string())
             }),
         }
     }

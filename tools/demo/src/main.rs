@@ -1,5 +1,5 @@
-//! `make demo`: three workers share three streams. The demo kills one leader, stops another, and shows how long each takeover took.
-//! The locks are on a real Kubernetes API server, or outside Kubernetes.
+//! `make demo`: three workers share three streams. The demo stops one leader, kills another, and shows how long each takeover took.
+//! Then a fourth worker joins, and gets its share. The locks are on a real Kubernetes API server, or outside Kubernetes.
 
 mod cluster;
 mod dashboard;
@@ -28,8 +28,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const STREAMS: [&str; 3] = ["orders", "payments", "shipments"];
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
-/// How long to wait for a condition. It takes only seconds, unless the machine is busy.
-const LIMIT: Duration = Duration::from_secs(120);
+const NEWCOMER: &str = "w4";
+/// How long to wait for a condition. It takes only seconds, unless the machine is so busy that a move fails, and is tried again later.
+const LIMIT: Duration = Duration::from_secs(300);
 
 /// See leaders elected, killed and replaced
 #[derive(Parser)]
@@ -98,6 +99,7 @@ struct Demo<'a> {
     place: Place<'a>,
     programs: Programs,
     store: Store,
+    store_address: String,
     began: Instant,
 }
 
@@ -106,31 +108,44 @@ impl<'a> Demo<'a> {
         let mut programs = Programs::new(cluster.and_then(Cluster::kubeconfig))?;
         let place = Place::start(cluster, store, &mut programs).await?;
         let store = Store::default();
-        let address = store.serve().await?.to_string();
-        for (nth, worker) in WORKERS.into_iter().enumerate() {
-            // Each worker gets the streams in another order.
-            let streams = STREAMS.into_iter().cycle().skip(nth).take(STREAMS.len());
-            let arguments: Vec<_> = [place.for_worker(), &address]
-                .into_iter()
-                .chain(streams)
-                .collect();
-            programs.start(worker, "examples/worker", &arguments)?;
-        }
-        Ok(Self {
+        let mut demo = Self {
             place,
             programs,
+            store_address: store.serve().await?.to_string(),
             store,
             began: Instant::now(),
-        })
+        };
+        for (nth, worker) in WORKERS.into_iter().enumerate() {
+            // Each worker gets the streams in another order.
+            demo.start_worker(worker, nth)?;
+        }
+        Ok(demo)
+    }
+
+    fn start_worker(&mut self, worker: &str, first_stream: usize) -> Result<()> {
+        let streams = STREAMS.into_iter().cycle().skip(first_stream).take(STREAMS.len());
+        let arguments: Vec<_> = [self.place.for_worker(), &self.store_address]
+            .into_iter()
+            .chain(streams)
+            .collect();
+        self.programs.start(worker, "examples/worker", &arguments)
     }
 
     async fn tell(&mut self) -> Result<()> {
         self.say("started the workers w1, w2 and w3. Each of them can lead every stream");
+        // The workers start their streams one after another, and then show up as standbys.
+        sleep(Duration::from_millis(2500)).await;
         let shown = self.until("every stream is led", |demo, shown| {
             STREAMS.iter().all(|stream| demo.is_shown(stream, shown))
         });
         let shown = shown.await?;
         println!("\n$ {}\n{shown}", self.place.command());
+
+        let stopped = self.leader("orders")?;
+        self.replace(&stopped, Signal::Terminate, "stopped").await?;
+        if !self.programs.wait(stopped.worker())?.success() {
+            return Err(format!("{} did not exit with 0", stopped.worker()).into());
+        }
 
         let crashed = self.leader("orders")?;
         self.replace(&crashed, Signal::Kill, "killed").await?;
@@ -143,13 +158,10 @@ impl<'a> Demo<'a> {
             "  a late write of {} was refused: {refusal}",
             crashed.worker()
         ));
-
-        let stopped = self.leader("orders")?;
-        self.replace(&stopped, Signal::Terminate, "stopped").await?;
-        if !self.programs.wait(stopped.worker())?.success() {
-            return Err(format!("{} did not exit with 0", stopped.worker()).into());
-        }
         println!("\n$ {}\n{}", self.place.command(), self.place.leaders().await?);
+
+        let shown = self.join().await?;
+        println!("\n$ {}\n{shown}", self.place.command());
 
         let mut all_right = true;
         for stream in STREAMS {
@@ -169,8 +181,7 @@ impl<'a> Demo<'a> {
     /// Ends a leader, and waits until others lead what it led.
     async fn replace(&mut self, leader: &Write, signal: Signal, how: &str) -> Result<()> {
         let worker = leader.worker();
-        let led = STREAMS.into_iter().filter_map(|stream| self.store.last(stream));
-        let led: Vec<_> = led.filter(|last| last.worker() == worker).collect();
+        let led = self.led_by(worker);
         let ended = Instant::now();
         self.programs.signal(worker, signal)?;
         let streams: Vec<_> = led.iter().map(|last| last.stream.as_str()).collect();
@@ -194,6 +205,34 @@ impl<'a> Demo<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Starts another worker, and waits until it has its share.
+    async fn join(&mut self) -> Result<Leaders> {
+        let started = Instant::now();
+        self.start_worker(NEWCOMER, 0)?;
+        self.say(&format!(
+            "started {NEWCOMER}. A new replica waits for two TTLs (10 s), and then claims its share"
+        ));
+        let shown = self.until("the new worker has its share", |demo, shown| {
+            (1..STREAMS.len()).contains(&demo.led_by(NEWCOMER).len())
+                && STREAMS.iter().all(|stream| demo.is_shown(stream, shown))
+        });
+        let shown = shown.await?;
+        if let Some(first) = self.store.first(|write| write.worker() == NEWCOMER) {
+            let took = first.at.saturating_duration_since(started).as_secs_f64();
+            self.say(&format!(
+                "  {NEWCOMER} got its share after {took:.1} s: it leads {}",
+                first.stream
+            ));
+        }
+        Ok(shown)
+    }
+
+    /// The last write to each stream that this worker leads.
+    fn led_by(&self, worker: &str) -> Vec<Write> {
+        let last = STREAMS.into_iter().filter_map(|stream| self.store.last(stream));
+        last.filter(|last| last.worker() == worker).collect()
     }
 
     fn leader(&self, stream: &str) -> Result<Write> {
@@ -225,7 +264,7 @@ impl<'a> Demo<'a> {
             if began.elapsed() > LIMIT {
                 return Err(format!("gave up after waiting {} s until {what}", LIMIT.as_secs()).into());
             }
-            sleep(Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(200)).await;
         }
     }
 

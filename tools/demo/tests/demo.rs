@@ -72,29 +72,43 @@ fn processes(folder: &Path) -> usize {
         .count()
 }
 
-#[test]
-fn it_replaces_leaders_and_leaves_nothing() {
+/// Runs the whole demo. `table` begins each list of the leaders.
+fn tells_its_story(arguments: &[&str], table: &str) {
     let temporary = tempfile::tempdir().unwrap();
-    let output = demo(DEMO.as_ref(), temporary.path()).output().unwrap();
+    let output = demo(DEMO.as_ref(), temporary.path())
+        .args(arguments)
+        .output()
+        .unwrap();
     let text = text(&output);
     assert!(output.status.success(), "{text}");
     for claim in [
         "(SIGKILL), which led orders",
         "(SIGTERM), which led orders",
         "was refused: token",
+        "w4 got its share",
     ] {
         assert!(text.contains(claim), "no {claim:?} in\n{text}");
     }
-    assert_eq!(
-        text.matches("$ kubectl get csleaders\nNAME        HOLDER")
-            .count(),
-        2,
-        "{text}"
-    );
+    assert_eq!(text.matches(table).count(), 3, "{text}");
     assert_eq!(
         (processes(temporary.path()), files(temporary.path())),
         (0, vec![])
     );
+}
+
+#[test]
+fn it_replaces_leaders_and_leaves_nothing() {
+    tells_its_story(&[], "$ kubectl get csleaders\nNAME        HOLDER");
+}
+
+#[test]
+fn it_works_with_a_file() {
+    tells_its_story(&["--store=local"], "locks.db\nSTREAM ");
+}
+
+#[test]
+fn it_works_with_redis() {
+    tells_its_story(&["--store=redis"], "redis.sock\nSTREAM ");
 }
 
 #[test]
