@@ -1,4 +1,4 @@
-//! Looks for two leaders at once, and for tokens that do not rise, in what the processes printed.
+//! Looks for two leaders at once, for tokens that do not rise, and for leaders of paused streams, in what the processes printed.
 //!
 //! A term is one leadership of one process: from just before it was first found valid, to just before it was last found valid. The
 //! terms of a stream must not overlap.
@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
-use crate::node::Line;
+use crate::work::Line;
 
 /// One leadership of one process, as far as it is known.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -25,6 +25,15 @@ pub(crate) struct Checker {
     streams: BTreeMap<String, BTreeMap<i64, Vec<Term>>>,
     terms: u64,
     hand_overs: u64,
+    pauses: Vec<Pause>,
+}
+
+/// A stream was paused: from just after `pause` returned, to just before `resume` was called.
+#[derive(Debug, Clone)]
+pub(crate) struct Pause {
+    pub(crate) stream: String,
+    pub(crate) from: u64,
+    pub(crate) to: u64,
 }
 
 /// Two terms that must not both exist.
@@ -80,6 +89,26 @@ impl Checker {
             self.terms += 1;
             self.hand_overs += u64::from(from_another);
         }
+    }
+
+    pub(crate) fn add_pause(&mut self, pause: Pause) {
+        self.pauses.push(pause);
+    }
+
+    /// Describes each term during a pause of its stream.
+    pub(crate) fn ignored_pauses(&self) -> Vec<String> {
+        let ignored = self.pauses.iter().flat_map(|pause| {
+            let terms = self.around(&pause.stream, pause.from, pause.to).into_iter();
+            terms.map(move |term| format!("a paused stream was led: {pause:?} and {term:?}"))
+        });
+        ignored.collect()
+    }
+
+    /// How many terms of these streams are `such`.
+    pub(crate) fn count(&self, streams: &[String], such: impl Fn(&Term) -> bool) -> u64 {
+        let streams = streams.iter().filter_map(|stream| self.streams.get(stream));
+        let terms = streams.flat_map(BTreeMap::values).flatten();
+        terms.map(|term| u64::from(such(term))).sum()
     }
 
     /// How many terms there were.
@@ -244,6 +273,16 @@ mod tests {
         ] {
             let clashes = checker(&lines).clashes();
             assert!(clashes.iter().any(|clash| clash.what == OVERLAP), "{clashes:?}");
+        }
+    }
+
+    #[test]
+    fn a_term_during_a_pause_is_found() {
+        for (from, to, found) in [(21, 29, 0), (19, 29, 1), (21, 31, 1), (12, 15, 1)] {
+            let mut checker = checker(&[(0, line(5, 10, 20)), (1, line(7, 30, 40))]);
+            let stream = "orders".to_owned();
+            checker.add_pause(Pause { stream, from, to });
+            assert_eq!(checker.ignored_pauses().len(), found, "{from} to {to}");
         }
     }
 

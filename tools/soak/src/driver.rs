@@ -9,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
+use leasewarden::{LeaderElector, LeaseLockService};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_electors::now;
 use leasewarden_faultproxy::FaultProxy;
@@ -18,22 +19,29 @@ use tokio::task::JoinSet;
 use crate::{
     Error, Run,
     checker::Checker,
+    commands::{Command, Commander, wait_for_leaders},
     evidence::write_evidence,
     faults::{Injected, Kind, Target},
     node::Options,
-    process::{Node, Output},
+    process::{Node, Output, number_of},
+    released,
     report::{Minimum, Report, damage_after},
     store::Store,
+    streams::{Group, Streams, Turns},
 };
 
-/// How often each kind of fault has happened.
+/// How often each kind of fault and move has happened.
 pub(crate) type Happened = BTreeMap<&'static str, u64>;
+
+const MOVED_BY_SPREADING: &str = "stream moved by spreading";
+const LED_BY_THE_RELEASE: &str = "spread stream led by the latest release";
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// Injects faults: several at once, each into another process.
 struct Faults<'a> {
     run: &'a Run,
+    streams: Streams,
     target: Target<'a>,
     store: &'a Store,
     begun: Instant,
@@ -92,19 +100,71 @@ impl Faults<'_> {
             let from = now();
             let happened = self.target.inject(kind, &mut node, &mut random).await?;
             node.proxy.forget_seen();
-            let mut state = self.state.borrow_mut();
             if happened {
-                *state.happened.entry(kind.name()).or_default() += 1;
-                state.injected.push(Injected {
-                    kind: kind.name(),
-                    on: node.name().to_owned(),
-                    from,
-                    to: now(),
-                });
+                self.record(kind.name(), node.name(), from);
             }
-            self.print_progress(&mut state);
+            self.print_progress(&mut self.state.borrow_mut());
         }
         Ok(())
+    }
+
+    /// Gives one command after another, beside the faults.
+    async fn command(&self, commander: Commander<'_>) -> Result<(), Error> {
+        let mut random = self.state.borrow_mut().random.fork();
+        while self.streams.spread > 0 && !self.is_over() {
+            tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
+            let Some(stream) = self
+                .target
+                .turns
+                .take(&[Group::Commanded, Group::Mixed], &mut random)
+            else {
+                continue;
+            };
+            // The one that has succeeded least often, so that the run does not have to wait for it.
+            let times = |command: &Command| self.state.borrow().happened.get(command.name()).copied();
+            let command = Command::ALL
+                .into_iter()
+                .min_by_key(times)
+                .unwrap_or(Command::Pause);
+            let from = now();
+            if commander.give(command, &stream, &mut random).await? {
+                self.record(command.name(), &stream, from);
+            }
+            self.count_moves();
+        }
+        Ok(())
+    }
+
+    fn count_moves(&self) {
+        let (spread, mixed) = (
+            self.streams.names(&[Group::Spread]),
+            self.streams.names(&[Group::Mixed]),
+        );
+        let release = self.nodes.len() - 1;
+        let counts = self.target.output.checker(|checker| {
+            [
+                (
+                    MOVED_BY_SPREADING,
+                    checker.count(&spread, |term| term.handed_over),
+                ),
+                (
+                    LED_BY_THE_RELEASE,
+                    checker.count(&mixed, |term| number_of(term.node) == release),
+                ),
+            ]
+        });
+        self.state.borrow_mut().happened.extend(counts);
+    }
+
+    fn record(&self, kind: &'static str, on: &str, from: u64) {
+        let mut state = self.state.borrow_mut();
+        *state.happened.entry(kind).or_default() += 1;
+        state.injected.push(Injected {
+            kind,
+            on: on.to_owned(),
+            from,
+            to: now(),
+        });
     }
 
     fn print_progress(&self, state: &mut State) {
@@ -126,22 +186,61 @@ impl Faults<'_> {
     }
 }
 
-/// Ends all processes, without faults.
-async fn end(nodes: &mut [tokio::sync::Mutex<Node>]) -> Result<(), Error> {
+/// The kinds of faults and moves that a run needs, none of which has happened yet.
+fn needed(streams: Streams) -> Happened {
+    let mut kinds = Vec::from(Kind::ALL.map(Kind::name));
+    if streams.spread > 0 {
+        kinds.extend(Command::ALL.map(Command::name));
+        kinds.extend([MOVED_BY_SPREADING, LED_BY_THE_RELEASE]);
+    }
+    kinds.into_iter().map(|kind| (kind, 0)).collect()
+}
+
+/// Ends the faults, waits until each stream has a leader, and ends all processes.
+async fn end(nodes: &mut [tokio::sync::Mutex<Node>], output: &Output, streams: Streams) -> Result<(), Error> {
     eprintln!("soak: stopping the processes");
     for node in &mut *nodes {
         let node = node.get_mut();
         node.proxy.clear_rules();
         node.proxy.restore();
     }
+    wait_for_leaders(output, &streams.names(&Group::ALL)).await;
     for node in nodes {
         node.get_mut().end().await?;
     }
     Ok(())
 }
 
+/// What each process runs: `None` for this version. The latest release comes last.
+async fn programs(nodes: usize, streams: Streams) -> Result<Vec<Option<PathBuf>>, Error> {
+    let mut programs = vec![None; nodes];
+    if streams.spread > 0 {
+        programs.push(Some(released::program().await?));
+    }
+    Ok(programs)
+}
+
+/// Prints the report, and writes the evidence of a run that failed.
+fn publish(run: &Run, report: &Report, output: &Output, injected: &[Injected]) -> Result<(), Error> {
+    if run.json {
+        println!("{}", serde_json::to_string_pretty(report)?);
+    } else {
+        println!("{report}");
+    }
+    if let Some(file) = output.checker(|checker| write_evidence(&run.keep, report.seed, checker, injected))? {
+        eprintln!("soak: the evidence is in {}", file.display());
+    }
+    Ok(())
+}
+
 pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     let seed = run.seed.unwrap_or_else(|| fastrand::u64(..));
+    let streams = Streams {
+        plain: run.streams,
+        spread: run.spread,
+    };
+    let at_once = run.at_once.max(1);
+    let programs = programs(run.nodes.max(at_once + 1), streams).await?;
     eprintln!("soak: seed {seed}; starting etcd and kube-apiserver");
     let plane = ControlPlane::builder()
         .without_controller_manager()
@@ -156,8 +255,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     let folder = tempfile::tempdir()?;
     let output = Output::default();
     let mut nodes = Vec::new();
-    let at_once = run.at_once.max(1);
-    for number in 0..run.nodes.max(at_once + 1) {
+    for (number, released) in programs.into_iter().enumerate() {
         let proxy = FaultProxy::start(&config)?;
         let name = format!("node-{number}");
         let kubeconfig: PathBuf = folder.path().join(&name);
@@ -167,24 +265,26 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
             kubeconfig,
             namespace: namespace.name().to_owned(),
             store: address.clone(),
-            streams: run.streams,
+            streams,
             ttl: run.ttl,
             term_ms: u64::try_from(run.term.as_millis())?,
             seed,
+            released,
         };
         let mut node = Node::new(number, proxy, options, output.clone());
         node.start()?;
         nodes.push(tokio::sync::Mutex::new(node));
     }
 
-    let begun = Instant::now();
+    let (begun, turns) = (Instant::now(), Turns::new(streams));
     let faults = Faults {
         run: &run,
+        streams,
         target: Target {
             plane: &plane,
             client: &client,
             namespace: namespace.name(),
-            streams: run.streams,
+            turns: &turns,
             ttl: Duration::from_secs(run.ttl),
             output: &output,
             server: tokio::sync::Mutex::default(),
@@ -197,36 +297,35 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
         state: RefCell::new(State {
             random: fastrand::Rng::with_seed(seed),
             round: Vec::new(),
-            happened: Kind::ALL.iter().map(|kind| (kind.name(), 0)).collect(),
+            happened: needed(streams),
             injected: Vec::new(),
             next_progress: begun,
         }),
     };
+    let locks = LeaseLockService::builder(config).namespace(namespace.name());
+    let commander = Commander {
+        elector: LeaderElector::new(locks.build()?).name("driver")?,
+        ttl: faults.target.ttl,
+        output: &output,
+    };
     // In this task, and so on the main thread: see `Node::start`.
-    try_join_all((0..at_once).map(|_| faults.inject())).await?;
+    let injecting = try_join_all((0..at_once).map(|_| faults.inject()));
+    try_join(injecting, Box::pin(faults.command(commander))).await?;
     let (took, damage) = (begun.elapsed(), faults.damage());
     let State {
         happened, injected, ..
     } = faults.state.into_inner();
-    end(&mut nodes).await?;
+    end(&mut nodes, &output, streams).await?;
     drop(background);
 
-    let damage = (store.tally(), damage);
-    let unreadable = output.unreadable();
+    let (damage, problems) = ((store.tally(), damage), output.problems());
     let minimum = Minimum {
         hand_overs: run.hand_overs,
         faults: run.faults_at_least,
     };
     let report =
-        output.checker(|checker| Report::new((seed, took), checker, unreadable, happened, damage, minimum));
-    if run.json {
-        println!("{}", serde_json::to_string_pretty(&report)?);
-    } else {
-        println!("{report}");
-    }
-    if let Some(file) = output.checker(|checker| write_evidence(&run.keep, seed, checker, &injected))? {
-        eprintln!("soak: the evidence is in {}", file.display());
-    }
+        output.checker(|checker| Report::new((seed, took), checker, problems, happened, damage, minimum));
+    publish(&run, &report, &output, &injected)?;
     drop(nodes);
     drop(namespace);
     plane.stop()?;

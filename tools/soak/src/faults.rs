@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 
 use crate::{
     Error,
-    node::stream_name,
     process::{Node, Output},
+    streams::{Group, Turns},
 };
 
 /// A kind of fault.
@@ -109,7 +109,7 @@ pub(crate) struct Target<'a> {
     pub(crate) plane: &'a ControlPlane,
     pub(crate) client: &'a kube::Client,
     pub(crate) namespace: &'a str,
-    pub(crate) streams: usize,
+    pub(crate) turns: &'a Turns,
     pub(crate) ttl: Duration,
     pub(crate) output: &'a Output,
     /// One fault at a time kills the API server.
@@ -151,6 +151,10 @@ impl Target<'_> {
             Kind::Kill => {
                 let died = node.kill().await?;
                 tokio::time::sleep(part_of_ttl(random, 0.0, 0.5)).await;
+                // Under the same name, it starts in reserve, and claims no streams for a long time.
+                if random.bool() {
+                    node.rename();
+                }
                 node.start()?;
                 Ok(died)
             }
@@ -293,8 +297,7 @@ impl Target<'_> {
         self.rule(node, Fault::Respond(canned), random).await
     }
 
-    fn lease(&self, random: &mut fastrand::Rng) -> String {
-        let stream = stream_name(random.usize(..self.streams));
+    fn lease(&self, stream: &str) -> String {
         let namespace = self.namespace;
         format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{stream}")
     }
@@ -307,7 +310,10 @@ impl Target<'_> {
         patch: &Value,
         random: &mut fastrand::Rng,
     ) -> Result<bool, Error> {
-        let lease = self.lease(random);
+        let Some(stream) = self.turns.take(&Group::ALL, random) else {
+            return Ok(false);
+        };
+        let lease = self.lease(&stream);
         let read = http::Request::get(&lease).body(Vec::new())?;
         let request = http::Request::patch(lease).header("content-type", "application/merge-patch+json");
         let request = request.body(serde_json::to_vec(patch)?)?;
@@ -327,8 +333,11 @@ impl Target<'_> {
     /// all of them must be able to see the Lease when it is deleted.
     async fn delete(&self, random: &mut fastrand::Rng) -> Result<bool, Error> {
         let _no_others = self.others.write().await;
+        let Some(stream) = self.turns.take(&Group::ALL, random) else {
+            return Ok(false);
+        };
         tokio::time::sleep(WATCHES_AGAIN_WITHIN).await;
-        let lease = self.lease(random);
+        let lease = self.lease(&stream);
         let delete = http::Request::delete(&lease).body(Vec::new())?;
         if self.client.request::<Value>(delete).await.is_err() {
             return Ok(false);

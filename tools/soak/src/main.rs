@@ -2,13 +2,17 @@
 //! two leaders at once, and for lost or doubled work.
 
 mod checker;
+mod commands;
 mod driver;
 mod evidence;
 mod faults;
 mod node;
 mod process;
+mod released;
 mod report;
 mod store;
+mod streams;
+mod work;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -23,10 +27,11 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// Starts etcd, kube-apiserver and NODES processes. Each process competes for all STREAMS through a proxy of its own. Leaders hand
 /// over. Processes are paused and killed, connections are cut, requests and replies are lost, delayed or refused, the API server is
 /// killed, and Leases are edited and deleted. Every leader writes to a store that checks fencing tokens, and to one that does not.
+/// Further streams are spread, transferred and paused, beside one more process that runs the latest release.
 ///
-/// It fails if two processes led a stream at once, if a token did not rise, or if work was lost or doubled in the store that
-/// checks tokens. It also fails if it proves too little: too few hand-overs or faults, or no damage in the store that does not
-/// check tokens.
+/// It fails if two processes led a stream at once, if a token did not rise, if a paused stream was led, if a stream stayed without
+/// a leader, or if work was lost or doubled in the store that checks tokens. It also fails if it proves too little: too few
+/// hand-overs, faults or moves, or no damage in the store that does not check tokens.
 #[derive(Debug, Parser)]
 #[command(name = "leasewarden-soak", version, args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -56,15 +61,19 @@ pub(crate) struct Run {
     /// Run until leadership has passed this many times from one process to another
     #[arg(long, default_value_t = 100, value_name = "N")]
     hand_overs: u64,
-    /// Run until each kind of fault was seen to take effect this many times
+    /// Run until each kind of fault and move was seen to take effect this many times
     #[arg(long, default_value_t = 2, value_name = "N")]
     faults_at_least: u64,
     /// Stop after this long. The run fails if it has not done all of the above by then
     #[arg(long, value_parser = humantime::parse_duration, default_value = "6h", value_name = "TIME")]
     at_most: Duration,
-    /// The number of streams
+    /// The number of streams whose leaders hand over by themselves
     #[arg(long, default_value_t = 24)]
     streams: usize,
+    /// Spread 5 × N more streams. 2 × N of them are also transferred and paused, and the latest release competes for half of those.
+    /// 0 leaves all this out
+    #[arg(long, default_value_t = 2, value_name = "N")]
+    spread: usize,
     /// The number of processes
     #[arg(long, default_value_t = 4)]
     nodes: usize,
@@ -99,18 +108,21 @@ fn main() -> ExitCode {
 }
 
 fn start(cli: Cli) -> Result<ExitCode, Error> {
-    let is_node = cli.command.is_some();
-    if is_node {
+    let options = cli
+        .command
+        .map(|Command::Node { options }| serde_json::from_str(&options));
+    let options = options.transpose()?;
+    if let Some(options) = &options {
         // Before there are other threads: it sets the name of this one.
-        node::end_with_driver()?;
+        node::end_with_driver(options)?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(if is_node { 1 } else { 2 })
+        .worker_threads(if options.is_some() { 1 } else { 2 })
         .enable_all()
         .build()?;
     let code = runtime.block_on(async {
-        if let Some(Command::Node { options }) = cli.command {
-            node::run(serde_json::from_str(&options)?).await?;
+        if let Some(options) = options {
+            node::run(options).await?;
             return Ok(ExitCode::SUCCESS);
         }
         let mut terminate = signal(SignalKind::terminate())?;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use leasewarden_faultproxy::FaultProxy;
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, ChildStdout, Command},
@@ -18,8 +18,10 @@ use tokio::{
 
 use crate::{
     Error,
-    checker::Checker,
-    node::{Line, Options},
+    checker::{Checker, Pause},
+    node::Options,
+    released,
+    work::Line,
 };
 
 /// The output of the processes so far.
@@ -29,7 +31,7 @@ pub(crate) struct Output(Arc<Mutex<Printed>>);
 #[derive(Debug, Default)]
 struct Printed {
     checker: Checker,
-    unreadable: Vec<String>,
+    problems: Vec<String>,
     /// Processes whose last line is incomplete. Only a process that was killed may leave one.
     incomplete: BTreeSet<usize>,
     killed: BTreeSet<usize>,
@@ -45,10 +47,18 @@ impl Output {
         ask(&self.lock().checker)
     }
 
-    /// Lines that cannot be read, so the checker does not know them.
-    pub(crate) fn unreadable(&self) -> Vec<String> {
+    pub(crate) fn add_pause(&self, pause: Pause) {
+        self.lock().checker.add_pause(pause);
+    }
+
+    pub(crate) fn add_problem(&self, problem: String) {
+        self.lock().problems.push(problem);
+    }
+
+    /// The failures that the checker does not know, such as lines that cannot be read.
+    pub(crate) fn problems(&self) -> Vec<String> {
         let printed = self.lock();
-        let mut all = printed.unreadable.clone();
+        let mut all = printed.problems.clone();
         let unexplained = printed.incomplete.difference(&printed.killed);
         all.extend(unexplained.map(|id| format!("process {id} printed half a line, and nobody killed it")));
         all
@@ -64,10 +74,18 @@ impl Output {
             Err(error) => {
                 let line = String::from_utf8_lossy(line);
                 let problem = format!("process {process}: {error}: {line}");
-                printed.unreadable.push(problem);
+                printed.problems.push(problem);
             }
         }
     }
+}
+
+/// The ids of a node's processes differ by multiples of this.
+const IDS_APART: usize = 1000;
+
+/// The number of the node that a process belongs to.
+pub(crate) fn number_of(id: usize) -> usize {
+    id % IDS_APART
 }
 
 /// A process, and its proxy to the API server. It is killed when this is dropped, and by the kernel when the driver dies.
@@ -79,6 +97,8 @@ pub(crate) struct Node {
     child: Option<Child>,
     output: Output,
     reading: JoinSet<()>,
+    /// Only for the latest release.
+    clients: JoinSet<Result<(), Error>>,
 }
 
 impl Node {
@@ -91,16 +111,22 @@ impl Node {
             child: None,
             output,
             reading: JoinSet::new(),
+            clients: JoinSet::new(),
         }
     }
 
     /// The checker's name for the process. It has another one after each start.
     pub(crate) fn id(&self) -> usize {
-        self.number + 1000 * self.starts
+        self.number + IDS_APART * self.starts
     }
 
     pub(crate) fn name(&self) -> &str {
         &self.options.name
+    }
+
+    /// Gives the next process another name, as in a new Pod.
+    pub(crate) fn rename(&mut self) {
+        self.options.name = format!("node-{}.{}", self.number, self.starts);
     }
 
     /// Call it on the main thread: the kernel ends the process when the thread that started it ends.
@@ -116,6 +142,11 @@ impl Node {
             .spawn()?;
         let stdout = child.stdout.take().ok_or("the process has no output")?;
         self.reading.spawn(read(stdout, self.output.clone(), self.id()));
+        if options.released.is_some() {
+            let (output, id) = (self.output.clone(), self.id());
+            let report = Arc::new(move |line: &Line| output.lock().checker.add(id, line));
+            self.clients.spawn(released::clients(options, report));
+        }
         self.child = Some(child);
         Ok(())
     }
@@ -136,11 +167,17 @@ impl Node {
         }
         self.output.lock().killed.insert(self.id());
         child.start_kill()?;
-        Ok(child.wait().await?.signal() == Some(Signal::KILL.as_raw()))
+        let status = child.wait().await?;
+        self.clients.shutdown().await;
+        Ok(status.signal() == Some(Signal::KILL.as_raw()))
     }
 
     /// Asks it to end, and waits until all its output was read.
     pub(crate) async fn end(&mut self) -> Result<(), Error> {
+        if self.options.released.is_some() {
+            self.clients.shutdown().await;
+            kill_process(self.pid()?, Signal::TERM)?;
+        }
         let Some(mut child) = self.child.take() else {
             return Ok(());
         };
@@ -180,9 +217,9 @@ mod tests {
         let output = Output::default();
         output.lock().killed.insert(1);
         output.add(1, br#"{"stream":"a","tok"#);
-        assert_eq!(output.unreadable(), Vec::<String>::new());
+        assert_eq!(output.problems(), Vec::<String>::new());
         output.add(2, br#"{"stream":"a","tok"#);
         output.add(1, b"{\"stream\":\"a\",\"tok\n");
-        assert_eq!(output.unreadable().len(), 2);
+        assert_eq!(output.problems().len(), 2);
     }
 }

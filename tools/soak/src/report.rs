@@ -33,7 +33,7 @@ pub(crate) struct Report {
     pub(crate) terms: u64,
     /// How many of them followed one of another process.
     pub(crate) hand_overs: u64,
-    /// After a leader handed over.
+    /// After a leader handed over. This includes the pauses of streams.
     pub(crate) graceful: Takeovers,
     /// After it was killed, paused, cut off or removed from the Lease.
     pub(crate) after_a_loss: Takeovers,
@@ -49,13 +49,14 @@ impl Report {
     pub(crate) fn new(
         (seed, took): (u64, Duration),
         checker: &Checker,
-        unreadable: Vec<String>,
+        problems: Vec<String>,
         faults: Happened,
         (store, damage_after_pauses): (Tally, usize),
         minimum: Minimum,
     ) -> Self {
         let mut failures: Vec<String> = checker.clashes().iter().map(ToString::to_string).collect();
-        failures.extend(unreadable);
+        failures.extend(checker.ignored_pauses());
+        failures.extend(problems);
         let mut must = |holds: bool, otherwise: String| {
             if !holds {
                 failures.push(otherwise);
@@ -164,7 +165,7 @@ impl fmt::Display for Report {
         writeln!(f, "\ntime without a leader")?;
         writeln!(f, "  after a hand-over  {}", self.graceful)?;
         writeln!(f, "  after a failure    {}", self.after_a_loss)?;
-        writeln!(f, "\nfaults")?;
+        writeln!(f, "\nfaults and moves")?;
         for (kind, times) in &self.faults {
             writeln!(f, "  {times:>7}   {kind}")?;
         }
@@ -193,7 +194,7 @@ impl fmt::Display for Report {
         if self.failures.is_empty() {
             write!(
                 f,
-                "\npassed: never two leaders, tokens always rose, no work was lost or doubled"
+                "\npassed: never two leaders, tokens always rose, no stream stayed without a leader, no work was lost or doubled"
             )
         } else {
             write!(f, "\nFAILED:\n  {}", self.failures.join("\n  "))
@@ -204,7 +205,7 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Line;
+    use crate::work::Line;
 
     #[test]
     fn damage_comes_from_a_pause_if_the_read_was_before_it_and_the_write_after_it() {

@@ -46,13 +46,13 @@ impl Drop for Killed {
     }
 }
 
-/// The processes of a soak. They have this name only after they have told the kernel to end them together with the driver.
-fn nodes_of(driver: &Child) -> Vec<Pid> {
+/// The processes of a soak with this name. They have it only after they have told the kernel to end them together with the driver.
+fn processes_of(driver: &Child, wanted: &str) -> Vec<Pid> {
     let id = driver.id();
     let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
     let pids = children.split_whitespace().filter(|pid| {
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-        name.trim_end() == "soak-node"
+        name.trim_end() == wanted
     });
     pids.filter_map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
 }
@@ -81,8 +81,15 @@ fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
             .spawn()
             .unwrap(),
     );
-    eventually("three processes contend", || nodes_of(&driver.0).len() == 3);
-    let nodes = nodes_of(&driver.0);
+    let nodes = || {
+        ["soak-node", "leasewarden"]
+            .map(|name| processes_of(&driver.0, name))
+            .concat()
+    };
+    eventually("three processes and the latest release contend", || {
+        nodes().len() == 4
+    });
+    let nodes = nodes();
     for &node in &nodes[1..] {
         kill_process(node, Signal::STOP).unwrap();
         eventually("it stands still", || is_stopped(node));
