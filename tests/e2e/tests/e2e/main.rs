@@ -14,4 +14,5 @@ mod namespaced;
 mod policy;
 mod programs;
 mod replacing;
+mod spreading;
 mod takeover;

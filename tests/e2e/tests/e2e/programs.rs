@@ -14,7 +14,7 @@ use crate::support::{Namespace, living, node, pod_of};
 const PROGRAM: &str = "/usr/local/bin/leasewarden";
 
 /// Runs `leasewarden` with these arguments in Pods that may use Leases and label themselves.
-fn pods(namespace: &Namespace, replicas: u32, args: &[&str]) {
+pub(crate) fn pods(namespace: &Namespace, replicas: u32, args: &[&str]) {
     let permissions = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/permissions.yaml");
     namespace.kubectl(&["apply", "--filename", &permissions.to_string_lossy()]);
     namespace.kubectl(&["create", "role", "label", "--verb=patch", "--resource=pods"]);
