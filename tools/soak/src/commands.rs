@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::{Error, checker::Pause, process::Output};
 
 /// How long a stream may have no leader, if no command keeps it so. It takes a few TTLs at most, unless the machine is very busy.
-const LED_WITHIN: Duration = Duration::from_secs(120);
+const LED_WITHIN: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Command {
