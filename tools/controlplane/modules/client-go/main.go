@@ -1,8 +1,8 @@
 // clientgo-elector runs client-go's leader election in the way that its documentation recommends. It prints each event as a
 // line of JSON, for tests and benchmarks that compare client-go with Leasewarden.
 //
-// There is one elector for each Lease. Each has its own client, because client-go limits a client to 5 requests per second by
-// default.
+// There is one elector for each Lease. They share a client, as they would in a real program. Its rate limit is off, because the
+// default of 5 requests per second is too low for many Leases, or for a short RetryPeriod.
 //
 // On SIGTERM, the work ends first, and then the elector's context is cancelled. With -release, which is the default, that
 // releases the Lease. The exit code is then 0. If a leadership is lost, the elector competes again.
@@ -28,7 +28,6 @@ import (
 	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
@@ -114,12 +113,17 @@ func run(o options) error {
 	if err != nil {
 		return err
 	}
+	config.QPS = -1
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return err
+	}
 	stop, stopped := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stopped()
 	out := &output{id: o.id}
 	var electors sync.WaitGroup
 	for _, lease := range strings.Split(o.leases, ",") {
-		elector, err := newElector(o, lease, config, out, stop)
+		elector, err := newElector(o, lease, client, out, stop)
 		if err != nil {
 			return err
 		}
@@ -142,11 +146,7 @@ type elector struct {
 	working sync.Mutex
 }
 
-func newElector(o options, lease string, config *rest.Config, out *output, stop context.Context) (*elector, error) {
-	client, err := kubernetes.NewForConfig(rest.CopyConfig(config))
-	if err != nil {
-		return nil, err
-	}
+func newElector(o options, lease string, client kubernetes.Interface, out *output, stop context.Context) (*elector, error) {
 	e := &elector{lease: lease, out: out, effectEvery: o.effectEvery, stop: stop}
 	e.config = leaderelection.LeaderElectionConfig{
 		Lock: &resourcelock.LeaseLock{
@@ -166,7 +166,7 @@ func newElector(o options, lease string, config *rest.Config, out *output, stop 
 		},
 	}
 	// This checks the durations.
-	_, err = leaderelection.NewLeaderElector(e.config)
+	_, err := leaderelection.NewLeaderElector(e.config)
 	return e, err
 }
 
