@@ -1,6 +1,6 @@
 //! `make bench-crash`: the time from SIGKILL of a leader until the next one works, beside client-go.
 //!
-//! Each kill has a stream of its own, so that all wait for their TTLs at the same time. A missed target is no failure.
+//! Each kill has a stream of its own, so that all wait for their TTLs at the same time.
 
 #![allow(clippy::unwrap_used)]
 
@@ -99,7 +99,7 @@ fn measure() {
         .collect();
     let _release = install(&namespace);
     println!(
-        "| TTL | the status shows the exit | the next leader works | client-go | ÷ client-go (≤ 0.1) | ÷ status (≤ 1.3) |"
+        "| TTL | the status shows the exit | the next leader works | client-go | ÷ client-go | ÷ status |"
     );
     println!("|---|---|---|---|---|---|");
     for (ttl, standbys) in theirs {

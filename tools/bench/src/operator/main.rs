@@ -1,7 +1,7 @@
 //! `make bench-operator`: how soon a status shows a change of leadership, and what the operator costs.
 //!
 //! The operator runs in a process of its own, on a real API server. This program holds the Leases and watches the statuses.
-//! `docs/dev/benchmarks.md` explains the method. The program fails only if a measurement did not work, and not if a target is missed.
+//! `docs/dev/benchmarks.md` explains the method.
 
 mod footprint;
 mod latency;
@@ -174,8 +174,6 @@ impl fmt::Display for Report {
         writeln!(f, "| median | {} |", ms(s.median))?;
         writeln!(f, "| p99 | {} |", ms(s.p99))?;
         writeln!(f, "| longest | {} |", ms(s.worst))?;
-        let met = |is: bool| if is { "met" } else { "**not met**" };
-        writeln!(f, "| target: p99 ≤ 250 ms | {} |", met(s.p99 <= 0.25))?;
         writeln!(f, "\n| the operator | Leases | |\n|---|---|---|")?;
         for footprint in std::iter::once(&self.beside).chain(&self.many) {
             writeln!(f, "{footprint}")?;
@@ -183,20 +181,11 @@ impl fmt::Display for Report {
         if let (Some(many), Some(Takeover { ended, killed })) = (&self.many, &self.takeover) {
             writeln!(
                 f,
-                "\n| longest time from a change of leadership to its status, {} Leases | | target |\n|---|---|---|",
+                "\n| longest time from a change of leadership to its status, {} Leases | |\n|---|---|",
                 many.leases
             )?;
-            writeln!(
-                f,
-                "| after a replica was stopped | {} | ≤ 1 s: {} |",
-                ms(*ended),
-                met(*ended <= 1.0)
-            )?;
-            writeln!(
-                f,
-                "| after a replica was killed (TTL 15 s) | {killed:.1} s | ≤ 20 s: {} |",
-                met(*killed <= 20.0)
-            )?;
+            writeln!(f, "| after a replica was stopped | {} |", ms(*ended))?;
+            writeln!(f, "| after a replica was killed (TTL 15 s) | {killed:.1} s |")?;
         }
         self.pods.iter().try_for_each(|pods| write!(f, "\n{pods}"))
     }

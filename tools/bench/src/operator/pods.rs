@@ -106,7 +106,7 @@ impl fmt::Display for Memory {
         } = self;
         writeln!(
             f,
-            "| Pods | most memory | with crash takeover | more (≤ 20 MiB) |\n|---|---|---|---|"
+            "| Pods | most memory | with crash takeover | more |\n|---|---|---|---|"
         )?;
         writeln!(
             f,

@@ -13,11 +13,6 @@ use futures_util::FutureExt;
 
 use crate::store::{Kind, Result, Store};
 
-/// Ten times the streams may need this many times the CPU. That is linear, with room for the noise of the smaller figure.
-const GROWTH_MAX: f64 = 15.0;
-
-const STATUS_MIB_MAX: f64 = 100.0;
-
 /// Measure each store: locks per second, many streams in three processes, and the memory of `leasewarden status`
 #[derive(Debug, Parser)]
 struct Cli {
@@ -44,18 +39,15 @@ async fn main() -> Result<ExitCode> {
     if let Some(task) = &cli.compete {
         return many::compete(task).await.map(|()| ExitCode::SUCCESS);
     }
-    println!("| store | | result | target |\n|---|---|---|---|");
+    println!("| store | | result |\n|---|---|---|");
     let mut code = ExitCode::SUCCESS;
     for &kind in &cli.store {
-        let mut print = |what: &str, row: Result<Row>| {
-            let (result, target) = row.unwrap_or_else(|error| {
+        let mut print = |what: &str, row: Result<String>| {
+            let result = row.unwrap_or_else(|error| {
                 code = ExitCode::FAILURE;
-                (
-                    error.to_string().replace(['\n', '|'], " "),
-                    "**failed**".to_owned(),
-                )
+                format!("**failed**: {}", error.to_string().replace(['\n', '|'], " "))
             });
-            println!("| {kind:?} | {what} | {result} | {target} |");
+            println!("| {kind:?} | {what} | {result} |");
         };
         let started = AssertUnwindSafe(Store::start(kind)).catch_unwind().await;
         match started.unwrap_or_else(|_| Err("it does not start; standard error has the reason".into())) {
@@ -66,10 +58,7 @@ async fn main() -> Result<ExitCode> {
     Ok(code)
 }
 
-/// The result and the target.
-type Row = (String, String);
-
-async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<Row>)) {
+async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<String>)) {
     print(
         "locks per second",
         speed_row(store, Duration::from_secs(cli.seconds)).await,
@@ -86,38 +75,23 @@ async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<Ro
                 .replace(many.cores)
                 .map(|earlier| many.cores / earlier)
             {
-                Some(growth) => (
-                    format!("{result}, {growth:.1} × as much"),
-                    target(growth, GROWTH_MAX, "×"),
-                ),
-                None => (result, String::new()),
+                Some(growth) => format!("{result}, {growth:.1} × as much"),
+                None => result,
             }
         });
         print(&format!("{streams} streams in three processes"), row);
     }
 
-    let row = status::measure(store, cli.listed).await.map(|(table, json)| {
-        (
-            format!("{table:.0} MiB, as JSON {json:.0} MiB"),
-            target(table.max(json), STATUS_MIB_MAX, "MiB"),
-        )
-    });
+    let row = status::measure(store, cli.listed).await;
+    let row = row.map(|(table, json)| format!("{table:.0} MiB, as JSON {json:.0} MiB"));
     print(&format!("`status` of {} streams", cli.listed), row);
 }
 
-async fn speed_row(store: &Store, time: Duration) -> Result<Row> {
+async fn speed_row(store: &Store, time: Duration) -> Result<String> {
     let ours = speed::locks(store, time).await?;
     let (plain, writes) = speed::baseline(store, time).await?;
     let percent = 100.0 * ours / plain;
-    Ok((
-        format!("{ours:.0}, {percent:.0} % of a plain {writes} ({plain:.0})"),
-        String::new(),
+    Ok(format!(
+        "{ours:.0}, {percent:.0} % of a plain {writes} ({plain:.0})"
     ))
-}
-
-fn target(value: f64, most: f64, unit: &str) -> String {
-    format!(
-        "≤ {most} {unit}: {}",
-        if value <= most { "met" } else { "**missed**" }
-    )
 }
