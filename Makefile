@@ -15,6 +15,7 @@ BIN := $(or $(CARGO_TARGET_DIR),target)/debug
 CRD := crds/changestreamleaders.leasewarden.dev.yaml
 CHART := charts/leasewarden
 RECORDING := docs/images/recording.svg
+RIVALS := --manifest-path tools/rivals/Cargo.toml
 
 CACHE := $(or $(LEASEWARDEN_CACHE),$(HOME)/.cache/leasewarden)
 TOOLS := $(CACHE)/tools
@@ -100,9 +101,15 @@ soak: ## Run many leaders under random faults, and check that there was only one
 bench-programs:
 	cargo build --locked --profile bench -p leasewarden -p leasewarden-bench -p leasewarden-controlplane --features leasewarden/cli --bins
 
+# It has more pipes to other processes than the usual limit of 1,024 open files allows.
 .PHONY: bench-election
-bench-election: bench-programs ## Measure leader election, and client-go's for comparison (15 minutes; ARGS=--json)
-	@$(dir $(BIN))release/leasewarden-bench $(ARGS)
+bench-election: bench-programs ## Measure leader election, also that of other libraries (20 minutes; ARGS=--help)
+	cargo build --locked --release $(RIVALS) --target-dir $(dir $(BIN))
+	@ulimit -Sn hard; $(dir $(BIN))release/leasewarden-bench $(ARGS)
+
+.PHONY: bench-rivals
+bench-rivals: ## Only compare leader election with other libraries, and draw the plot of the README (6 minutes)
+	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg $(ARGS)'
 
 .PHONY: bench-change-streams
 bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (4 minutes; ARGS=--help)
@@ -145,16 +152,22 @@ check-compiled: crds-check chart-check recording-check clippy lint-clients relea
 fmt: ## Format the code
 	cargo fmt --all
 	cargo fmt --manifest-path tests/consumer/Cargo.toml
+	cargo fmt $(RIVALS)
 
 .PHONY: fmt-check
 fmt-check: ## Check the format
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/consumer/Cargo.toml --check
+	cargo fmt $(RIVALS) --check
 
 .PHONY: clippy
 clippy: ## Lint all code. Warnings are errors
 	cargo clippy $(WORKSPACE) --all-targets -- -D warnings
 	cargo clippy $(WORKSPACE) --test e2e --test bench_crash -- -D warnings
+
+.PHONY: lint-rivals
+lint-rivals: ## Lint the programs with the other libraries of the benchmark. `check` leaves this out
+	cargo clippy --locked $(RIVALS) --target-dir $(dir $(BIN)) -- -D warnings
 
 .PHONY: lint-clients
 lint-clients: ## Lint the clients, their programs and the dashboard's page: ruff, mypy, eslint, tsc and javac

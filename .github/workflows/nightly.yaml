@@ -47,3 +47,14 @@ jobs:
           fetch-depth: 0 # cargo cannot install from a shallow clone
       - uses: ./.github/actions/setup
       - run: make install-check
+
+  # They have dependencies of their own, which would take minutes to compile for each change.
+  rivals:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7.0.1
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - run: make lint-rivals

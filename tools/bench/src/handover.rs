@@ -9,7 +9,8 @@ use leasewarden_electors::{Elector, Event, What, now};
 use crate::{
     Error,
     limit::Limit,
-    stage::{LIMIT, SHARED, Side, Stage, knows, leads, seconds},
+    side::Side,
+    stage::{LIMIT, SHARED, Stage, knows, leads, seconds},
 };
 
 /// Long enough for the standbys of one client-go process to ask at different times.
@@ -81,7 +82,7 @@ pub(crate) fn at_once(stage: &Stage, side: Side, parallel: usize, rounds: u32) -
         std::thread::sleep(match side {
             Side::Ours => Duration::from_secs(1),
             // Its standbys ask every few seconds, so the leader must end at another part of that time in each round.
-            Side::ClientGo => SETTLE + ASKS_EVERY * round / rounds,
+            _ => SETTLE + ASKS_EVERY * round / rounds,
         });
         leads_still(&leader)?;
         let stopped = now();

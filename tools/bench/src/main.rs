@@ -1,9 +1,8 @@
-//! `make bench-election`: measures leader election. In the same run, it measures client-go and the API server alone, to compare.
+//! `make bench-election`: measures leader election. In the same run, it measures other libraries and the API server alone, to compare.
 //!
-//! A part that does not work shows as a failed row, and the program fails at the end. A target that is not met is only reported.
+//! A part that does not work shows as a failed row, and the program fails at the end.
 //! `docs/dev/benchmarks.md` explains the method.
 
-mod crash;
 mod handover;
 mod limit;
 mod many;
@@ -11,16 +10,15 @@ mod metrics;
 mod overload;
 mod report;
 mod requests;
+mod rivals;
+mod side;
 mod stage;
 
-use std::{path::PathBuf, process::ExitCode, thread};
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use crate::{
-    report::Report,
-    stage::{Side, Stage},
-};
+use crate::{report::Report, side::Side, stage::Stage};
 
 /// Why there is no result.
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -47,6 +45,9 @@ pub(crate) struct Options {
     /// Print JSON rather than a table
     #[arg(long)]
     json: bool,
+    /// Draw the figures of the part rivals into this SVG file
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
     /// Measure only these parts, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "PART")]
     only: Vec<Part>,
@@ -56,9 +57,9 @@ pub(crate) struct Options {
     /// The number of streams that a process leads when it is told to stop. This is measured 20 times
     #[arg(long, default_value_t = 16)]
     parallel: usize,
-    /// The number of leaders of each kind that are killed
+    /// The number of leaders of each library that the part rivals stops, and that it kills
     #[arg(long, default_value_t = 30)]
-    crashes: usize,
+    pairs: u32,
     /// The number of streams while requests are counted, on three instances
     #[arg(long, default_value_t = 100)]
     streams: usize,
@@ -79,9 +80,9 @@ pub(crate) struct Options {
 /// The parts of the benchmark, in the order in which they run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
+    Rivals,
     Requests,
     Handover,
-    Crash,
     Start,
     Overload,
     Shutdown,
@@ -126,12 +127,22 @@ fn run(options: &Options) -> Result<(), Error> {
 
 fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) -> Result<(), Error> {
     match part {
+        Part::Rivals => {
+            let table = report.rivals.insert(rivals::compare(stage, options));
+            if let Some(file) = &options.plot {
+                let written = std::fs::write(file, rivals::plot(table));
+                written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+            }
+            if !table.failures().is_empty() {
+                return Err("not all libraries could be measured".into());
+            }
+        }
         Part::Requests => {
             progress("counting requests");
             let idle = requests::idle(stage, options.seconds)?;
             let ours = requests::requests(stage, Side::Ours, options, &idle)?;
             let client_go = requests::requests(stage, Side::ClientGo, options, &idle)?;
-            report.requests(&ours, &client_go, options.streams);
+            report.requests(&ours, &client_go);
         }
         Part::Handover => {
             progress("measuring graceful hand-overs. The standbys are idle for 100 s first");
@@ -143,16 +154,6 @@ fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) ->
             let ours_at_once = handover::at_once(stage, Side::Ours, options.parallel, 20)?;
             let client_go = handover::at_once(stage, Side::ClientGo, options.parallel, 3)?;
             report.handovers_at_once(&limit, options.parallel, &ours_at_once, &client_go);
-        }
-        Part::Crash => {
-            progress("measuring takeovers after a crash");
-            let ours = crash::Elections::new(stage, Side::Ours, options.crashes)?;
-            let client_go = crash::Elections::new(stage, Side::ClientGo, options.crashes)?;
-            let (ours, client_go) = thread::scope(|scope| {
-                let client_go = scope.spawn(|| client_go.takeovers());
-                (ours.takeovers(), client_go.join())
-            });
-            report.crashes(&ours?, &client_go.map_err(|_| "a takeover panicked")??);
         }
         Part::Start => {
             progress("measuring many streams that start at once");

@@ -10,11 +10,12 @@ use tempfile::TempDir;
 use crate::{
     Error,
     handover::{leads_still, taken},
-    stage::{LIMIT, Side, Stage, knows, leads, seconds},
+    side::Side,
+    stage::{LIMIT, Stage, knows, leads, seconds},
 };
 
 /// The TTL during the overload, in seconds.
-pub(crate) const TTL: u32 = 15;
+const TTL: u32 = 15;
 
 /// Streams in a namespace of their own, behind a proxy.
 struct Proxied {

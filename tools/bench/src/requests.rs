@@ -11,7 +11,8 @@ use serde::Serialize;
 use crate::{
     Error, Options,
     metrics::Counted,
-    stage::{SHARED, Side, Stage, knows, leads, seconds},
+    side::Side,
+    stage::{SHARED, Stage, knows, leads, seconds},
 };
 
 /// Longer than a TTL, so that the requests of the start do not count.
@@ -24,11 +25,8 @@ pub(crate) struct Idle {
     others: f64,
 }
 
-#[allow(clippy::struct_field_names)] // They are what the report prints.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Requests {
-    /// With all three instances.
-    pub(crate) per_second: f64,
     /// With the leader alone.
     pub(crate) per_renewal: f64,
     /// Requests that were no renewals, per second, standby and stream.
@@ -89,7 +87,7 @@ pub(crate) fn requests(stage: &Stage, side: Side, options: &Options, idle: &Idle
     let renewals = match side {
         Side::Ours => renewals(&leader, alone.from, alone.to),
         // client-go does not report its renewals. But it writes nothing else, so each successful write is one.
-        Side::ClientGo => alone.successful_puts,
+        _ => alone.successful_puts,
     };
 
     let mut standbys = Vec::new();
@@ -108,7 +106,6 @@ pub(crate) fn requests(stage: &Stage, side: Side, options: &Options, idle: &Idle
     // Failed writes come from standbys too.
     let of_standbys = all.others + all.puts - all.successful_puts;
     Ok(Requests {
-        per_second: (all.puts + all.others) / all.seconds(),
         per_renewal: (alone.puts + alone.others) / renewals,
         per_standby_second: of_standbys / standbys / all.seconds(),
     })

@@ -1,36 +1,18 @@
-//! Shared by the measurements: the API server, namespaces, and how to start instances of Leasewarden and client-go.
+//! Shared by the measurements: the API server, namespaces, and how to start instances.
 
 use std::{io::Write as _, path::PathBuf, process::Stdio, time::Duration};
 
-use leasewarden_controlplane::{ControlPlane, locate};
+use leasewarden_controlplane::ControlPlane;
 use leasewarden_electors::{Elector, What};
 use serde_json::json;
 
-use crate::Error;
+use crate::{Error, side::Side};
 
 /// A measurement that waits longer than this has failed.
 pub(crate) const LIMIT: Duration = Duration::from_secs(180);
 
 /// The namespace of elections that share one.
 pub(crate) const SHARED: &str = "bench";
-
-/// The implementation that is measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
-    Ours,
-    ClientGo,
-}
-
-impl Side {
-    /// Names of Leases that no other measurement uses.
-    pub(crate) fn leases(self, what: &str, count: usize) -> Vec<String> {
-        let side = match self {
-            Self::Ours => "ours",
-            Self::ClientGo => "client-go",
-        };
-        (0..count).map(|n| format!("{side}-{what}-{n}")).collect()
-    }
-}
 
 pub(crate) struct Stage {
     pub(crate) plane: ControlPlane,
@@ -39,10 +21,7 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn new() -> Result<Self, Error> {
-        let ours = std::env::current_exe()?.with_file_name("leasewarden-elector");
-        if !ours.is_file() {
-            return Err(format!("{} is missing. `make bench-election` builds it", ours.display()).into());
-        }
+        let ours = Side::Ours.program()?;
         // Without a controller manager, which would renew Leases of its own.
         let plane = ControlPlane::builder()
             .without_controller_manager()
@@ -82,7 +61,7 @@ impl Stage {
         }
     }
 
-    /// Starts an instance that competes for these Leases, with the defaults of its kind: a TTL of 15 s; or 15 s, 10 s and 2 s.
+    /// Starts an instance that competes for these Leases.
     pub(crate) fn start(
         &self,
         side: Side,
@@ -90,11 +69,7 @@ impl Stage {
         id: &str,
         leases: &[String],
     ) -> Result<Elector, Error> {
-        let program = match side {
-            Side::Ours => &self.ours,
-            Side::ClientGo => &locate("clientgo-elector")?,
-        };
-        self.start_program(program, namespace, id, &["--lease", &leases.join(",")])
+        side.start(self.plane.kubeconfig_path(), namespace, id, leases)
     }
 
     /// Starts an instance of ours that competes for `count` Leases.
@@ -105,22 +80,15 @@ impl Stage {
         count: usize,
         ttl: u64,
     ) -> Result<Elector, Error> {
-        let (count, ttl) = (count.to_string(), ttl.to_string());
-        let arguments = ["--lease", prefix, "--count", &count, "--ttl", &ttl];
-        self.start_program(&self.ours, SHARED, id, &arguments)
-    }
-
-    fn start_program(
-        &self,
-        program: &std::path::Path,
-        namespace: &str,
-        id: &str,
-        more: &[&str],
-    ) -> Result<Elector, Error> {
-        let kubeconfig = self.plane.kubeconfig_path().to_string_lossy();
-        let mut arguments = vec!["--kubeconfig", &kubeconfig, "--namespace", namespace, "--id", id];
-        arguments.extend(more);
-        Ok(Elector::start(program, &arguments, false)?)
+        let arguments = [
+            format!("--kubeconfig={}", self.plane.kubeconfig_path().display()),
+            format!("--namespace={SHARED}"),
+            format!("--lease={prefix}"),
+            format!("--count={count}"),
+            format!("--id={id}"),
+            format!("--ttl={ttl}"),
+        ];
+        Ok(Elector::start(&self.ours, &arguments, false)?)
     }
 }
 

@@ -2,84 +2,43 @@
 //!
 //! A takeover takes the TTL less the age of the last renewal. So leaders must be killed at evenly spread ages, or the mean depends on
 //! luck. Each of ours is killed at an age of its own: one of `count` evenly spread quantiles of the age at a random moment.
-//! client-go does not tell when it renews, so its leaders are killed at evenly spread moments of one renewal period.
+//! The others renew at fixed intervals, so their leaders are killed at evenly spread moments of one interval.
 
 use std::{thread, time::Duration};
 
 use leasewarden_bench::stats::Summary;
-use leasewarden_electors::{Elector, What};
+use leasewarden_electors::{Elector, Event, What};
 
+use super::pairs::trials;
 use crate::{
     Error,
-    stage::{LIMIT, Side, Stage, knows, leads, seconds},
+    side::Side,
+    stage::{LIMIT, Stage, seconds},
 };
-
-/// How often a leader of client-go renews: `RetryPeriod`.
-const CLIENT_GO_RENEWS: Duration = Duration::from_secs(2);
 
 /// The shortest and the longest time between two of our renewals, in seconds, at a TTL of 15 s. All between are equally likely.
 const SHORTEST: f64 = 4.5;
 const LONGEST: f64 = 5.5;
 
-/// Elections, each with a leader and a standby in processes and a namespace of their own.
-pub(crate) struct Elections {
-    side: Side,
-    elections: Vec<(String, Elector, Elector)>,
-}
-
-impl Elections {
-    pub(crate) fn new(stage: &Stage, side: Side, count: usize) -> Result<Self, Error> {
-        let leases = side.leases("crash", count);
-        stage.namespaces(&leases)?;
-        let mut elections = Vec::new();
-        for lease in leases {
-            let one = std::slice::from_ref(&lease);
-            let leader = stage.start(side, &lease, "leader", one)?;
-            leads(&leader, 1)?;
-            let standby = stage.start(side, &lease, "standby", one)?;
-            knows(&standby, one)?;
-            elections.push((lease, leader, standby));
+pub(super) fn takeovers(stage: &Stage, side: Side, count: u32) -> Result<Summary, Error> {
+    let samples = trials(stage, side, "crash", count, |trial| {
+        let mut pair = trial.start_and_settle()?;
+        if side == Side::Ours {
+            wait_for_age(&pair.leader, age_at_a_random_moment(trial.quantile()))?;
         }
-        Ok(Self { side, elections })
-    }
-
-    /// Kills all leaders, each at its own moment, and waits for the next ones.
-    pub(crate) fn takeovers(mut self) -> Result<Summary, Error> {
-        let (side, count) = (self.side, self.elections.len());
-        let samples = thread::scope(|scope| {
-            let takeovers = self.elections.iter_mut().enumerate();
-            let takeovers: Vec<_> = takeovers
-                .map(|(nth, (lease, leader, standby))| {
-                    scope.spawn(move || {
-                        let killed = kill(side, leader, nth, count)?;
-                        let elected = |e: &leasewarden_electors::Event| e.event == What::Elected;
-                        let elected = standby.wait_for(elected, LIMIT);
-                        let elected = elected.ok_or_else(|| format!("nobody took over {lease}"))?;
-                        Ok::<_, Error>(seconds(killed, elected.at))
-                    })
-                })
-                .collect();
-            let samples = takeovers
-                .into_iter()
-                .map(|takeover| takeover.join().map_err(|_| "a takeover panicked")?);
-            samples.collect::<Result<Vec<_>, Error>>()
-        })?;
-        Ok(Summary::of(samples).ok_or("there were no takeovers")?)
-    }
+        let killed = pair.leader.kill()?;
+        let elected = pair.standby.wait_for(|event| event.event == What::Elected, LIMIT);
+        Ok(seconds(
+            killed,
+            elected.ok_or("nobody took over after a crash")?.at,
+        ))
+    })?;
+    Ok(Summary::of(samples).ok_or("there were no takeovers")?)
 }
 
-/// Kills a leader at its own moment. Returns when that was.
-fn kill(side: Side, leader: &mut Elector, nth: usize, count: usize) -> Result<u64, Error> {
-    if side == Side::ClientGo {
-        // Not in the order of their start, which is also the order of their renewals.
-        #[allow(clippy::cast_possible_truncation)]
-        let moment = CLIENT_GO_RENEWS * ((nth * 7) % count) as u32 / count as u32;
-        thread::sleep(moment);
-        return Ok(leader.kill()?);
-    }
-    #[allow(clippy::cast_precision_loss)]
-    let age = age_at_a_random_moment((nth as f64 + 0.5) / count as f64);
-    let renewals = |events: &[leasewarden_electors::Event]| {
+/// Waits until the last renewal of a leader of ours has this age.
+fn wait_for_age(leader: &Elector, age: Duration) -> Result<(), Error> {
+    let renewals = |events: &[Event]| {
         let renewals = events.iter().filter(|e| e.event == What::Renewed);
         renewals.count()
     };
@@ -91,7 +50,7 @@ fn kill(side: Side, leader: &mut Elector, nth: usize, count: usize) -> Result<u6
             .ok_or("a leader did not renew")?;
         thread::sleep(age);
         if renewals(&leader.events()) == before + 1 {
-            return Ok(leader.kill()?);
+            return Ok(());
         }
     }
     Err(format!("no renewal reached the age of {age:?}").into())

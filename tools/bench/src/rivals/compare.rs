@@ -1,0 +1,62 @@
+//! Chooses the rows, and which measurements run at the same time.
+
+use super::{
+    cost, crash, handover, outage,
+    pairs::at_once,
+    table::{Better, Row, Table, Unit},
+};
+use crate::{Options, progress, side::Side, stage::Stage};
+
+pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
+    for side in Side::ALL {
+        // A build must not slow down a measurement. If it fails, the measurements report that.
+        let _ = side.program();
+    }
+
+    progress("comparing graceful hand-overs");
+    let handovers = at_once(Side::ALL, |side| handover::handovers(stage, side, options.pairs));
+
+    progress("comparing crashes and outages");
+    // These take seconds, and mostly wait. So the load of the others does not show in them.
+    let (crashes, outages, overlaps) = std::thread::scope(|scope| {
+        let outages = scope.spawn(|| at_once(Side::ALL, |side| outage::longest_survived(stage, side)));
+        let overlaps = scope.spawn(|| at_once(Side::ALL, |side| outage::two_leaders(stage, side)));
+        let crashes = at_once(Side::ALL, |side| crash::takeovers(stage, side, options.pairs));
+        let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
+            thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        };
+        (crashes, join(outages), join(overlaps))
+    });
+
+    // One after the other, because the API server does not count requests by client.
+    let costs = Side::ALL.map(|side| {
+        progress(&format!(
+            "counting the requests and the memory of {}",
+            side.name()
+        ));
+        cost::cost(stage, side, options)
+    });
+
+    let load = format!("{} streams × 3 replicas", options.streams);
+    let cut_off = format!(
+        "Two leaders at once, in an outage of {} s",
+        outage::LONG.as_secs()
+    );
+    let (seconds, less) = (Unit::Seconds, Better::Less);
+    Table::new(vec![
+        Row::new("Graceful hand-over, median", seconds, less, &handovers, |s| {
+            s.median
+        }),
+        Row::new("Takeover after a crash, mean", seconds, less, &crashes, |s| {
+            s.mean
+        }),
+        Row::new("Longest outage survived", seconds, Better::More, &outages, |s| *s),
+        Row::new(&cut_off, seconds, less, &overlaps, |s| *s),
+        Row::new(&format!("Requests, {load}"), Unit::PerSecond, less, &costs, |c| {
+            c.requests
+        }),
+        Row::new(&format!("Memory, {load}"), Unit::Mib, less, &costs, |c| c.mib),
+    ])
+}

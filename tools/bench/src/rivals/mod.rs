@@ -1,0 +1,17 @@
+//! Leasewarden beside the other libraries: all get the same faults and the same load.
+//!
+//! A measurement that does not work for one library fails only the cells of that library. [`compare`] chooses the rows, `table` holds
+//! the figures, and `plot` draws them.
+
+mod compare;
+mod cost;
+mod crash;
+mod handover;
+mod outage;
+mod pairs;
+mod plot;
+mod table;
+
+pub(crate) use compare::compare;
+pub(crate) use plot::plot;
+pub(crate) use table::Table;

@@ -1,0 +1,98 @@
+//! The implementations that are measured, each with a TTL of 15 s.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use leasewarden_controlplane::locate;
+use leasewarden_electors::Elector;
+
+use crate::Error;
+
+/// An implementation with its settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Ours,
+    KubeLeaseManager,
+    KubeLeaderElection,
+    /// With the defaults of Kubernetes' own components.
+    ClientGo,
+    /// With a `RetryPeriod` of 100 ms, for a quick hand-over.
+    QuickClientGo,
+}
+
+impl Side {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Ours,
+        Self::KubeLeaseManager,
+        Self::KubeLeaderElection,
+        Self::ClientGo,
+        Self::QuickClientGo,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Ours => "Leasewarden",
+            Self::KubeLeaseManager => "kube-lease-manager",
+            Self::KubeLeaderElection => "kube-leader-election",
+            Self::ClientGo => "client-go",
+            Self::QuickClientGo => "client-go, 100 ms",
+        }
+    }
+
+    /// How often a leader renews, on average.
+    pub(crate) fn period(self) -> Duration {
+        match self {
+            Self::Ours | Self::KubeLeaderElection => Duration::from_secs(5),
+            Self::KubeLeaseManager => Duration::from_secs(10),
+            Self::ClientGo => Duration::from_secs(2),
+            Self::QuickClientGo => Duration::from_millis(100),
+        }
+    }
+
+    /// The program that competes. Go builds that of client-go at the first call.
+    pub(crate) fn program(self) -> Result<PathBuf, Error> {
+        let name = match self {
+            Self::Ours => "leasewarden-elector",
+            Self::KubeLeaseManager => "kube-lease-manager-elector",
+            Self::KubeLeaderElection => "kube-leader-election-elector",
+            Self::ClientGo | Self::QuickClientGo => return Ok(locate("clientgo-elector")?),
+        };
+        let program = std::env::current_exe()?.with_file_name(name);
+        if !program.is_file() {
+            return Err(format!(
+                "{} is missing. `make bench-election` builds it",
+                program.display()
+            )
+            .into());
+        }
+        Ok(program)
+    }
+
+    /// Starts an instance that competes for these Leases.
+    pub(crate) fn start(
+        self,
+        kubeconfig: &Path,
+        namespace: &str,
+        id: &str,
+        leases: &[String],
+    ) -> Result<Elector, Error> {
+        let mut arguments = vec![
+            format!("--kubeconfig={}", kubeconfig.display()),
+            format!("--namespace={namespace}"),
+            format!("--lease={}", leases.join(",")),
+            format!("--id={id}"),
+        ];
+        if self == Self::QuickClientGo {
+            arguments.push(format!("--retry-period={:?}", self.period()));
+        }
+        Ok(Elector::start(&self.program()?, &arguments, false)?)
+    }
+
+    /// Names of Leases that no other measurement uses.
+    pub(crate) fn leases(self, what: &str, count: usize) -> Vec<String> {
+        let side = format!("{self:?}").to_lowercase();
+        (0..count).map(|n| format!("{side}-{what}-{n}")).collect()
+    }
+}
