@@ -37,7 +37,7 @@ impl Side {
             Self::KubeLeaseManager => "kube-lease-manager",
             Self::KubeLeaderElection => "kube-leader-election",
             Self::ClientGo => "client-go",
-            Self::QuickClientGo => "client-go, 100 ms",
+            Self::QuickClientGo => "client-go, retry 0.1 s",
         }
     }
 
