@@ -103,13 +103,17 @@ bench-programs:
 
 # It has more pipes to other processes than the usual limit of 1,024 open files allows.
 .PHONY: bench-election
-bench-election: bench-programs ## Measure leader election, also that of other libraries (20 minutes; ARGS=--help)
+bench-election: bench-programs ## Measure leader election, also that of other libraries (30 minutes; ARGS=--help)
 	cargo build --locked --release $(RIVALS) --target-dir $(dir $(BIN))
 	@ulimit -Sn hard; $(dir $(BIN))release/leasewarden-bench $(ARGS)
 
 .PHONY: bench-rivals
 bench-rivals: ## Only compare leader election with other libraries, and draw the plot of the README (6 minutes)
 	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg $(ARGS)'
+
+.PHONY: bench-spread
+bench-spread: bench-programs ## Only measure replicas that spread their streams (8 minutes)
+	@$(dir $(BIN))release/leasewarden-bench --only spread $(ARGS)
 
 .PHONY: bench-change-streams
 bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (4 minutes; ARGS=--help)

@@ -47,6 +47,9 @@ struct Options {
     /// How long a lock stays held after the leader crashed
     #[arg(long, default_value_t = 15)]
     ttl: u64,
+    /// Spread the streams over the instances
+    #[arg(long)]
+    spread: bool,
     /// Write the library's warnings to this file
     #[arg(long)]
     log: Option<PathBuf>,
@@ -92,7 +95,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Some(count) => (0..count).map(|n| format!("{}-{n}", options.lease[0])).collect(),
         None => options.lease,
     };
-    let coordinator = LeaderElectionCoordinator::new(elector);
+    let mut coordinator = LeaderElectionCoordinator::new(elector);
+    if options.spread {
+        coordinator = coordinator.spread();
+    }
     for lease in leases {
         let id = Arc::clone(&id);
         coordinator.register(&lease, DeploymentMode::SingleLeader, move |leadership| {

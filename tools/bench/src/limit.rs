@@ -36,7 +36,7 @@ pub(crate) struct Limit {
 impl Limit {
     /// Starts the second processes for `count` samples. Call this before you start the standbys that you compare with the limit, so
     /// that all have been idle for long enough.
-    pub(crate) fn new(stage: &Stage, count: usize) -> Result<Self, Error> {
+    pub(crate) fn new(stage: &Stage, part: &str, count: usize) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -45,7 +45,7 @@ impl Limit {
         let kubeconfig = stage.plane.kubeconfig_path().to_string_lossy();
         let mut followers = Vec::new();
         for n in 0..count {
-            let name = format!("limit-{n}");
+            let name = format!("limit-{part}-{n}");
             runtime.block_on(leases.create(&PostParams::default(), &lease(&name)))?;
             let follower = Elector::start(&std::env::current_exe()?, &["follow", &kubeconfig, &name], true)?;
             let ready = follower.wait_for(|event| event.event == What::Ready, LIMIT);

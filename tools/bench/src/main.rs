@@ -12,6 +12,7 @@ mod report;
 mod requests;
 mod rivals;
 mod side;
+mod spread;
 mod stage;
 
 use std::{path::PathBuf, process::ExitCode};
@@ -87,6 +88,7 @@ enum Part {
     Overload,
     Shutdown,
     Many,
+    Spread,
 }
 
 fn main() -> ExitCode {
@@ -146,7 +148,7 @@ fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) ->
         }
         Part::Handover => {
             progress("measuring graceful hand-overs. The standbys are idle for 100 s first");
-            let mut limit = limit::Limit::new(stage, options.handovers)?;
+            let mut limit = limit::Limit::new(stage, "handover", options.handovers)?;
             let waiting = handover::Waiting::new(stage, options.handovers)?;
             let (ours, limit) = waiting.handovers(&mut limit)?;
             report.handovers(&limit, &ours);
@@ -166,6 +168,11 @@ fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) ->
         Part::Shutdown => {
             progress("measuring the shutdown of a leader of many streams");
             report.shutdown(&overload::shutdown(stage, options.capacity)?);
+        }
+        Part::Spread => {
+            progress("measuring replicas that spread their streams");
+            let limit = spread::limit(stage)?;
+            report.spread(&limit, &spread::spread(stage)?);
         }
         Part::Many => {
             progress("measuring many streams in one process");

@@ -10,6 +10,7 @@ use crate::{
     overload::{Overload, Shutdown},
     requests::Requests,
     rivals::Table,
+    spread::Spread,
 };
 
 #[derive(Serialize)]
@@ -126,6 +127,31 @@ impl Report {
             what("longest time between renewals"),
             time(many.longest_between_renewals),
         );
+    }
+
+    pub(crate) fn spread(&mut self, limit: &Summary, sizes: &[Spread]) {
+        self.row("The limit before spreading, median", time(limit.median));
+        for size in sizes {
+            let what = |what: &str| format!("{} streams on {} replicas: {what}", size.streams, size.replicas);
+            for (name, change) in [("one joins", &size.join), ("rolling update", &size.update)] {
+                let (gaps, (low, high)) = (&change.gaps, change.loads);
+                let moves = format!(
+                    "{} moves of at least {}, to loads of {low} to {high}",
+                    gaps.n, change.fewest
+                );
+                let gaps = format!(
+                    "median {}, longest {}",
+                    with_ratio(gaps.median, limit),
+                    time(gaps.worst)
+                );
+                self.row(what(name), format!("{moves}. No leader for: {gaps}"));
+            }
+            let (moves, writes) = (size.moves_at_rest, size.writes_at_rest);
+            self.row(
+                what("at rest"),
+                format!("{moves} moves, {writes:.2} more writes per second and replica"),
+            );
+        }
     }
 
     pub(crate) fn overload(&mut self, overload: &Overload) {
