@@ -298,7 +298,7 @@ impl Command {
         let why = match (&self.problem, &self.asked) {
             (Some(problem), _) => problem.to_string(),
             (None, Some((leader, since))) if since.elapsed() > NOTICE * 2 => format!(
-                "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like version 0.1.0, other \
+                "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like earlier releases, other \
                  tools, and programs that call `lead` without a coordinator"
             ),
             _ => "The request was withdrawn early. A hand-over takes a few seconds".to_owned(),

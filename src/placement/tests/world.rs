@@ -30,7 +30,7 @@ pub(super) enum Kind {
     Spreads,
     /// It obeys claims, but writes no note.
     Plain,
-    /// It knows nothing of notes, like version 0.1.0.
+    /// It knows nothing of notes, like the first release.
     Old,
     /// It spreads, but cannot acquire any lock.
     Deaf,
