@@ -75,6 +75,8 @@ pub(crate) struct State {
     /// An outage that begins at the worst moment, which is with the next request.
     pub(crate) next_outage: Option<(Outage, Duration)>,
     pub(crate) requests: u32,
+    /// How many acquisitions have asked for crash takeover.
+    pub(crate) crash_takeovers: u32,
     /// The end of the latest grant.
     pub(crate) valid_until: Option<Moment>,
     outage: Option<(Outage, Instant)>,
@@ -146,6 +148,16 @@ impl LockService for Store {
         self.request().await?;
         let token = self.locks(stream).try_acquire(stream, id, ttl).await?.token;
         Ok(self.granted(Grant::new(sent, ttl, token)))
+    }
+
+    async fn try_acquire_with_crash_takeover(
+        &self,
+        stream: &StreamName,
+        id: &InstanceId,
+        ttl: Ttl,
+    ) -> Result<Grant, LockError> {
+        self.state().crash_takeovers += 1;
+        self.try_acquire(stream, id, ttl).await
     }
 
     async fn renew(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {

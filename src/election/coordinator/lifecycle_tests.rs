@@ -133,3 +133,20 @@ async fn guarded_work_takes_no_step_after_a_loss_and_keeps_no_clone() {
     assert!(!task.is_finished());
     timeout(secs(1.0), leadership.release()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_inherits_crash_takeover_unless_there_is_a_minimum_hold() {
+    for (enabled, min_hold, expected) in [(true, 0.0, 1), (false, 0.0, 0), (true, 60.0, 0)] {
+        let store = Store::new();
+        let elector = store.elector(15).crash_takeover(enabled).min_hold(secs(min_hold));
+        let coordinator = LeaderElectionCoordinator::new(elector);
+        let work = |leadership: Leadership| async move { leadership.stop_requested().await };
+        coordinator
+            .register("a", DeploymentMode::SingleLeader, work)
+            .unwrap();
+        coordinator.start_all().unwrap();
+        sleep(secs(1.0)).await;
+        assert_eq!(coordinator.status("a").unwrap().role, Role::Leader);
+        assert_eq!(store.state().crash_takeovers, expected);
+    }
+}
