@@ -200,7 +200,7 @@ impl Deployment<'_> {
             match event.event {
                 What::Ended => drop(ended.insert(event.lease, event.at)),
                 What::Elected if event.at > since => {
-                    gaps.extend(ended.get(&event.lease).map(|at| seconds(*at, event.at)))
+                    gaps.extend(ended.get(&event.lease).map(|at| seconds(*at, event.at)));
                 }
                 _ => {}
             }
