@@ -98,7 +98,7 @@ pub(super) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
     })
 }
 
-/// What the page calls the cluster, and the options that choose it.
+/// The cluster's name on the page, and the options that choose it.
 fn cluster(args: &Args, scope: &str) -> (String, Vec<String>) {
     let cluster = &args.store.locks.cluster;
     let file = cluster

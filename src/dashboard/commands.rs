@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::stream::{Stream, Term};
 use crate::{lease::lease_name, streams::text::needs_escape};
 
-/// What all commands have in common.
+/// The parts that all commands share.
 pub(crate) struct Commands {
     pub(crate) program: &'static str,
     /// The options that choose the store or the cluster, already quoted.

@@ -29,7 +29,7 @@ use crate::{
     streams::{Selection, Streams},
 };
 
-/// What to show.
+/// The streams that the page shows.
 pub(crate) struct Dashboard {
     pub(crate) streams: Streams,
     pub(crate) selection: Selection,

@@ -19,7 +19,7 @@ const PAGE: usize = 50;
 /// How many replicas get a bar.
 const REPLICAS: usize = 100;
 
-/// What the user has chosen. An empty text chooses nothing.
+/// The user's choices on the page. An empty text chooses nothing.
 #[derive(Default)]
 pub(super) struct Query {
     /// In lower case.

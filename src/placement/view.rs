@@ -133,7 +133,7 @@ impl View {
             .filter(|&index| !self.notes[index].reserve)
             .collect();
         let (mut loads, mut moves, mut dealt) = (self.loads(), Vec::new(), HashSet::new());
-        // What each taker has not yet looked at, of each giver. So no stream is looked at twice by the same taker.
+        // Each taker keeps its place in each giver's streams, so it looks at no stream twice.
         let mut unseen = HashMap::new();
         while moves.len() < limit
             && let Some(&taker) = takers.iter().min_by_key(|&&index| self.rank(index, &loads))

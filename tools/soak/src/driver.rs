@@ -211,7 +211,7 @@ async fn end(nodes: &mut [tokio::sync::Mutex<Node>], output: &Output, streams: S
     Ok(())
 }
 
-/// What each process runs: `None` for this version. The latest release comes last.
+/// The program of each process: `None` for this version. The latest release comes last.
 async fn programs(nodes: usize, streams: Streams) -> Result<Vec<Option<PathBuf>>, Error> {
     let mut programs = vec![None; nodes];
     if streams.spread > 0 {

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::store::Client;
 
-/// What is known about one leadership. Times are nanoseconds of the boot clock.
+/// The record of one leadership. Times are nanoseconds of the boot clock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Line {
     pub(crate) stream: String,
