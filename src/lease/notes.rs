@@ -8,15 +8,19 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use async_trait::async_trait;
 use tokio::{sync::watch, time::timeout};
 
 use super::{
     api::Api,
     name::{Prefix, note_lease_name, note_slot},
+    service::{LeaseLockService, on_our_runtime},
     time,
     wire::{Lease, NOTE},
 };
-use crate::lock::{Clock, LockError, Moment, NOTE_LIFE, StoredNote};
+use crate::lock::{
+    Clock, InstanceId, LockError, LockService, Moment, NOTE_LIFE, NoteStore, StoredNote, StreamName,
+};
 
 /// The time limit of a request.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -97,7 +101,7 @@ impl NoteLeases {
         self.seen.send_modify(|seen| seen.listed = Some(result));
     }
 
-    pub(super) async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+    async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let mut seen = self.seen.subscribe();
         let Ok(Ok(seen)) = timeout(LIST_LIMIT, seen.wait_for(|seen| seen.listed.is_some())).await else {
             return Err(LockError::Unknown(
@@ -117,13 +121,7 @@ impl NoteLeases {
         Ok(notes.filter(|note| note.age <= max_age).collect())
     }
 
-    pub(super) async fn write(
-        &self,
-        api: &Api,
-        slot: u32,
-        writer: &str,
-        text: &str,
-    ) -> Result<bool, LockError> {
+    async fn write(&self, api: &Api, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
         let name = note_lease_name(self.prefix.as_ref(), slot);
         if api.pauses.end(&name).is_some() {
             return Err(LockError::Unknown(
@@ -165,5 +163,34 @@ impl NoteLeases {
         Err(LockError::Unknown(format!(
             "Lease {name} changed each time before this process could write it"
         )))
+    }
+}
+
+#[async_trait]
+impl NoteStore for LeaseLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        self.notes.read(max_age).await
+    }
+
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
+        let (service, writer, text) = (self.clone(), writer.to_owned(), text.to_owned());
+        on_our_runtime(async move { service.notes.write(&service.api, slot, &writer, &text).await }).await
+    }
+
+    fn note_changes(&self) -> Option<watch::Receiver<()>> {
+        Some(self.notes.changes.subscribe())
+    }
+
+    /// Sends no request, because all standbys ask this at the moment of a hand-over.
+    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        let stream = self.stream(stream);
+        let known = stream.known();
+        !known.is_watched() || known.may_change(instance, false) <= self.clock.now()
+    }
+
+    async fn has_stream(&self, name: &StreamName) -> Result<bool, LockError> {
+        let stream = self.stream(name);
+        self.record(name).await?;
+        Ok(stream.known().lease.is_some())
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use async_trait::async_trait;
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::Semaphore,
     time::{Instant, sleep},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -36,8 +36,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, NoteStore, Notes,
-        Operation, StoredNote, StreamName, Ttl, random_below,
+        Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, Notes, Operation,
+        StreamName, Ttl, random_below,
     },
     mutex::lock,
     runtime::runtime,
@@ -255,37 +255,8 @@ impl LockService for LeaseLockService {
     }
 }
 
-#[async_trait]
-impl NoteStore for LeaseLockService {
-    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
-        self.notes.read(max_age).await
-    }
-
-    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
-        let (service, writer, text) = (self.clone(), writer.to_owned(), text.to_owned());
-        on_our_runtime(async move { service.notes.write(&service.api, slot, &writer, &text).await }).await
-    }
-
-    fn note_changes(&self) -> Option<watch::Receiver<()>> {
-        Some(self.notes.changes.subscribe())
-    }
-
-    /// Sends no request, because all standbys ask this at the moment of a hand-over.
-    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
-        let stream = self.stream(stream);
-        let known = stream.known();
-        !known.is_watched() || known.may_change(instance, false) <= self.clock.now()
-    }
-
-    async fn has_stream(&self, name: &StreamName) -> Result<bool, LockError> {
-        let stream = self.stream(name);
-        self.record(name).await?;
-        Ok(stream.known().lease.is_some())
-    }
-}
-
 impl LeaseLockService {
-    fn stream(&self, name: &StreamName) -> Arc<StreamState> {
+    pub(super) fn stream(&self, name: &StreamName) -> Arc<StreamState> {
         let lease = self.lease_name(name);
         let mut streams = lock(&self.streams);
         if let Some(stream) = streams.get(&*lease) {
@@ -511,7 +482,7 @@ impl LeaseLockService {
 /// ends, as if its reply was lost.
 ///
 /// This is not an `async fn`, because its future would then reserve 2 KiB for the call, although the call runs as a task of its own.
-fn on_our_runtime<T: Send + 'static>(
+pub(super) fn on_our_runtime<T: Send + 'static>(
     call: impl Future<Output = Result<T, LockError>> + Send + 'static,
 ) -> impl Future<Output = Result<T, LockError>> {
     let task = AbortOnDropHandle::new(runtime().spawn(call));
