@@ -25,6 +25,6 @@ pub(crate) use error::{chain, chain_of};
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use pause::{pause_holder, pause_reason};
-pub(crate) use service::{GRACE_PERIOD, NOTE_LIFE, NoteStore, StoredNote};
+pub(crate) use service::{GRACE_PERIOD, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote};
 pub use service::{Grant, LockService, LockState, Notes, Operation};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};

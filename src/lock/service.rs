@@ -307,6 +307,9 @@ impl Operation {
 /// A note counts for this long after it was written. Then anybody may take its slot.
 pub(crate) const NOTE_LIFE: Duration = Duration::from_secs(15);
 
+/// A note can be read for this long, so that a process finds that of one which has crashed in its place.
+pub(crate) const NOTE_MEMORY: Duration = Duration::from_secs(600);
+
 /// Where replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
 ///
 /// Only the lock services of this crate can create one.

@@ -7,14 +7,12 @@ use tokio::time::Instant;
 use super::note::Note;
 use crate::{
     emit::emit,
-    lock::{LockError, NOTE_LIFE, Notes, StoredNote},
+    lock::{LockError, NOTE_LIFE, NOTE_MEMORY, Notes, StoredNote},
     telemetry::ELECTION,
 };
 
 /// How often a note is written if it does not change.
 const HEARTBEAT: Duration = Duration::from_secs(5);
-/// How far back the first read looks, for the note of a process that has crashed in this place.
-const MEMORY: Duration = Duration::from_secs(600);
 /// Each read overlaps the last one, because a write may become visible later than its time says.
 const OVERLAP: Duration = Duration::from_secs(2);
 /// The most replicas that spread, and commands, at one time.
@@ -60,7 +58,7 @@ impl Board {
     /// Reads what was written since the last read.
     pub(super) async fn read(&mut self) -> Result<(), LockError> {
         let began = Instant::now();
-        let max_age = self.last_read.map_or(MEMORY, |last| began - last + OVERLAP);
+        let max_age = self.last_read.map_or(NOTE_MEMORY, |last| began - last + OVERLAP);
         for stored in self.store.0.read_notes(max_age).await? {
             let note = match self.slots.remove(&stored.slot) {
                 Some(known) if known.stored.text == stored.text => known.note,
@@ -69,7 +67,7 @@ impl Board {
             let read = Instant::now();
             self.slots.insert(stored.slot, Slot { stored, read, note });
         }
-        self.slots.retain(|_, slot| slot.age() <= MEMORY);
+        self.slots.retain(|_, slot| slot.age() <= NOTE_MEMORY);
         self.last_read = Some(began);
         Ok(())
     }

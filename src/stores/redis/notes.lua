@@ -2,7 +2,7 @@
 
 local key, time = KEYS[2], redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
-local limit, slot, writer, text = tonumber(ARGV[1]), ARGV[2], ARGV[3], ARGV[4]
+local limit, slot, writer, text, memory = tonumber(ARGV[1]), ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5])
 
 -- HGETALL is the only way to read that the rights of locks allow.
 local notes, fields = {}, redis.call('HGETALL', key)
@@ -30,7 +30,7 @@ if notes[slot .. ':writer'] ~= writer and age(slot) < limit then
 end
 -- Each call reads all slots, so those that no replica needs any more must go.
 for field in pairs(notes) do
-    if age(field:match('^[^:]*')) > 600000 then
+    if age(field:match('^[^:]*')) > memory then
         redis.call('HDEL', key, field)
     end
 end

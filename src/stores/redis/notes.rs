@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::service::RedisLockService;
 use crate::{
-    lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
+    lock::{LockError, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote},
     stores::millis,
 };
 
@@ -25,7 +25,7 @@ impl NoteStore for RedisLockService {
     }
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
-        self.eval(SCRIPT, &self.prefix, (millis(NOTE_LIFE), slot, writer, text))
-            .await
+        let arguments = (millis(NOTE_LIFE), slot, writer, text, millis(NOTE_MEMORY));
+        self.eval(SCRIPT, &self.prefix, arguments).await
     }
 }
