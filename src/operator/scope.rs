@@ -185,7 +185,7 @@ impl Scope {
             config,
             &self.leases,
             |mut event: Event<ObservedLease>| {
-                if self.is_note(&event) {
+                if self.take_if_note(&event) {
                     return;
                 }
                 let mut is_news = true;
@@ -219,8 +219,8 @@ impl Scope {
         .await;
     }
 
-    /// Keeps notes apart from the locks.
-    fn is_note(&self, event: &Event<ObservedLease>) -> bool {
+    /// Keeps notes apart from the locks. Returns whether the event was about a note.
+    fn take_if_note(&self, event: &Event<ObservedLease>) -> bool {
         let mut notes = lock(&self.notes);
         match event {
             Event::Apply(lease) | Event::InitApply(lease) if lease.note.is_some() => {

@@ -136,16 +136,17 @@ impl Standby {
         let state = timeout(ANSWER_TIMEOUT, self.locks.lock_state(&self.stream))
             .await
             .map_err(failure)??;
+        let try_now = async || {
+            timeout(ANSWER_TIMEOUT, self.elector.try_lead(&self.stream))
+                .await
+                .map_err(failure)?
+        };
         match last_error() {
             Some(error) if matches!((&error, &state), (LockError::Held { holder, .. }, Some(now)) if now.holder == *holder) => Err(error),
             // That answer is out of date, or the record only seems expired, because the holder's clock is late.
-            Some(error) if error.is_definite() => {
-                timeout(ANSWER_TIMEOUT, self.elector.try_lead(&self.stream)).await.map_err(failure)?
-            }
+            Some(error) if error.is_definite() => try_now().await,
             // It has left the lock to the next in line, and so has not tried yet.
-            None if state.is_some() => {
-                timeout(ANSWER_TIMEOUT, self.elector.try_lead(&self.stream)).await.map_err(failure)?
-            }
+            None if state.is_some() => try_now().await,
             Some(error) => Err(error),
             None => Err(LockError::Unknown(
                 "this instance could not acquire the lock in time. On Kubernetes, `leasewarden doctor` looks for the reason".to_owned(),
