@@ -53,6 +53,10 @@ build: ## Compile the program, the tools and the examples
 test: ## Run all tests on real servers, and install what they need
 	@WORKSPACE='$(WORKSPACE)' hack/test.sh $(ARGS)
 
+.PHONY: test-loaded
+test-loaded: ## Look for flaky tests: run the tests five times, beside a busy loop on each processor (RUNS=1)
+	@hack/beside-load.sh $(or $(RUNS),5) $(MAKE) test
+
 # The empty variables keep your own programs from standing in for these versions.
 .PHONY: test-oldest
 test-oldest: OWN := KUBEBUILDER_ASSETS= TEST_ASSET_KUBE_APISERVER= USE_EXISTING_CLUSTER=
