@@ -229,9 +229,14 @@ impl Contender {
 
     /// Acquires a lock that will be free soon.
     pub(super) async fn waits_for(&self, what: &str) -> Grant {
+        self.waits_with(long(), what).await
+    }
+
+    /// Acquires a lock that will be free soon, with this TTL.
+    pub(super) async fn waits_with(&self, ttl: Ttl, what: &str) -> Grant {
         let start = self.now();
         loop {
-            match self.acquire(long()).await {
+            match self.acquire(ttl).await {
                 Ok(grant) => return grant,
                 Err(error) if self.now().since(start) > PATIENCE => {
                     panic!(

@@ -78,15 +78,12 @@ async fn tokens_rise_after_a_deletion(a: Contender, b: Contender) {
     let Some(mut last) = a.token(&a.acquires(short(), "a free lock").await) else {
         return;
     };
-    // Contenders may wait until a deleted lock would have expired, so it must not be held for long.
+    // Contenders may wait until a deleted lock would have expired, so it is never held for long. Shortening it would not do, because
+    // they may miss the last write before the deletion.
     for next in [&b, &a] {
         if a.delete_record().await {
-            last = higher(
-                &next.waits_for("a lock whose record was deleted").await,
-                last,
-                "a deletion",
-            );
-            next.shortens().await;
+            let grant = next.waits_with(short(), "a lock whose record was deleted").await;
+            last = higher(&grant, last, "a deletion");
         }
     }
 }
