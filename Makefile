@@ -190,8 +190,8 @@ features: ## Lint with each feature set that people use
 	hack/features.sh
 
 .PHONY: oldest-rust
-oldest-rust: $(TOOLS)/cargo ## Check that Rust 1.89 compiles the library and the program. `check` leaves this out
-	PATH=$(dir $(call tool,cargo)):$$PATH cargo --config "target.'cfg(unix)'.linker='cc'" check --locked --features cli,testkit
+oldest-rust: $(TOOLS)/cargo ## Check that Rust 1.89 compiles the library, the program and the tests. `check` leaves this out
+	PATH=$(dir $(call tool,cargo)):$$PATH cargo --config "target.'cfg(unix)'.linker='cc'" check $(WORKSPACE) --all-targets
 
 .PHONY: docs
 docs: ## Build the API documentation. Warnings are errors
