@@ -48,13 +48,17 @@ get mongod || has mongod || skip "MongoDB $how" mongodb
 get gunicorn || has gunicorn || skip "gunicorn $how" gunicorn
 get python python-with-pymongo || has python-with-pymongo || skip "Python with pymongo, as python-with-pymongo, $how" rust_and_python
 get helm@3.19.0 helm3 || has helm3 || skip "Helm 3, as helm3, $how" ordinary::
-has go || get go || skip "Go $how" interop::handovers interop::late_release the_api_server_accepts a_monitor_with
+has go || get go || skip "Go $how" interop::handovers interop::late_release scenarios::slow the_api_server_accepts a_monitor_with
 has node npm || get node || skip "Node.js $how" node_ _node
 has mvn javac || get mvn || skip "Maven with a JDK $how" java instances_of_flowwarden
+# Go can build these two.
+has go || get helm-docs || skip "helm-docs $how" fresh::the_readme_is_up_to_date
+has go || get promtool || skip "promtool $how" promtool_ each_alert_fires prometheus_understands
 has python3 || skip "python3 is missing" python run::transparency run::stopping
 python3 -m pip --version >/dev/null 2>&1 || skip "pip is missing" conformance::python forked_python
 has chromium || skip "Chromium is missing" in_chromium::
-has curl || skip "curl is missing" bash
+has curl || get curl || skip "curl $how" bash questions_keep_ the_status_of_another_store_keeps run_keeps_its_exit_codes \
+    serve_keeps_its_routes the_operator_keeps_its_metrics a_held_lease_keeps_its_leader the_next_leader_gets_a_higher_token_and
 # PostgreSQL refuses to run as root, and no other user may read root's cache.
 compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || has postgres || { [ "$(id -u)" != 0 ] && get postgres; } ||
     skip "PostgreSQL is missing" postgresql
@@ -68,7 +72,7 @@ esac
 cargo build "${workspace[@]}" --lib --bins --examples --tests
 if [ $# = 0 ]; then
     # Tests get these when they need them, but a compiler would starve the other tests.
-    for program in helm helm-docs promtool $(! has go || echo clientgo-elector); do
+    for program in helm $(! has go || echo helm-docs promtool clientgo-elector); do
         "$controlplane" path "$program" >/dev/null
     done
     hack/released.sh >/dev/null
