@@ -5,9 +5,7 @@ use super::*;
 #[tokio::test]
 async fn the_lock_is_renewed_earlier_by_the_grace_period_and_the_command_outlives_a_503() {
     let mut place = Place::new("run-outage").await;
-    let proxy = place.world.proxy();
-    place.kubeconfig = place.folder.path().join("kubeconfig");
-    proxy.write_kubeconfig(&place.kubeconfig).unwrap();
+    let proxy = place.behind_proxy();
     let unavailable = Canned::status(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable");
     let renewal = Match::put(place.world.path("orders")).nth(2);
     let outage = proxy.rule(renewal, Fault::Respond(unavailable));

@@ -45,9 +45,7 @@ impl Place {
 #[tokio::test]
 async fn nothing_outlives_a_lock_that_cannot_be_renewed() {
     let mut place = Place::new("run-lost").await;
-    let proxy = place.world.proxy();
-    place.kubeconfig = place.folder.path().join("kubeconfig");
-    proxy.write_kubeconfig(&place.kubeconfig).unwrap();
+    let proxy = place.behind_proxy();
     let mut run = place.script(&["--ttl=9s"], STUBBORN);
     let old = place.stubborn().await;
     let _refused = proxy.rule(Match::put("/leases/"), Fault::Cut);

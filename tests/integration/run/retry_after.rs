@@ -5,9 +5,7 @@ use super::*;
 #[tokio::test]
 async fn during_a_long_pause_the_lock_is_renewed_before_the_grace_period_begins() {
     let mut place = Place::new("run-retry-after").await;
-    let proxy = place.world.proxy();
-    place.kubeconfig = place.folder.path().join("kubeconfig");
-    proxy.write_kubeconfig(&place.kubeconfig).unwrap();
+    let proxy = place.behind_proxy();
     let busy = Canned::status(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests").header("Retry-After", "60");
     proxy.rule(
         Match::put(place.world.path("orders")).nth(2),
