@@ -117,7 +117,6 @@ impl Cluster {
         }
         Ok(Started {
             folder: self.folder.clone(),
-            url: self.url(),
             etcd_url: format!("http://127.0.0.1:{}", self.etcd_port),
         })
     }
@@ -235,7 +234,7 @@ impl Cluster {
             let (client_port, peer_port) = (port()?, port()?);
             let peer = format!("http://127.0.0.1:{peer_port}");
             let url = format!("http://127.0.0.1:{client_port}");
-            let mut arguments = vec![
+            let arguments = [
                 "--name=etcd".to_owned(),
                 format!("--data-dir={}", self.path(&format!("etcd-{attempt}"))),
                 format!("--listen-client-urls={url}"),
@@ -246,7 +245,6 @@ impl Cluster {
                 // Tests need not keep their data after a power cut.
                 "--unsafe-no-fsync".to_owned(),
             ];
-            arguments.extend(self.spec.etcd_arguments.iter().cloned());
             let process = self.etcd.insert(start(
                 "etcd",
                 &self.spec.etcd,

@@ -226,37 +226,17 @@ impl ControlPlane {
             _ => Ok(()),
         }
     }
-
-    /// Keeps the control plane running after this process has ended. To stop it, run `controlplane down FOLDER` or call
-    /// [`down`](crate::down()). Returns the folder.
-    pub fn keep(self) -> Result<PathBuf, Error> {
-        let folder = self.folder().map(Path::to_owned);
-        match (self.origin, folder) {
-            (Origin::Own { supervisor, .. }, Some(folder)) => {
-                Arc::into_inner(supervisor).map_or(Ok(()), Supervisor::leave)?;
-                Ok(folder)
-            }
-            _ => Err(Error::NotOurs),
-        }
-    }
 }
 
 /// The settings of a new control plane.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Builder {
-    etcd: Vec<String>,
     apiserver: Vec<String>,
     no_controller_manager: bool,
 }
 
 impl Builder {
-    /// Adds a flag for etcd.
-    pub fn etcd_arg(mut self, argument: impl Into<String>) -> Self {
-        self.etcd.push(argument.into());
-        self
-    }
-
     /// Adds a flag for kube-apiserver. It takes precedence over our own flags.
     pub fn apiserver_arg(mut self, argument: impl Into<String>) -> Self {
         self.apiserver.push(argument.into());
@@ -287,7 +267,6 @@ impl Builder {
             etcd: programs.etcd,
             apiserver: programs.apiserver,
             controller_manager: programs.controller_manager,
-            etcd_arguments: self.etcd,
             apiserver_arguments: self.apiserver,
         })?;
         let origin = Origin::Own {

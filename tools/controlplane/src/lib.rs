@@ -21,7 +21,6 @@
 //! | `LEASEWARDEN_KUBERNETES=1.37` | use another Kubernetes version than the default |
 //! | `LEASEWARDEN_CACHE=DIR` | keep the programs in this folder. The default is `~/.cache/leasewarden` |
 //! | `LEASEWARDEN_TEST_KUBECONFIG=FILE` | use a control plane that is already running. `controlplane run` sets this |
-//! | `LEASEWARDEN_CONTROLPLANE_BIN=FILE` | use this `controlplane` program, if the right one is not found |
 //!
 //! A test is never skipped because something is missing. It fails, and the message lists what you can do.
 
@@ -33,7 +32,6 @@ mod build;
 mod cache;
 mod cluster;
 mod control_plane;
-mod down;
 mod error;
 mod existing;
 mod kubeconfig;
@@ -55,7 +53,6 @@ mod versions;
 pub use assets::{Error as ProgramError, build_programs, locate};
 pub use build::Error as BuildError;
 pub use control_plane::{Builder, ControlPlane};
-pub use down::{DownError, down};
 pub use error::Error;
 pub use existing::{TEST_KUBECONFIG, USE_EXISTING_CLUSTER, is_existing_cluster};
 pub use kubeconfig::Error as KubeconfigError;

@@ -11,7 +11,6 @@ pub(crate) struct Spec {
     pub(crate) etcd: PathBuf,
     pub(crate) apiserver: PathBuf,
     pub(crate) controller_manager: Option<PathBuf>,
-    pub(crate) etcd_arguments: Vec<String>,
     pub(crate) apiserver_arguments: Vec<String>,
 }
 
@@ -32,8 +31,6 @@ pub(crate) enum Request {
     StartApiserver,
     Pause(Target),
     Resume(Target),
-    /// Keep running when the input ends. After that, only a signal or `Stop` ends the supervisor.
-    Keep,
     /// Stop everything. The supervisor replies to this last.
     Stop,
 }
@@ -51,7 +48,6 @@ pub(crate) enum Reply {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Started {
     pub(crate) folder: PathBuf,
-    pub(crate) url: String,
     pub(crate) etcd_url: String,
 }
 

@@ -4,12 +4,8 @@
 //! The supervisor has a session of its own, so Ctrl-C in the terminal ends only the test run. A parent-death signal would not
 //! work instead of the pipe. The kernel sends it when the *thread* ends that started the child, and threads of tests end early.
 
-use std::fs::File;
 use std::io::{BufRead as _, Write as _};
-use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
@@ -17,9 +13,6 @@ use tokio::sync::{mpsc, watch};
 use crate::cluster::Cluster;
 use crate::protocol::{FINGERPRINT, Reply, Request};
 use crate::report::chain;
-
-/// A file in the control plane's folder. It has the supervisor's process id, and is locked as long as the supervisor runs.
-pub(crate) const LOCK: &str = "supervisor.lock";
 
 /// Runs the supervisor. Only the hidden subcommand of `controlplane` calls this.
 #[doc(hidden)]
@@ -57,7 +50,6 @@ async fn supervise() -> std::io::Result<()> {
         .prefix("leasewarden-controlplane-")
         .tempdir()?
         .keep();
-    let _lock = lock(&folder)?;
     let mut cluster = Cluster::new(spec, folder.clone());
     let mut over = run.over.clone();
     let started = tokio::select! {
@@ -118,10 +110,6 @@ async fn serve(run: &mut Run, cluster: &mut Cluster) -> bool {
                 Request::StartApiserver => cluster.start_apiserver().await,
                 Request::Pause(target) => cluster.pause(target).await,
                 Request::Resume(target) => cluster.resume(target),
-                Request::Keep => {
-                    run.keep.store(true, Ordering::SeqCst);
-                    Ok(())
-                }
             }
         };
         let result = tokio::select! {
@@ -143,15 +131,12 @@ struct Run {
     requests: mpsc::UnboundedReceiver<Request>,
     /// True when everything must end.
     over: watch::Receiver<bool>,
-    /// Whether to keep running when the input ends.
-    keep: Arc<AtomicBool>,
 }
 
 impl Run {
     fn listen() -> std::io::Result<Self> {
         let (request, requests) = mpsc::unbounded_channel();
         let (end, over) = watch::channel(false);
-        let keep = Arc::new(AtomicBool::new(false));
         // If you stop the supervisor, it stops the control plane.
         for kind in [
             SignalKind::terminate(),
@@ -165,7 +150,6 @@ impl Run {
                 }
             });
         }
-        let keep_going = Arc::clone(&keep);
         // This needs a thread, because reading standard input blocks and cannot be cancelled.
         std::thread::Builder::new()
             .name("requests".to_owned())
@@ -179,30 +163,17 @@ impl Run {
                         }),
                     }
                 }
-                if !keep_going.load(Ordering::SeqCst) {
-                    end.send_replace(true);
-                }
+                end.send_replace(true);
             })?;
-        Ok(Self { requests, over, keep })
+        Ok(Self { requests, over })
     }
 
     /// The next request, or `None` when everything must end.
     async fn next(&mut self) -> Option<Request> {
-        let over = self.over.wait_for(|over| *over);
-        tokio::pin!(over);
-        let request = tokio::select! {
+        tokio::select! {
             biased;
-            _ = &mut over => None,
-            request = self.requests.recv() => Some(request),
-        };
-        match request {
-            Some(Some(request)) => Some(request),
-            // The input has ended, but the control plane should keep running. Wait for a signal.
-            Some(None) => {
-                let _ = over.await;
-                None
-            }
-            None => None,
+            _ = self.over.wait_for(|over| *over) => None,
+            request = self.requests.recv() => request,
         }
     }
 }
@@ -212,11 +183,4 @@ fn say(reply: &Reply) {
         // If the test run has ended, nobody needs the reply.
         let _ = writeln!(std::io::stdout(), "{line}");
     }
-}
-
-fn lock(folder: &Path) -> std::io::Result<File> {
-    let mut file = File::create(folder.join(LOCK))?;
-    file.lock()?;
-    write!(file, "{}", std::process::id())?;
-    Ok(file)
 }

@@ -7,21 +7,16 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::protocol::{FINGERPRINT, Reply, Request, Spec, Started};
 
-/// The `controlplane` program to use, if the right one is not found.
-pub(crate) const VARIABLE: &str = "LEASEWARDEN_CONTROLPLANE_BIN";
 const PROGRAM: &str = "controlplane";
 const PACKAGE: &str = "leasewarden-controlplane";
 
 /// The supervisor could not be started, or a command to it failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// `LEASEWARDEN_CONTROLPLANE_BIN` names another program, or another version.
-    #[error("{VARIABLE}={} is not the `{PROGRAM}` program, or has another version", .0.display())]
-    WrongProgram(PathBuf),
     /// The program was not found, and cargo could not build it.
     #[error(
         "there is no `{PROGRAM}` program of this version beside the tests, and `cargo build -p {PACKAGE} --bin {PROGRAM}` \
-         failed: {0}\nBuild it, or set {VARIABLE}=FILE"
+         failed: {0}"
     )]
     NotBuilt(String),
     /// The supervisor was killed.
@@ -82,15 +77,6 @@ impl Supervisor {
         result
     }
 
-    /// Keeps the control plane running without this process.
-    pub(crate) fn leave(mut self) -> Result<(), Error> {
-        self.order(&Request::Keep)?;
-        // Do not stop it or wait for it.
-        drop(self.close());
-        std::mem::forget(self);
-        Ok(())
-    }
-
     fn close(&mut self) -> Option<Pipe> {
         self.pipe.get_mut().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -103,12 +89,6 @@ impl Supervisor {
     }
 
     fn find() -> Result<Self, Error> {
-        if let Some(file) = std::env::var_os(VARIABLE)
-            .filter(|v| !v.is_empty())
-            .map(PathBuf::from)
-        {
-            return Self::spawn(&file).ok_or(Error::WrongProgram(file));
-        }
         let this = std::env::current_exe().ok();
         let itself = this
             .iter()

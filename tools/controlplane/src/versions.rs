@@ -90,13 +90,6 @@ pub(crate) const PROGRAMS: &[Program] = &[
         3,
     ),
     kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl", true, 2),
-    Program {
-        name: "etcdctl",
-        package: "go.etcd.io/etcd/etcdctl/v3",
-        family: Family::Etcd,
-        default: false,
-        minutes: 1,
-    },
     kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler", false, 2),
     kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet", false, 3),
     apart(

@@ -85,7 +85,6 @@ async fn flags_can_be_added() {
     let control_plane = ControlPlane::builder()
         .without_controller_manager()
         .apiserver_arg("--anonymous-auth=false")
-        .etcd_arg("--log-level=error")
         .start()
         .await
         .unwrap();

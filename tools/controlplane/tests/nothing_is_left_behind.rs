@@ -3,32 +3,39 @@
 
 mod common;
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use common::{Place, Running, is_inside, wait_until};
 use leasewarden_controlplane::ControlPlane;
 use rustix::process::{Signal, kill_process, kill_process_group};
 
+/// A test run that lasts until Ctrl-C, or until its input is closed.
+fn test_run(place: &Place) -> Command {
+    let mut run = place.controlplane(&["run", "--", "sh", "-c", "trap 'exit 0' INT; echo ready; read -r line"]);
+    run.stdin(Stdio::piped());
+    run
+}
+
 #[test]
 fn when_the_run_is_killed() {
     let place = Place::new();
-    let mut up = Running::start(&mut place.controlplane(&["up"]));
-    up.until("ready:");
+    let mut run = Running::start(&mut test_run(&place));
+    run.until("ready");
     assert!(place.running().len() >= 4, "{:?}", place.running());
-    up.child.kill().unwrap();
-    up.child.wait().unwrap();
+    run.child.kill().unwrap();
+    run.child.wait().unwrap();
     wait_until("nothing is left", || place.is_clean());
 }
 
 #[test]
 fn when_the_run_is_killed_while_it_starts() {
     let place = Place::new();
-    let mut up = Running::start(&mut place.controlplane(&["up"]));
+    let mut run = Running::start(&mut test_run(&place));
     wait_until("a program runs", || {
         place.running().iter().any(|line| line.contains("--data-dir"))
     });
-    up.child.kill().unwrap();
-    up.child.wait().unwrap();
+    run.child.kill().unwrap();
+    run.child.wait().unwrap();
     wait_until("nothing is left", || place.is_clean());
 }
 
@@ -37,11 +44,11 @@ fn when_somebody_presses_ctrl_c() {
     use std::os::unix::process::CommandExt as _;
     let place = Place::new();
     // A terminal sends Ctrl-C to the whole process group. The supervisor is not in it.
-    let mut up = Running::start(place.controlplane(&["up"]).process_group(0));
-    up.until("Ctrl-C stops it");
-    kill_process_group(up.pid(), Signal::INT).unwrap();
+    let mut run = Running::start(test_run(&place).process_group(0));
+    run.until("ready");
+    kill_process_group(run.pid(), Signal::INT).unwrap();
     // When the prompt comes back, nothing may be left. The exit code says that all programs ended in order.
-    assert!(up.child.wait().unwrap().success());
+    assert!(run.child.wait().unwrap().success());
     assert!(place.is_clean(), "{:?} {:?}", place.running(), place.folders());
 }
 
@@ -61,40 +68,14 @@ async fn when_a_test_panics() {
 }
 
 #[test]
-fn when_down_stops_a_control_plane_that_was_kept() {
-    let place = Place::new();
-    let mut up = Running::start(&mut place.controlplane(&["up", "--keep"]));
-    let folder = up.until("stop it with: controlplane down ");
-    assert!(up.child.wait().unwrap().success());
-    let down = || {
-        place
-            .controlplane(&["down", &folder])
-            .stderr(Stdio::piped())
-            .output()
-            .unwrap()
-    };
-    // The control plane is still running, although the process that started it has ended.
-    assert!(
-        place.running().iter().any(|line| line.contains("--secure-port")),
-        "{:?}",
-        place.running()
-    );
-    assert!(down().status.success());
-    wait_until("nothing is left", || place.is_clean());
-    let again = down();
-    assert!(!again.status.success());
-    assert!(String::from_utf8_lossy(&again.stderr).contains("not the folder of a control plane"));
-}
-
-#[test]
 fn when_a_program_was_paused() {
     let place = Place::new();
-    let mut up = Running::start(&mut place.controlplane(&["up"]));
-    up.until("ready:");
+    let mut run = Running::start(&mut test_run(&place));
+    run.until("ready");
     let etcd = pid_of(&place, "--data-dir");
     kill_process(etcd, Signal::STOP).unwrap();
-    up.child.kill().unwrap();
-    up.child.wait().unwrap();
+    run.child.kill().unwrap();
+    run.child.wait().unwrap();
     wait_until("nothing is left", || place.is_clean());
 }
 

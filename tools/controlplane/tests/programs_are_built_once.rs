@@ -202,12 +202,7 @@ fn errors_of_the_compiler_are_shown() {
 #[test]
 fn without_go_the_error_lists_what_to_do() {
     let place = Place::new();
-    let commands = [
-        (&["run", "--", "true"][..], true),
-        // An existing cluster cannot replace a control plane that you start yourself.
-        (&["up"], false),
-        (&["build"], false),
-    ];
+    let commands = [(&["run", "--", "true"][..], true), (&["build"], false)];
     for (arguments, existing) in commands {
         let mut command = place.controlplane(arguments);
         without_assets(&mut command);

@@ -4,13 +4,11 @@
 #![allow(clippy::doc_markdown)]
 
 mod run;
-mod up;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use leasewarden_controlplane::{Error, build_programs, down, locate, supervise};
+use leasewarden_controlplane::{Error, build_programs, locate, supervise};
 
 /// A real Kubernetes control plane for tests
 ///
@@ -18,7 +16,7 @@ use leasewarden_controlplane::{Error, build_programs, down, locate, supervise};
 /// Without micromamba, mamba or conda, Go 1.26 builds them, in about 13 minutes on two cores. Then a control plane is ready in a
 /// few seconds. It listens only on 127.0.0.1. All its files are in one temporary folder, which is deleted at the end.
 #[derive(Debug, Parser)]
-#[command(after_help = EXAMPLES, after_long_help = ENVIRONMENT)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Subcommands,
@@ -26,14 +24,6 @@ pub(crate) struct Cli {
 
 const EXAMPLES: &str = "Examples:
   controlplane run -- cargo test     one control plane for all test programs
-  controlplane up                    one to play with; Ctrl-C stops it
-
---help has more examples.";
-
-const ENVIRONMENT: &str = "Examples:
-  controlplane run -- cargo test     one control plane for all test programs
-  controlplane up                    one to play with; Ctrl-C stops it
-  controlplane up --keep             one that stays; `controlplane down DIR` stops it
   controlplane build                 get the programs now, not at first use
   $(controlplane path kubectl) get leases -A
 
@@ -60,22 +50,11 @@ enum Subcommands {
         #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
         command: Vec<std::ffi::OsString>,
     },
-    /// Start a control plane, print how to use it, and stop it on Ctrl-C
-    Up {
-        /// Exit when it is ready, and leave it running. `controlplane down` stops it
-        #[arg(long)]
-        keep: bool,
-    },
-    /// Stop a control plane that `up --keep` has left running
-    Down {
-        /// The folder that `up --keep` printed
-        folder: PathBuf,
-    },
     /// Install or build programs into the cache. Without names, get those of a control plane
     ///
     /// You can interrupt this, and programs that are finished are kept. If another build is running, this waits for it.
     Build {
-        /// etcd, etcdctl, kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, kubelet,
+        /// etcd, kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, kubelet,
         /// clientgo-elector, helm, helm-docs, kube-router, promtool
         programs: Vec<String>,
     },
@@ -92,13 +71,6 @@ impl Cli {
     pub(crate) fn run(self) -> Result<ExitCode, Error> {
         match self.command {
             Subcommands::Run { command } => return run::run(&command),
-            Subcommands::Up { keep } => up::up(keep)?,
-            Subcommands::Down { folder } => {
-                if let Err(error) = down(&folder) {
-                    eprintln!("controlplane: {error}");
-                    return Ok(ExitCode::FAILURE);
-                }
-            }
             Subcommands::Build { programs } => {
                 for file in build_programs(&programs)? {
                     println!("{}", file.display());
@@ -109,9 +81,4 @@ impl Cli {
         }
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// The runtime that waits for signals.
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
