@@ -62,7 +62,7 @@ test-loaded: ## Look for flaky tests: run the tests five times, beside a busy lo
 test-oldest: OWN := KUBEBUILDER_ASSETS= TEST_ASSET_KUBE_APISERVER= USE_EXISTING_CLUSTER=
 test-oldest: ## Test the lock and the operator, each on the oldest Kubernetes that it supports
 	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.18 ARGS='--test integration lease_contract:: lease_expiry::'
-	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.32 ARGS='--test integration --test chart operator:: server:: working::'
+	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.32 ARGS='--test integration --test chart --test monitoring operator:: server:: working::'
 
 # Compiles only the programs that the demo runs, but with the features of the whole workspace. So `make test` need not compile
 # them again.

@@ -52,11 +52,11 @@ has go || get go || skip "Go $how" interop::handovers interop::late_release scen
 has node npm || get node || skip "Node.js $how" node_ _node
 has mvn javac || get mvn || skip "Maven with a JDK $how" java instances_of_flowwarden
 # Go can build these two.
-has go || get helm-docs || skip "helm-docs $how" fresh::the_readme_is_up_to_date
+has go || get helm-docs || skip "helm-docs $how" the_readme_is_up_to_date
 has go || get promtool || skip "promtool $how" promtool_ each_alert_fires prometheus_understands
 has python3 || skip "python3 is missing" python run::transparency run::stopping
 python3 -m pip --version >/dev/null 2>&1 || skip "pip is missing" conformance::python forked_python
-has chromium || skip "Chromium is missing" in_chromium::
+has chromium || skip "Chromium is missing" page::a_first_stream page::an_outage page::names_stay page::streams_that page::the_streams_of
 has curl || get curl || skip "curl $how" bash questions_keep_ the_status_of_another_store_keeps run_keeps_its_exit_codes \
     serve_keeps_its_routes the_operator_keeps_its_metrics a_held_lease_keeps_its_leader the_next_leader_gets_a_higher_token_and
 # PostgreSQL refuses to run as root, and no other user may read root's cache.

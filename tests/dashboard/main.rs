@@ -1,9 +1,9 @@
-//! `leasewarden dashboard`, through the built program, on real stores and in a real browser.
+//! `leasewarden dashboard`, through the built program, on real stores. `tests/browser` has the tests of its page.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
 mod guards;
-mod in_chromium;
 mod reading;
+#[allow(dead_code, reason = "`tests/browser` uses the rest")]
 mod support;

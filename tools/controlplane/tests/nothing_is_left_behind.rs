@@ -11,7 +11,13 @@ use rustix::process::{Signal, kill_process, kill_process_group};
 
 /// A test run that lasts until Ctrl-C, or until its input is closed.
 fn test_run(place: &Place) -> Command {
-    let mut run = place.controlplane(&["run", "--", "sh", "-c", "trap 'exit 0' INT; echo ready; read -r line"]);
+    let mut run = place.controlplane(&[
+        "run",
+        "--",
+        "sh",
+        "-c",
+        "trap 'exit 0' INT; echo ready; read -r line",
+    ]);
     run.stdin(Stdio::piped());
     run
 }

@@ -1,66 +1,13 @@
-//! Tests the alerts with promtool. Each one must fire, and must also stay silent.
+//! The runbooks and the labels of the alerts.
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::{NAMESPACE, RELEASE, one, output, program, read, render, root};
-
-/// The rules that the chart renders.
-fn rules(values: &Value) -> Value {
-    one(&render(values), "PrometheusRule")["spec"].clone()
-}
-
-fn on() -> Value {
-    json!({"metrics": {"serviceMonitor": {"enabled": true}, "prometheusRule": {"enabled": true}}})
-}
-
-fn names(rules: &Value) -> BTreeSet<String> {
-    let rules = rules["groups"][0]["rules"].as_array().unwrap().iter();
-    rules
-        .map(|rule| rule["alert"].as_str().unwrap().to_owned())
-        .collect()
-}
-
-#[test]
-fn promtool_accepts_the_rules() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("rules.yaml");
-    std::fs::write(&file, rules(&on()).to_string()).unwrap();
-    let said = output(
-        program("promtool")
-            .args(["check", "rules", "--lint=all", "--lint-fatal"])
-            .arg(&file),
-    )
-    .unwrap();
-    assert!(said.contains("7 rules found"), "{said}");
-}
-
-#[test]
-fn each_alert_fires_when_it_should_and_is_silent_when_it_should() {
-    let folder = tempfile::tempdir().unwrap();
-    let tests = include_str!("alerts.test.yaml");
-    std::fs::write(folder.path().join("rules.yaml"), rules(&on()).to_string()).unwrap();
-    std::fs::write(folder.path().join("alerts.test.yaml"), tests).unwrap();
-    let mut promtool = program("promtool");
-    promtool
-        .args(["test", "rules", "alerts.test.yaml"])
-        .current_dir(&folder);
-    output(&mut promtool).unwrap_or_else(|said| panic!("{said}"));
-
-    // Each alert needs both kinds of tests.
-    let tests: Value = serde_saphyr::from_str(tests).unwrap();
-    let (mut fires, mut silent) = (BTreeSet::new(), BTreeSet::new());
-    for test in tests["tests"].as_array().unwrap() {
-        for expected in test["alert_rule_test"].as_array().unwrap() {
-            let alert = expected["alertname"].as_str().unwrap().to_owned();
-            let none = expected["exp_alerts"].as_array().is_none_or(Vec::is_empty);
-            if none { &mut silent } else { &mut fires }.insert(alert);
-        }
-    }
-    assert_eq!(fires, names(&rules(&on())));
-    assert_eq!(silent, fires);
-}
+use crate::{
+    queries::{names, on, rules},
+    support::{NAMESPACE, RELEASE, one, read, render, root},
+};
 
 #[test]
 fn each_alert_has_a_runbook_and_each_runbook_has_an_alert() {

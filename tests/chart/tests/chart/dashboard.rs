@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::{one, output, program, render, root, values_file};
+use crate::{
+    queries::{dashboard, expressions},
+    support::{one, render, root},
+};
 
 /// The operator's metrics and their labels, as it serves them.
 pub(crate) const METRICS: [(&str, &[&str]); 15] = [
@@ -39,24 +42,6 @@ pub(crate) const METRICS: [(&str, &[&str]); 15] = [
 
 /// The labels that Prometheus adds to every series.
 const OF_THE_SCRAPE: [&str; 2] = ["job", "instance"];
-
-fn dashboard() -> Value {
-    let objects = render(&json!({"metrics": {"dashboard": {"enabled": true}}}));
-    let config_map = one(&objects, "ConfigMap");
-    assert_eq!(config_map["metadata"]["labels"]["grafana_dashboard"], "1");
-    serde_json::from_str(config_map["data"]["leasewarden.json"].as_str().unwrap()).unwrap()
-}
-
-fn expressions(dashboard: &Value) -> Vec<String> {
-    let panels = dashboard["panels"].as_array().unwrap();
-    let targets = panels
-        .iter()
-        .filter_map(|panel| panel["targets"].as_array())
-        .flatten();
-    targets
-        .map(|target| target["expr"].as_str().unwrap().to_owned())
-        .collect()
-}
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
@@ -161,29 +146,6 @@ fn alerts_use_existing_metrics_and_labels() {
             assert!(had || OF_THE_SCRAPE.contains(&label), "{label}: {expression}");
         }
     }
-}
-
-#[test]
-fn prometheus_understands_every_query() {
-    let mut rules = Vec::new();
-    for expression in expressions(&dashboard()) {
-        let expression = [
-            ("$__rate_interval", "5m"),
-            ("$__range", "1h"),
-            ("$job", "x"),
-            ("$namespace", ".*"),
-        ]
-        .iter()
-        .fold(expression, |text, (variable, value)| {
-            text.replace(variable, value)
-        });
-        assert!(!expression.contains('$'), "{expression}");
-        rules.push(json!({"record": format!("query_{}", rules.len()), "expr": expression}));
-    }
-    let file = values_file(&json!({"groups": [{"name": "dashboard", "rules": rules}]}));
-    let checked = output(program("promtool").args(["check", "rules"]).arg(file.path()));
-    let said = checked.unwrap_or_else(|said| panic!("{said}\n{rules:#?}"));
-    assert!(said.contains(&format!(" {} rules found", rules.len())), "{said}");
 }
 
 #[test]

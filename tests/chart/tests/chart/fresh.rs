@@ -1,6 +1,6 @@
 //! The generated files are up to date.
 
-use crate::support::{chart, output, program, read};
+use crate::support::read;
 
 #[test]
 fn the_schema_is_up_to_date() {
@@ -9,19 +9,6 @@ fn the_schema_is_up_to_date() {
     assert!(
         file == schema && read("charts/leasewarden/files/values.schema.json") == schema,
         "values.schema.json differs from values.yaml; run: make chart"
-    );
-}
-
-#[test]
-fn the_readme_is_up_to_date() {
-    let mut helm_docs = program("helm-docs");
-    helm_docs
-        .args(["--dry-run", "--log-level", "warning", "--chart-search-root"])
-        .arg(chart());
-    let made = output(&mut helm_docs).unwrap();
-    assert!(
-        read("charts/leasewarden/README.md") == made,
-        "README.md differs from values.yaml; run: make chart"
     );
 }
 

@@ -1,5 +1,5 @@
-//! Tests the Helm chart with helm, promtool and a real API server. Each module has one topic. `support` runs the programs, and `cases` has
-//! the values to test with.
+//! Tests the Helm chart with Helm and a real API server. Each module has one topic. `support` runs the programs, and `cases` has the values
+//! to test with. The tests that need other programs are in `../monitoring`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod alerts;
@@ -16,6 +16,7 @@ mod ordinary;
 mod others;
 mod permissions;
 mod pods;
+mod queries;
 mod refusals;
 mod rendering;
 mod server;

@@ -24,7 +24,9 @@ pub(crate) fn run(command: &[OsString]) -> Result<ExitCode, Error> {
     if let Some(control_plane) = &control_plane {
         command.env(TEST_KUBECONFIG, control_plane.kubeconfig_path());
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let status = runtime.block_on(wait(command)).map_err(|error| {
         let reason = format!("cannot run {}: {error}", program.display());
         std::io::Error::new(error.kind(), reason)
