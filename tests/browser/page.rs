@@ -1,6 +1,6 @@
 //! The page, as a person sees and uses it.
 
-use leasewarden_servers::Chromium;
+use leasewarden_harness::Chromium;
 use serde_json::{Value, json};
 
 use crate::support::{Dashboard, Store};

@@ -9,7 +9,7 @@ use leasewarden::{
     change_stream::Follower,
     election::{DeploymentMode, LeaderElectionCoordinator},
 };
-use leasewarden_servers::Mongo;
+use leasewarden_harness::Mongo;
 use mongodb::{
     Client,
     bson::{Document, doc},

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
-use leasewarden_servers::{free_port, require};
+use leasewarden_harness::{free_port, require};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};

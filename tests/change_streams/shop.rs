@@ -12,7 +12,7 @@ use leasewarden::{
     change_stream::{FollowError, Follower},
     lock::InMemoryLockService,
 };
-use leasewarden_servers::Mongo;
+use leasewarden_harness::Mongo;
 use mongodb::{
     Client, Collection, Database,
     bson::{Document, doc},

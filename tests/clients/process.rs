@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use leasewarden_servers::LIMIT;
+use leasewarden_harness::LIMIT;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::{

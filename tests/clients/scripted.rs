@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasewarden_servers::LIMIT;
+use leasewarden_harness::LIMIT;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},

@@ -3,7 +3,7 @@
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
-use leasewarden_servers::{LIMIT, free_port};
+use leasewarden_harness::{LIMIT, free_port};
 use serde_json::Value;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},

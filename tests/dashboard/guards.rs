@@ -2,7 +2,7 @@
 
 use leasewarden::stores::RedisLockService;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
-use leasewarden_servers::Redis;
+use leasewarden_harness::Redis;
 use tokio::time::timeout;
 
 use crate::support::{LIMIT, Store};

@@ -13,7 +13,7 @@ use leasewarden::{
 };
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
-use leasewarden_servers::{Mongo, Redis};
+use leasewarden_harness::{Mongo, Redis};
 use serde_json::{Value, json};
 use tokio::process::Command;
 

@@ -7,7 +7,7 @@ use std::fs::{File, read_to_string};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_electors::is_stopped;
+use leasewarden_harness::is_stopped;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::{
@@ -90,7 +90,7 @@ async fn two_replicas() {
     first.prints(": step 1", OBJECTS).await;
     kill_process(first.pid, Signal::STOP).unwrap();
     eventually("it stands still", || async {
-        is_stopped(first.pid).then_some(())
+        is_stopped(first.pid.as_raw_nonzero()).then_some(())
     })
     .await;
     let steps = first.count(": step");

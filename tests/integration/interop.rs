@@ -18,7 +18,10 @@ use leasewarden::{
     Leadership, LeaseLockService, LockError,
     election::{DeploymentMode, ElectionEvent, LeaderElectionCoordinator, Role},
 };
-use leasewarden_electors::{Overlap, Span, now, overlaps};
+use leasewarden_harness::{
+    electors::{Overlap, Span, overlaps},
+    now,
+};
 
 use crate::support::{LIMIT, Replica, eventually};
 

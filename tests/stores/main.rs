@@ -30,7 +30,7 @@ mod sqlite;
 mod versions;
 
 use leasewarden::{InstanceId, StreamName};
-use leasewarden_servers::{LIMIT, Mongo, Redis, free_port, require};
+use leasewarden_harness::{LIMIT, Mongo, Redis, free_port, require};
 
 fn orders() -> StreamName {
     StreamName::new("orders").unwrap()

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use leasewarden_controlplane::locate;
-use leasewarden_electors::{Elector, Event, Span, What};
+use leasewarden_harness::electors::{Elector, Event, Span, What};
 
 use crate::support::{LIMIT, World, eventually};
 
@@ -51,7 +51,7 @@ impl ClientGo {
         Self {
             id: id.to_owned(),
             lease: lease.to_owned(),
-            elector: Elector::start(&program, &arguments, false).unwrap(),
+            elector: Elector::start(&program, &arguments, false),
             gone: None,
         }
     }
@@ -77,31 +77,31 @@ impl ClientGo {
 
     /// Sends SIGTERM. A paused process gets it when it continues.
     pub fn terminate(&self) {
-        self.elector.terminate().unwrap();
+        self.elector.terminate();
     }
 
     pub async fn has_ended(&mut self) {
         let mut ended = false;
         let begun = std::time::Instant::now();
         while !ended {
-            ended = self.elector.has_ended().unwrap();
+            ended = self.elector.has_ended();
             assert!(begun.elapsed() < LIMIT, "{} has not ended", self.id);
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
-        self.elector.wait_ended_well().unwrap();
+        self.elector.wait_ended_well();
     }
 
     pub fn kill(&mut self) {
-        let killed = self.elector.kill().unwrap();
+        let killed = self.elector.kill();
         self.gone.get_or_insert(killed);
     }
 
     pub fn pause(&mut self) {
-        self.gone = Some(self.elector.pause().unwrap());
+        self.gone = Some(self.elector.pause());
     }
 
     pub fn resume(&mut self) {
-        self.elector.resume().unwrap();
+        self.elector.resume();
         self.gone = None;
     }
 

@@ -74,7 +74,7 @@ async fn leasewarden_and_client_go_take_turns_on_one_lease_and_never_lead_at_onc
     assert_eq!(client_go_led.len(), ROUNDS, "{client_go_led:#?}");
     assert_eq!(crashes, 3);
     // Each leader must have worked.
-    let worked = |span: &&leasewarden_electors::Span| span.to > span.from;
+    let worked = |span: &&leasewarden_harness::electors::Span| span.to > span.from;
     assert_eq!(client_go_led.iter().filter(worked).count(), ROUNDS);
     assert_eq!(ours_led.iter().filter(worked).count(), ours_led.len());
     assert_tokens_rise(&log, "orders");

@@ -13,7 +13,7 @@ use std::{
 
 use leasewarden::{LockError, lock::NotHeld};
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_electors::{now, overlaps};
+use leasewarden_harness::{electors::overlaps, now};
 
 use super::{Log, Ours, assert_tokens_rise};
 use crate::support::{Replica, World, eventually};

@@ -14,8 +14,8 @@ use kube::{
     Api,
     api::{WatchEvent, WatchParams},
 };
-use leasewarden_electors::now;
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
+use leasewarden_harness::now;
 
 use super::{
     Log, Ours, assert_never_two_at_once, assert_tokens_rise,

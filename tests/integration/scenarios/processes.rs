@@ -12,7 +12,7 @@ use leasewarden::{
     election::TokenChecker,
     lock::{Clock, SystemClock},
 };
-use leasewarden_electors::{is_stopped, now};
+use leasewarden_harness::{is_stopped, now};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -152,7 +152,7 @@ async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_
     let old = node.says("write", |_| true).await.token;
     kill_process(node.pid(), Signal::STOP).unwrap();
     eventually("it stands still", || async {
-        is_stopped(node.pid()).then_some(())
+        is_stopped(node.pid().as_raw_nonzero()).then_some(())
     })
     .await;
     let stopped = now();

@@ -8,7 +8,7 @@ use clap::Parser;
 use futures_util::TryStreamExt;
 use leasewarden::{LeaderElector, change_stream::Follower, stores::MongoLockService};
 use leasewarden_bench::{process::memory, stats::Summary};
-use leasewarden_servers::Mongo;
+use leasewarden_harness::Mongo;
 use mongodb::{
     Client,
     bson::{Document, doc},

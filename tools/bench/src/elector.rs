@@ -1,5 +1,5 @@
 //! `leasewarden-elector`: a program that embeds Leasewarden as the documentation says, and prints what happens in the format of
-//! `leasewarden-electors`. `clientgo-elector` does the same for client-go, and has the same options where it can.
+//! `leasewarden_harness::electors`. `clientgo-elector` does the same for client-go, and has the same options where it can.
 //!
 //! On SIGTERM, its work ends, the locks are released, and it exits with 0. When its standard input is closed, the program that
 //! started it is gone, and it exits without a release.
@@ -19,7 +19,7 @@ use leasewarden::{
     election::{DeploymentMode, ElectionEvent, LeaderElectionCoordinator},
     lock::Operation,
 };
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 

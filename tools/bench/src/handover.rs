@@ -4,7 +4,10 @@
 use std::time::{Duration, Instant};
 
 use leasewarden_bench::stats::Summary;
-use leasewarden_electors::{Elector, Event, What, now};
+use leasewarden_harness::{
+    electors::{Elector, Event, What},
+    now,
+};
 
 use crate::{
     Error,
@@ -52,8 +55,8 @@ impl Waiting {
         for (lease, leader, standby) in &mut self.elections {
             limits.push(limit.sample()?);
             leads_still(leader)?;
-            leader.terminate()?;
-            leader.wait_ended_well()?;
+            leader.terminate();
+            leader.wait_ended_well();
             let (ended, elected) = taken(leader, standby, lease)?;
             handovers.push(seconds(ended, elected));
         }
@@ -86,8 +89,8 @@ pub(crate) fn at_once(stage: &Stage, side: Side, parallel: usize, rounds: u32) -
         });
         leads_still(&leader)?;
         let stopped = now();
-        leader.terminate()?;
-        leader.wait_ended_well()?;
+        leader.terminate();
+        leader.wait_ended_well();
         let mut last = stopped;
         for lease in &leases {
             let (ended, elected) = taken(&leader, &standby, lease)?;

@@ -15,7 +15,10 @@ use kube::{
     client::ConfigExt,
     config::{KubeConfigOptions, Kubeconfig},
 };
-use leasewarden_electors::{Elector, What, now};
+use leasewarden_harness::{
+    electors::{Elector, What},
+    now,
+};
 use serde_json::json;
 use tower::ServiceBuilder;
 
@@ -47,7 +50,7 @@ impl Limit {
         for n in 0..count {
             let name = format!("limit-{part}-{n}");
             runtime.block_on(leases.create(&PostParams::default(), &lease(&name)))?;
-            let follower = Elector::start(&std::env::current_exe()?, &["follow", &kubeconfig, &name], true)?;
+            let follower = Elector::start(&std::env::current_exe()?, &["follow", &kubeconfig, &name], true);
             let ready = follower.wait_for(|event| event.event == What::Ready, LIMIT);
             ready.ok_or("the limit's second process did not start")?;
             followers.push((name, follower));

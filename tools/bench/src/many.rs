@@ -3,7 +3,10 @@
 use std::{collections::HashMap, thread::sleep, time::Duration};
 
 use leasewarden_bench::process::{Cpu, memory};
-use leasewarden_electors::{Elector, Event, What, now};
+use leasewarden_harness::{
+    electors::{Elector, Event, What},
+    now,
+};
 use serde::Serialize;
 
 use crate::{
@@ -26,9 +29,9 @@ pub(crate) struct Many {
 }
 
 pub(crate) fn many(stage: &Stage, streams: usize) -> Result<Many, Error> {
-    let one = stage.start_many("one", "one", 1, TTL)?;
+    let one = stage.start_many("one", "one", 1, TTL);
     leads(&one, 1)?;
-    let many = stage.start_many("many", "many", streams, TTL)?;
+    let many = stage.start_many("many", "many", streams, TTL);
     leads(&many, streams)?;
     let led_since = now();
     // Until renewals are spread, and idle connections of the start are closed.
@@ -83,7 +86,7 @@ pub(crate) fn start(stage: &Stage, streams: usize) -> Result<Start, Error> {
     let writes_alone = limit::writes(stage, streams)?;
     let begun = now();
     let instances = (0..3).map(|n| stage.start_many(&format!("start-{n}"), "start", streams, TTL));
-    let instances = instances.collect::<Result<Vec<_>, _>>()?;
+    let instances = instances.collect::<Vec<_>>();
     loop {
         let events: Vec<_> = instances.iter().flat_map(Elector::events).collect();
         let mut first = HashMap::new();

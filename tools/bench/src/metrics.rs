@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 
 use crate::{Error, stage::Stage};
 

@@ -3,8 +3,11 @@
 use std::{collections::HashSet, thread::sleep, time::Duration};
 
 use leasewarden_bench::stats::Summary;
-use leasewarden_electors::{Elector, Event, What, now};
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Seen, StatusCode};
+use leasewarden_harness::{
+    electors::{Elector, Event, What},
+    now,
+};
 use tempfile::TempDir;
 
 use crate::{
@@ -40,7 +43,7 @@ impl Proxied {
     }
 
     /// Starts an instance. It logs to the file `id` in the folder.
-    fn start(&self, stage: &Stage, id: &str, ttl: u32) -> Result<Elector, Error> {
+    fn start(&self, stage: &Stage, id: &str, ttl: u32) -> Elector {
         let folder = self.folder.path().display();
         let arguments = [
             format!("--kubeconfig={folder}/kubeconfig"),
@@ -50,7 +53,7 @@ impl Proxied {
             format!("--id={id}"),
             format!("--ttl={ttl}"),
         ];
-        Ok(Elector::start(&stage.ours, &arguments, true)?)
+        Elector::start(&stage.ours, &arguments, true)
     }
 }
 
@@ -72,7 +75,7 @@ pub(crate) fn overload(stage: &Stage, capacity: u32) -> Result<Overload, Error> 
     // Each stream needs three writes per TTL.
     let streams = capacity * TTL / 2;
     let proxied = Proxied::new(stage, "overload", streams)?;
-    let (proxy, leader) = (&proxied.proxy, proxied.start(stage, "leader", TTL)?);
+    let (proxy, leader) = (&proxied.proxy, proxied.start(stage, "leader", TTL));
     leads(&leader, streams as usize)?;
     let limit = proxy.rule(Match::any(), Fault::Capacity(capacity));
     // The first renewals are not due yet.
@@ -126,13 +129,13 @@ pub(crate) fn shutdown(stage: &Stage, capacity: u32) -> Result<Shutdown, Error> 
     proxied
         .proxy
         .rule(Match::put("/leases"), Fault::Capacity(capacity));
-    let mut leader = proxied.start(stage, "leader", 60)?;
+    let mut leader = proxied.start(stage, "leader", 60);
     leads(&leader, proxied.leases.len())?;
-    let standby = proxied.start(stage, "standby", 60)?;
+    let standby = proxied.start(stage, "standby", 60);
     knows(&standby, &proxied.leases)?;
     leads_still(&leader)?;
-    leader.terminate()?;
-    leader.wait_ended_well()?;
+    leader.terminate();
+    leader.wait_ended_well();
     let gap =
         |lease: &String| taken(&leader, &standby, lease).map(|(ended, elected)| seconds(ended, elected));
     let gaps = proxied.leases.iter().map(gap).collect::<Result<_, _>>()?;

@@ -5,7 +5,7 @@
 
 use std::{thread::sleep, time::Duration};
 
-use leasewarden_electors::{Elector, What};
+use leasewarden_harness::electors::{Elector, What};
 use serde::Serialize;
 
 use crate::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use leasewarden_controlplane::locate;
-use leasewarden_electors::Elector;
+use leasewarden_harness::electors::Elector;
 
 use crate::Error;
 
@@ -87,7 +87,7 @@ impl Side {
         if self == Self::QuickClientGo {
             arguments.push(format!("--retry-period={:?}", self.period()));
         }
-        Ok(Elector::start(&self.program()?, &arguments, false)?)
+        Ok(Elector::start(&self.program()?, &arguments, false))
     }
 
     /// Names of Leases that no other measurement uses.

@@ -8,7 +8,10 @@ use std::{
 };
 
 use leasewarden_bench::stats::Summary;
-use leasewarden_electors::{Elector, Event, What, now};
+use leasewarden_harness::{
+    electors::{Elector, Event, What},
+    now,
+};
 
 use crate::{
     Error,
@@ -77,7 +80,7 @@ fn measure(stage: &Stage, streams: usize, replicas: usize) -> Result<Spread, Err
         started: 0,
     };
     for _ in 1..replicas {
-        deployment.join()?;
+        deployment.join();
     }
     deployment.come_to_rest()?;
     let join = deployment.change(streams / replicas, Deployment::join)?;
@@ -109,7 +112,7 @@ struct Deployment<'a> {
 }
 
 impl Deployment<'_> {
-    fn join(&mut self) -> Result<(), Error> {
+    fn join(&mut self) {
         self.started += 1;
         let arguments = [
             format!("--kubeconfig={}", self.stage.plane.kubeconfig_path().display()),
@@ -121,30 +124,28 @@ impl Deployment<'_> {
             "--spread".to_owned(),
         ];
         self.pods
-            .push(Elector::start(&self.stage.ours, &arguments, false)?);
-        Ok(())
+            .push(Elector::start(&self.stage.ours, &arguments, false));
     }
 
     /// A quarter more Pods start, and as many old ones stop when those are ready.
-    fn roll(&mut self) -> Result<(), Error> {
+    fn roll(&mut self) {
         let (mut old, batch) = (self.pods.len(), self.pods.len().div_ceil(4));
         while old > 0 {
             let count = batch.min(old);
-            (0..count).try_for_each(|_| self.join())?;
+            (0..count).for_each(|_| self.join());
             sleep(READY);
-            self.pods[..count].iter().try_for_each(Elector::terminate)?;
+            self.pods[..count].iter().for_each(Elector::terminate);
             for mut pod in self.pods.drain(..count) {
-                pod.wait_ended_well()?;
+                pod.wait_ended_well();
                 self.past.extend(pod.events());
             }
             old -= count;
         }
-        Ok(())
     }
 
-    fn change(&mut self, fewest: usize, change: fn(&mut Self) -> Result<(), Error>) -> Result<Change, Error> {
+    fn change(&mut self, fewest: usize, change: fn(&mut Self)) -> Result<Change, Error> {
         let begun = now();
-        change(self)?;
+        change(self);
         self.come_to_rest()?;
         let loads = self.loads();
         Ok(Change {

@@ -3,7 +3,7 @@
 use std::{io::Write as _, path::PathBuf, process::Stdio, time::Duration};
 
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_electors::{Elector, What};
+use leasewarden_harness::electors::{Elector, What};
 use serde_json::json;
 
 use crate::{Error, side::Side};
@@ -73,13 +73,7 @@ impl Stage {
     }
 
     /// Starts an instance of ours that competes for `count` Leases.
-    pub(crate) fn start_many(
-        &self,
-        id: &str,
-        prefix: &str,
-        count: usize,
-        ttl: u64,
-    ) -> Result<Elector, Error> {
+    pub(crate) fn start_many(&self, id: &str, prefix: &str, count: usize, ttl: u64) -> Elector {
         let arguments = [
             format!("--kubeconfig={}", self.plane.kubeconfig_path().display()),
             format!("--namespace={SHARED}"),
@@ -88,13 +82,13 @@ impl Stage {
             format!("--id={id}"),
             format!("--ttl={ttl}"),
         ];
-        Ok(Elector::start(&self.ours, &arguments, false)?)
+        Elector::start(&self.ours, &arguments, false)
     }
 }
 
 /// Waits until it leads this many streams.
 pub(crate) fn leads(elector: &Elector, count: usize) -> Result<(), Error> {
-    let elected = |events: &[leasewarden_electors::Event]| {
+    let elected = |events: &[leasewarden_harness::electors::Event]| {
         let elected = events.iter().filter(|e| e.event == What::Elected).count();
         (elected >= count).then_some(())
     };
@@ -105,7 +99,7 @@ pub(crate) fn leads(elector: &Elector, count: usize) -> Result<(), Error> {
 
 /// Waits until it knows the leaders of all of these.
 pub(crate) fn knows(elector: &Elector, leases: &[String]) -> Result<(), Error> {
-    let known = |events: &[leasewarden_electors::Event]| {
+    let known = |events: &[leasewarden_harness::electors::Event]| {
         let known = |lease: &String| {
             let mut events = events.iter();
             events.any(|e| e.event == What::Leader && e.lease == *lease && !e.leader.is_empty())
@@ -117,7 +111,7 @@ pub(crate) fn knows(elector: &Elector, leases: &[String]) -> Result<(), Error> {
         .ok_or("a standby did not learn of its leaders in time")?)
 }
 
-/// From one moment to another, both in nanoseconds of [`leasewarden_electors::now`].
+/// From one moment to another, both in nanoseconds of [`leasewarden_harness::now`].
 #[allow(clippy::cast_precision_loss)]
 pub(crate) fn seconds(from: u64, to: u64) -> f64 {
     (to.cast_signed() - from.cast_signed()) as f64 / 1e9

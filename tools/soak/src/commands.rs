@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use leasewarden::LeaderElector;
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 use tokio::time::sleep;
 
 use crate::{Error, checker::Pause, process::Output};

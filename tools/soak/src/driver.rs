@@ -12,8 +12,8 @@ use std::{
 use futures_util::future::{try_join, try_join_all};
 use leasewarden::{LeaderElector, LeaseLockService};
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_electors::now;
 use leasewarden_faultproxy::FaultProxy;
+use leasewarden_harness::now;
 use tokio::task::JoinSet;
 
 use crate::{

@@ -6,8 +6,8 @@ use std::{
 };
 
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_electors::{is_stopped, now};
 use leasewarden_faultproxy::{Canned, Fault, Match, Seen, StatusCode};
+use leasewarden_harness::{is_stopped, now};
 use rustix::process::{Signal, kill_process};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -231,7 +231,7 @@ impl Target<'_> {
         kill_process(pid, Signal::STOP)?;
         let mut paused = false;
         for _ in 0..100 {
-            paused = is_stopped(pid);
+            paused = is_stopped(pid.as_raw_nonzero());
             if paused {
                 break;
             }

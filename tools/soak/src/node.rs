@@ -7,7 +7,7 @@ use leasewarden::{
     LeaderElector, Leadership, LeaseLockService, Ttl,
     election::{DeploymentMode, LeaderElectionCoordinator},
 };
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 use rustix::{
     process::{Signal, set_parent_process_death_signal},
     thread::set_name,

@@ -14,7 +14,7 @@ use std::{
 };
 
 use leasewarden::FencingToken;
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 use serde::Deserialize;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},

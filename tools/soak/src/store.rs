@@ -14,7 +14,7 @@ use std::{
 };
 
 use leasewarden::{FencingToken, StreamName, election::TokenChecker};
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},

@@ -7,7 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use leasewarden::FencingToken;
-use leasewarden_electors::now;
+use leasewarden_harness::now;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

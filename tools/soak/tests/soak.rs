@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_electors::is_stopped;
+use leasewarden_harness::is_stopped;
 use rustix::process::{Pid, Signal, kill_process};
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -92,7 +92,7 @@ fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
     let nodes = nodes();
     for &node in &nodes[1..] {
         kill_process(node, Signal::STOP).unwrap();
-        eventually("it stands still", || is_stopped(node));
+        eventually("it stands still", || is_stopped(node.as_raw_nonzero()));
     }
     driver.0.kill().unwrap();
     driver.0.wait().unwrap();

@@ -37,7 +37,7 @@ pub(super) fn cost(stage: &Stage, side: Side, options: &Options) -> Result<Cost,
     leads_still(&replicas[0])?;
     let mut mib = 0.0;
     for replica in &mut replicas {
-        if replica.has_ended()? {
+        if replica.has_ended() {
             return Err("a replica exited while requests were counted".into());
         }
         mib += memory(replica.pid())?.0;

@@ -7,7 +7,7 @@
 use std::{thread, time::Duration};
 
 use leasewarden_bench::stats::Summary;
-use leasewarden_electors::{Elector, Event, What};
+use leasewarden_harness::electors::{Elector, Event, What};
 
 use super::pairs::trials;
 use crate::{
@@ -26,7 +26,7 @@ pub(super) fn takeovers(stage: &Stage, side: Side, count: u32) -> Result<Summary
         if side == Side::Ours {
             wait_for_age(&pair.leader, age_at_a_random_moment(trial.quantile()))?;
         }
-        let killed = pair.leader.kill()?;
+        let killed = pair.leader.kill();
         let elected = pair.standby.wait_for(|event| event.event == What::Elected, LIMIT);
         Ok(seconds(
             killed,

@@ -13,9 +13,9 @@ use crate::{
 pub(super) fn handovers(stage: &Stage, side: Side, count: u32) -> Result<Summary, Error> {
     let samples = trials(stage, side, "stop", count, |trial| {
         let mut pair = trial.start_and_settle()?;
-        pair.leader.terminate()?;
+        pair.leader.terminate();
         let (ended, elected) = taken(&pair.leader, &pair.standby, &trial.lease)?;
-        pair.leader.wait_ended_well()?;
+        pair.leader.wait_ended_well();
         Ok(seconds(ended, elected))
     })?;
     Ok(Summary::of(samples).ok_or("there were no hand-overs")?)

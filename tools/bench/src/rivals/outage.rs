@@ -4,8 +4,11 @@
 use std::{thread::sleep, time::Duration};
 
 use leasewarden_bench::stats::Summary;
-use leasewarden_electors::{Span, What, now, overlaps};
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
+use leasewarden_harness::{
+    electors::{Span, What, overlaps},
+    now,
+};
 use tempfile::NamedTempFile;
 
 use super::pairs::{Pair, Trial, trials};
@@ -34,7 +37,7 @@ pub(super) fn longest_survived(stage: &Stage, side: Side) -> Result<f64, Error> 
         proxy.restore();
         // The lock can still expire, if the leader does not try again in time.
         sleep(trial.settle());
-        if pair.leader.has_ended()? || pair.standby.has_ended()? {
+        if pair.leader.has_ended() || pair.standby.has_ended() {
             return Err("a replica exited during an outage".into());
         }
         let taken_over = pair

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_electors::{Elector, What};
+use leasewarden_harness::electors::{Elector, What};
 
 use crate::{
     Error,

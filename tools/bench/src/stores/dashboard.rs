@@ -12,7 +12,7 @@ use std::{
 
 use clap::{Parser, ValueEnum, value_parser};
 use leasewarden_bench::stats::Summary;
-use leasewarden_servers::Chromium;
+use leasewarden_harness::Chromium;
 
 use crate::store::{Kind, LISTED, Result, Store};
 

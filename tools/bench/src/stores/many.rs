@@ -10,7 +10,7 @@ use std::{
 use futures_util::future::try_join_all;
 use leasewarden::{LeaderElector, LockError, Ttl};
 use leasewarden_bench::process::Cpu;
-use leasewarden_servers::LIMIT;
+use leasewarden_harness::LIMIT;
 use tokio::time::sleep;
 
 use crate::store::{Result, Store};

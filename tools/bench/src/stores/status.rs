@@ -7,7 +7,7 @@ use std::{
 };
 
 use leasewarden_bench::process::memory;
-use leasewarden_servers::LIMIT;
+use leasewarden_harness::LIMIT;
 use tempfile::NamedTempFile;
 use tokio::time::sleep;
 

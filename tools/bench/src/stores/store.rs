@@ -9,7 +9,7 @@ use leasewarden::{
     stores::{MongoLockService, RedisLockService, SqliteLockService},
 };
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_servers::{Mongo, Redis};
+use leasewarden_harness::{Mongo, Redis};
 use serde::{Deserialize, Serialize};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;

@@ -1,16 +1,11 @@
 //! A MongoDB server or a replica set.
 
-use std::time::{Duration, Instant};
-
 use mongodb::{
     Client, Collection,
     bson::{Document, doc},
 };
-use tokio::time::{sleep, timeout};
 
-use crate::{machine::LIMIT, mongod::Mongod};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+use crate::{Mongod, eventually};
 
 /// A database of its own. The servers that a test started end when this is dropped.
 pub struct Mongo {
@@ -72,47 +67,43 @@ impl Mongo {
 
     /// Waits until one member is the primary, and all others are secondaries.
     pub async fn wait_until_healthy(&self) {
-        let begun = Instant::now();
         for member in &self.members {
             let has_a_role = |hello: Document| is(&hello, "secondary") || is(&hello, "isWritablePrimary");
-            while !member
-                .run_command(doc! { "hello": 1 })
-                .await
-                .is_ok_and(has_a_role)
-            {
-                assert!(begun.elapsed() < LIMIT, "a member does not join");
-                sleep(POLL_INTERVAL).await;
-            }
+            eventually("a member joins", || async {
+                member
+                    .run_command(doc! { "hello": 1 })
+                    .await
+                    .is_ok_and(has_a_role)
+            })
+            .await;
         }
         self.primary().await;
     }
 
     /// Waits for a primary, and returns its index in `members`.
     pub async fn primary(&self) -> usize {
-        let found = async {
-            let admin = Client::with_uri_str(&self.url).await.unwrap().database("admin");
-            loop {
-                let hello = admin.run_command(doc! { "hello": 1 }).await.unwrap_or_default();
-                if is(&hello, "isWritablePrimary") {
-                    return hello.get_str("me").unwrap().to_owned();
-                }
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        let primary = timeout(LIMIT, found).await.unwrap();
+        let admin = Client::with_uri_str(&self.url).await.unwrap().database("admin");
+        let primary = eventually("there is a primary", || async {
+            let hello = admin.run_command(doc! { "hello": 1 }).await.unwrap_or_default();
+            is(&hello, "isWritablePrimary").then(|| hello.get_str("me").unwrap().to_owned())
+        })
+        .await;
         let mut addresses = self.members.iter().map(Mongod::address);
         addresses.position(|address| address == primary).unwrap()
     }
 
     /// Makes the primary step down, and waits until another member is the primary.
     pub async fn step_down(&self) {
-        let (begun, old) = (Instant::now(), self.primary().await);
-        while self.primary().await == old {
+        let old = self.primary().await;
+        eventually("the primary steps down", || async {
+            if self.primary().await != old {
+                return Ok(());
+            }
             // This fails if no secondary catches up in time.
             let command = doc! { "replSetStepDown": 5, "secondaryCatchUpPeriodSecs": 3 };
-            let answer = self.members[old].run_command(command).await;
-            assert!(begun.elapsed() < LIMIT, "it stays the primary: {answer:?}");
-        }
+            Err(self.members[old].run_command(command).await)
+        })
+        .await;
     }
 
     /// A collection of the database.

@@ -13,7 +13,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::machine::require;
+use crate::require;
 
 /// On a busy machine, a browser is slower than any server.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -144,7 +144,7 @@ impl Chromium {
         self.send("Runtime.evaluate", params).await["result"]["result"]["value"].clone()
     }
 
-    /// Waits until an expression has this value.
+    /// Waits until an expression has this value. A benchmark times this, so the pauses do not grow as in `eventually`.
     pub async fn until(&mut self, expression: &str, wanted: impl Into<Value>) {
         let (begun, wanted) = (Instant::now(), wanted.into());
         loop {

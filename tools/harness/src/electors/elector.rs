@@ -1,17 +1,15 @@
 //! Starts an elector's process, and reads the lines that it prints.
 
-use std::io::{self, BufRead as _, BufReader};
-use std::os::unix::process::ExitStatusExt as _;
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 
-use crate::now;
+use crate::{Process, Signal, blocking, command, now};
 
 /// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -72,27 +70,24 @@ impl Heard {
 /// A process that competes for Leases. It is killed when this is dropped. If we die, its standard input ends, and it exits.
 #[derive(Debug)]
 pub struct Elector {
-    child: Child,
+    process: Process,
     heard: Arc<Heard>,
     reader: Option<JoinHandle<()>>,
-    ended: Option<ExitStatus>,
 }
 
 impl Elector {
     /// Starts a program that prints such lines. With `loud`, its standard error is ours.
-    pub fn start<A: AsRef<str>>(program: &Path, arguments: &[A], loud: bool) -> io::Result<Self> {
-        let mut child = Command::new(program)
-            .args(arguments.iter().map(AsRef::as_ref))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(if loud { Stdio::inherit() } else { Stdio::null() })
-            .spawn()?;
+    pub fn start<A: AsRef<str>>(program: &Path, arguments: &[A], loud: bool) -> Self {
+        let mut process = Process::start_uncaptured(
+            command(program)
+                .args(arguments.iter().map(AsRef::as_ref))
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(if loud { Stdio::inherit() } else { Stdio::null() }),
+        );
         let heard = Arc::new(Heard::default());
         let listener = Arc::clone(&heard);
-        let stdout = child
-            .stdout
-            .take()
-            .ok_or_else(|| io::Error::other("no output to read"))?;
+        let stdout = process.take_stdout();
         let reader = std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 match serde_json::from_str(&line) {
@@ -104,12 +99,11 @@ impl Elector {
             listener.lock().end = true;
             listener.more.notify_all();
         });
-        Ok(Self {
-            child,
+        Self {
+            process,
             heard,
             reader: Some(reader),
-            ended: None,
-        })
+        }
     }
 
     /// All lines so far.
@@ -152,86 +146,51 @@ impl Elector {
 
     /// The id of the process.
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// SIGTERM: it ends its work, releases, and exits.
-    pub fn terminate(&self) -> io::Result<()> {
-        self.signal(Signal::TERM)
+    pub fn terminate(&self) {
+        self.process.signal(Signal::TERM);
     }
 
     /// SIGSTOP: pauses the process. Returns a time just before the pause.
-    pub fn pause(&self) -> io::Result<u64> {
+    pub fn pause(&self) -> u64 {
         let before = now();
-        self.signal(Signal::STOP)?;
-        Ok(before)
+        self.process.signal(Signal::STOP);
+        before
     }
 
     /// SIGCONT.
-    pub fn resume(&self) -> io::Result<()> {
-        self.signal(Signal::CONT)
+    pub fn resume(&self) {
+        self.process.signal(Signal::CONT);
     }
 
     /// SIGKILL. When this returns, the process is gone, and all its output was read. Returns a time just before the kill.
-    pub fn kill(&mut self) -> io::Result<u64> {
+    pub fn kill(&mut self) -> u64 {
         let before = now();
-        self.child.kill()?;
-        self.wait()?;
-        Ok(before)
-    }
-
-    /// Whether it has exited.
-    pub fn has_ended(&mut self) -> io::Result<bool> {
-        if self.ended.is_none() {
-            self.ended = self.child.try_wait()?;
-        }
-        Ok(self.ended.is_some())
-    }
-
-    /// Waits until it has exited, and all its output was read.
-    pub fn wait(&mut self) -> io::Result<ExitStatus> {
-        // Do not use `Child::wait`. It closes the standard input, which would also end the process.
-        let status = loop {
-            if let (true, Some(status)) = (self.has_ended()?, self.ended) {
-                break status;
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        };
+        self.process.kill();
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();
         }
-        Ok(status)
+        before
     }
 
-    /// Waits until it has exited after [`terminate`](Self::terminate). Fails if it did not exit with 0.
-    pub fn wait_ended_well(&mut self) -> io::Result<()> {
-        let status = self.wait()?;
-        if status.success() {
-            return Ok(());
-        }
-        let signal = status.signal();
-        Err(io::Error::other(format!(
-            "the elector ended with {status} (signal {signal:?})"
-        )))
+    /// Whether it has exited.
+    pub fn has_ended(&mut self) -> bool {
+        !self.process.is_running()
     }
 
-    fn signal(&self, signal: Signal) -> io::Result<()> {
-        match Pid::from_raw(self.child.id().cast_signed()) {
-            // The process was not waited for yet, so no other process has its id.
-            Some(pid) if self.ended.is_none() => Ok(kill_process(pid, signal)?),
-            _ => Err(io::Error::other("the elector has ended")),
-        }
+    /// Waits until it has exited after [`terminate`](Self::terminate), and all its output was read. Fails unless it exited with 0.
+    pub fn wait_ended_well(&mut self) {
+        let status = blocking::eventually("the elector ends", || self.process.status());
+        self.kill();
+        assert!(status.success(), "the elector ended with {status}");
     }
 }
 
 impl Drop for Elector {
     fn drop(&mut self) {
-        if self.ended.is_none() {
-            let _ = self.child.kill();
-            let _ = self.child.wait();
-        }
-        if let Some(reader) = self.reader.take() {
-            let _ = reader.join();
-        }
+        self.kill();
     }
 }

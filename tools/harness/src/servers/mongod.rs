@@ -3,15 +3,12 @@
 use std::{
     os::unix::net::UnixStream,
     path::Path,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::{Command, Stdio},
 };
 
 use mongodb::{Client, bson::Document, error::Result};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::sleep;
 
-use crate::machine::{LIMIT, free_port, require};
+use crate::{Process, Signal, eventually, free_port, require};
 
 /// The exit code of `mongod` if another program has its port.
 const PORT_IN_USE: i32 = 48;
@@ -21,19 +18,18 @@ pub struct Mongod {
     /// Its port on 127.0.0.1.
     pub port: u16,
     command: Command,
-    process: Child,
+    process: Process,
     folder: tempfile::TempDir,
 }
 
 impl Mongod {
     pub(crate) async fn start(arguments: &[&str]) -> Self {
         require("mongod");
-        let begun = Instant::now();
-        loop {
-            // Another program may take the port before the server does.
+        // Another program may take the port before the server does.
+        for _ in 0..10 {
             let (port, folder) = (free_port(), data_folder());
             let mut command = command(port, folder.path());
-            let process = command.args(arguments).spawn().unwrap();
+            let process = Process::start_uncaptured(command.args(arguments));
             let mut server = Self {
                 port,
                 command,
@@ -43,23 +39,21 @@ impl Mongod {
             if server.gets_its_port().await {
                 return server;
             }
-            assert!(begun.elapsed() < LIMIT, "it finds no free port");
         }
+        panic!("mongod finds no free port");
     }
 
     async fn gets_its_port(&mut self) -> bool {
         // It creates this socket when it has got the port.
         let socket = self.folder.path().join(format!("mongodb-{}.sock", self.port));
-        let begun = Instant::now();
-        while UnixStream::connect(&socket).is_err() {
-            if let Some(status) = self.process.try_wait().unwrap() {
-                assert_eq!(status.code(), Some(PORT_IN_USE), "mongod cannot start");
-                return false;
-            }
-            assert!(begun.elapsed() < LIMIT, "it does not start");
-            sleep(Duration::from_millis(50)).await;
-        }
-        true
+        let has_decided =
+            || std::future::ready(UnixStream::connect(&socket).is_ok() || !self.process.is_running());
+        eventually("mongod starts", has_decided).await;
+        let Some(status) = self.process.status() else {
+            return true;
+        };
+        assert_eq!(status.code(), Some(PORT_IN_USE), "mongod cannot start");
+        false
     }
 
     /// `127.0.0.1:PORT`.
@@ -76,32 +70,25 @@ impl Mongod {
 
     /// Sends a signal to the process. `STOP` makes it silent, until `CONT`.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process), signal).unwrap();
+        self.process.signal(signal);
     }
 
     /// Kills the process, and keeps its data.
     pub fn kill(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
     }
 
     /// Kills the process if it still runs, and starts it again with the same port and data.
     pub async fn restart(&mut self) {
         self.kill();
-        self.process = self.command.spawn().unwrap();
+        self.process = Process::start_uncaptured(&mut self.command);
         assert!(self.gets_its_port().await, "another program has taken its port");
-    }
-}
-
-impl Drop for Mongod {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 
 fn command(port: u16, folder: &Path) -> Command {
     // Linux shares the processors between sessions. In ours, mongod would starve among the processes of the other tests.
-    let mut command = Command::new("setsid");
+    let mut command = crate::command("setsid");
     command
         .args(["setpriv", "--pdeathsig=KILL"])
         .args(["mongod", "--dbpath=.", "--unixSocketPrefix=."])

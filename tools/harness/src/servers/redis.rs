@@ -1,20 +1,15 @@
 //! A server of Redis or Valkey, or a Sentinel.
 
-use std::{
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
-};
+use std::{path::PathBuf, process::Stdio};
 
 use redis::{AsyncConnectionConfig, FromRedisValue};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::{net::TcpSocket, time::sleep};
+use tokio::net::TcpSocket;
 
-use crate::machine::{LIMIT, free_port, require};
+use crate::{LIMIT, Process, Signal, command, eventually, free_port, is_alive, require};
 
 /// A server that ends when this is dropped, or when the thread that started it ends.
 pub struct Redis {
-    process: Child,
+    process: Process,
     /// In it are its socket `redis.sock` and everything that it writes.
     folder: tempfile::TempDir,
     /// Its port on 127.0.0.1.
@@ -37,9 +32,8 @@ impl Redis {
         } else {
             "port"
         };
-        let begun = Instant::now();
-        loop {
-            // Another program may take the port before the server does.
+        // Another program may take the port before the server does.
+        for _ in 0..10 {
             let port = free_port();
             let folder = tempfile::tempdir().unwrap();
             let file = folder.path().join("redis.conf");
@@ -50,28 +44,28 @@ impl Redis {
                 common = format!("{common}cluster-port {}\n", free_port());
             }
             std::fs::write(&file, common + config).unwrap();
-            let process = Command::new("setpriv")
-                .args(["--pdeathsig=KILL", program, "redis.conf"])
-                .args(config.starts_with("sentinel").then_some("--sentinel"))
-                .current_dir(folder.path())
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap();
+            let process = Process::start_uncaptured(
+                command("setpriv")
+                    .args(["--pdeathsig=KILL", program, "redis.conf"])
+                    .args(config.starts_with("sentinel").then_some("--sentinel"))
+                    .current_dir(folder.path())
+                    .stdout(Stdio::null()),
+            );
             let mut server = Self {
                 process,
                 folder,
                 port,
                 reserved: None,
             };
-            while server.process.try_wait().unwrap().is_none() {
-                if server.try_ask::<String>(&["PING"]).await.is_ok() {
-                    return server;
-                }
-                assert!(begun.elapsed() < LIMIT, "it does not start");
-                sleep(Duration::from_millis(10)).await;
+            eventually((program, "starts"), || async {
+                server.try_ask::<String>(&["PING"]).await.is_ok() || !is_alive(server.process.id())
+            })
+            .await;
+            if server.process.is_running() {
+                return server;
             }
-            assert!(begun.elapsed() < LIMIT, "it ends at once");
         }
+        panic!("{program} ends at once");
     }
 
     fn socket(&self) -> PathBuf {
@@ -106,22 +100,21 @@ impl Redis {
 
     /// Waits for a line in the reply to `INFO`.
     pub async fn waits_until_info_has(&self, line: &str) {
-        let begun = Instant::now();
-        // A server closes its connections when its role changes.
-        while !self
-            .try_ask::<String>(&["INFO"])
-            .await
-            .is_ok_and(|info| info.lines().any(|found| found == line))
-        {
-            assert!(begun.elapsed() < LIMIT, "never {line}");
-            sleep(Duration::from_millis(20)).await;
-        }
+        eventually(("INFO has", line), || async {
+            // A server closes its connections when its role changes.
+            let info = self.try_ask::<String>(&["INFO"]).await.unwrap_or_default();
+            if info.lines().any(|found| found == line) {
+                Ok(())
+            } else {
+                Err(info)
+            }
+        })
+        .await;
     }
 
     /// Kills the process. Its port stays taken, because Sentinel would make a replica of any other server there.
     pub fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
+        self.process.kill();
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         let is_bound = socket.bind(([127, 0, 0, 1], self.port).into()).is_ok();
@@ -131,13 +124,6 @@ impl Redis {
 
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_raw(self.process.id().cast_signed()).unwrap(), signal).unwrap();
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.signal(signal);
     }
 }

@@ -1,6 +1,6 @@
 //! Finds two leaders at once, from what the electors print.
 
-use crate::elector::{Event, What};
+use super::elector::{Event, What};
 
 /// A time in which an elector led, by its own output.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,10 @@
+//! Leasewarden beside programs in other languages. These tests need Go, Java or Python, so only `make test-all` runs them.
+
+#![cfg(target_os = "linux")]
+#![allow(
+    unreachable_pub,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::pedantic,
+    missing_docs
+)]

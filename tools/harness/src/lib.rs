@@ -1,0 +1,54 @@
+//! What all tests and benchmarks share.
+//!
+//! | to | use |
+//! |---|---|
+//! | wait for a condition | [`eventually`], which gives up after [`LIMIT`] |
+//! | make a command that ignores the developer's settings | [`command`], [`leasewarden()`], [`kubectl`], and [`built`] for our other programs |
+//! | run it to its end | [`output`] |
+//! | run it in the background | [`Process`] |
+//! | get an empty store of any kind, with commands and lock services for it | [`Store`] |
+//! | read and edit the Leases of a test | [`Namespace`] |
+//! | compete for a stream in the process of the test | [`Replica`], and [`log`] for the library's log |
+//! | configure, stop or break a server | [`Redis`], [`Mongo`], [`Chromium`] |
+//! | send an HTTP request | [`http`] |
+//! | do these things in code that is not async | [`blocking`] |
+//! | compare electors that run in processes of their own | [`electors`] |
+//!
+//! ```ignore
+//! let store = Store::redis().await;
+//! let mut run = Process::start(&mut store.command(&["run", "orders", "--", "sh", "-c", "echo leading; exec sleep 600"]));
+//! run.prints("leading").await;
+//! output(&mut store.command(&["status"])).await.assert(0, "orders");
+//! run.signal(Signal::TERM);
+//! assert_eq!(run.code().await, Some(143));
+//! ```
+//!
+//! Whatever a value has started ends when the value is dropped. A function panics if it fails, unless it returns a `Result`.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::missing_panics_doc)]
+
+pub mod blocking;
+mod command;
+pub mod electors;
+pub mod http;
+pub mod log;
+mod machine;
+mod namespace;
+mod process;
+mod replica;
+mod servers;
+mod store;
+mod wait;
+
+pub use rustix::process::{Pid, Signal};
+
+pub use self::{
+    command::{Output, built, command, kubectl, leasewarden, output, output_within},
+    machine::{free_port, is_alive, is_stopped, now, require},
+    namespace::{Namespace, install_crd},
+    process::Process,
+    replica::{Replica, Standby},
+    servers::{Chromium, Mongo, Mongod, Redis},
+    store::Store,
+    wait::{LIMIT, Outcome, eventually, eventually_within, within},
+};

@@ -1,0 +1,8 @@
+//! Starts Redis and MongoDB on loopback, and Chromium. The programs come from `PATH`.
+
+mod chromium;
+mod mongod;
+mod mongodb;
+mod redis;
+
+pub use self::{chromium::Chromium, mongod::Mongod, mongodb::Mongo, redis::Redis};
