@@ -168,7 +168,8 @@ pub(super) struct Args {
     min_hold: Duration,
 
     /// Let a standby take over as soon as this instance has crashed, without waiting for the TTL. Use it only if all work ends with the
-    /// command. Works with --store local, and in a Pod if the chart has operator.crashTakeover. Has no effect with --min-hold.
+    /// command. If this process dies, the command is killed at once. Works with --store local, and in a Pod if the chart has
+    /// operator.crashTakeover. Has no effect with --min-hold.
     #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]
     crash_takeover: bool,
 
@@ -358,6 +359,7 @@ async fn run_command(
         .arg(format!("--lock={}", told.as_raw_fd()))
         .arg(format!("--grace-period={}ms", grace_period.as_millis()))
         .args(args.signal_group.then_some("--signal-group"))
+        .args((args.crash_takeover && args.min_hold.is_zero()).then_some("--crash-takeover"))
         .args(args.log.arguments())
         .arg("--")
         .args(&args.command)

@@ -46,6 +46,10 @@ pub(in crate::cli) struct Args {
     #[arg(long)]
     signal_group: bool,
 
+    /// A standby may lead as soon as `leasewarden run` has died.
+    #[arg(long)]
+    crash_takeover: bool,
+
     #[command(flatten)]
     log: Log,
 
@@ -118,8 +122,13 @@ async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Erro
                 }
             }
             signal = signals.next() => command.pass_on(signal),
-            renewed = read(&mut lock), if !is_ending => match renewed {
+            renewed = read(&mut lock), if !is_ending || args.crash_takeover => match renewed {
                 Some(renewed) => valid_until = renewed,
+                // With a shared process namespace, CRI-O reports the end of the container although its other processes still run.
+                None if args.crash_takeover => {
+                    processes::end_all().await;
+                    return Ok(LOST);
+                }
                 None => kill_at = Some(end(args.grace_period, valid_until)),
             },
             () = SystemClock.sleep_until(stop_at(valid_until, args.grace_period)), if !is_ending => {
