@@ -224,7 +224,7 @@ lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap
 .PHONY: links
 links: $(TOOLS)/lychee ## Check the links between pages, to files of this repository, and those that the latest release prints
 	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
-	  --exclude-path src/cli/print.rs --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
+	  --exclude-path src/program/cli/print.rs --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
 	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' "$$(hack/released.sh source)"/{src,charts,tests/chart} | \
 	  $(lychee) -

@@ -108,7 +108,7 @@ lint() {
     ln -s "$folder/node_modules" "$work/node"
     (cd "$work/node" && node_modules/.bin/eslint --max-warnings 0 && node_modules/.bin/tsc)
     # The dashboard's page has the same rules, but the globals of a browser.
-    cp -R src/dashboard/page "$work/node"
+    cp -R src/program/dashboard/page "$work/node"
     (cd "$work/node" && node_modules/.bin/eslint --max-warnings 0 page && node_modules/.bin/tsc --project page)
 
     # This compiles the package and the tests with -Xlint:all -Werror.

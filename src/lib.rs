@@ -66,6 +66,8 @@
 
 #![warn(missing_debug_implementations)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// Only the program calls some private items of the library. A build with the program still finds those that nothing calls.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
 // Links to a feature that is off are broken. `make docs` and docs.rs turn all of them on.
 #![cfg_attr(
     not(all(
@@ -78,39 +80,29 @@
     allow(rustdoc::broken_intra_doc_links)
 )]
 
-mod backoff;
 #[cfg(feature = "mongodb")]
 pub mod change_stream;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod cli;
 pub mod cluster;
 #[cfg(feature = "crd")]
 pub mod crd;
-#[cfg(feature = "cli")]
-mod dashboard;
 pub mod election;
-mod emit;
-mod last_logged;
 pub mod lease;
 pub mod lock;
-mod mutex;
-#[cfg(feature = "cli")]
-mod operator;
-#[cfg(feature = "cli")]
-mod pages;
 mod placement;
-mod retry_after;
-mod runtime;
-#[cfg(all(feature = "cli", unix))]
-mod serve;
 #[cfg(any(feature = "mongodb", feature = "redis", feature = "sqlite"))]
 pub mod stores;
-#[cfg(feature = "cli")]
-mod streams;
-mod telemetry;
+mod support;
 #[cfg(feature = "testkit")]
 pub mod testkit;
+
+#[cfg(feature = "cli")]
+mod program;
+/// The entry point of the program.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod cli {
+    pub use crate::program::main;
+}
 
 /// The version of kube whose `Config` [`LeaseLockService::builder`] takes.
 pub use kube;

@@ -1,4 +1,4 @@
-//! The `leasewarden` program. [`leasewarden::cli`] has its subcommands, one file for each.
+//! The `leasewarden` program. Its code is in `src/program`.
 
 fn main() -> std::process::ExitCode {
     leasewarden::cli::main()

@@ -179,7 +179,7 @@ fn column(heading: &str) -> BTreeSet<&'static str> {
 
 #[test]
 fn the_page_lists_all_targets_of_the_library() {
-    let source = include_str!("../src/telemetry.rs");
+    let source = include_str!("../src/support/telemetry.rs");
     let targets: BTreeSet<_> = source
         .lines()
         .filter(|line| line.contains("const "))

@@ -12,7 +12,7 @@ use mongodb::{
 use serde::Deserialize;
 
 use super::error::{FollowError, code};
-use crate::{Leadership, telemetry::CHANGE_STREAM};
+use crate::{Leadership, support::telemetry::CHANGE_STREAM};
 
 pub(super) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 

@@ -18,7 +18,7 @@ use super::{
     checkpoint::{CHECKPOINTS, Checkpoint},
     error::FollowError,
 };
-use crate::{Leadership, telemetry::CHANGE_STREAM};
+use crate::{Leadership, support::telemetry::CHANGE_STREAM};
 
 /// A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,10 @@ use super::{
     cursor::{Cursor, Source},
     error::{FollowError, HandlerError},
 };
-use crate::{Leadership, backoff::backoff, telemetry::CHANGE_STREAM};
+use crate::{
+    Leadership,
+    support::{backoff::backoff, telemetry::CHANGE_STREAM},
+};
 
 /// Follows the changes of a collection or a database while this process leads. `T` is the type of the documents.
 ///

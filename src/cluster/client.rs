@@ -35,7 +35,7 @@ use super::{
     identity::{Credentials, PRODUCT},
     route::{Connector, connector},
 };
-use crate::{emit::emit, mutex::lock, telemetry::LEASE};
+use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
 
 /// How many requests may wait on one connection. An API server allows 100.
 const REQUESTS: usize = 64;
@@ -46,7 +46,6 @@ const PING: Duration = Duration::from_secs(3);
 ///
 /// It never repeats a request, whatever `config` says. If the credentials come from a plugin that has not run yet, this blocks until
 /// it answers.
-#[cfg(feature = "cli")]
 pub(crate) fn client(config: &Config) -> Result<Client, ClusterError> {
     let [client] = clients(config)?;
     Ok(client)

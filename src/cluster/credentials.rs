@@ -18,9 +18,9 @@ use tokio::{
 };
 
 use super::{ClusterError, identity::Credentials, oidc::Oidc, plugin};
-use crate::{
-    emit::emit,
+use crate::support::{
     last_logged::{LOG_AGAIN, LastLogged},
+    log::emit,
     mutex::lock,
     runtime::runtime,
     telemetry::LEASE,

@@ -16,7 +16,7 @@ use super::{
     error::{causes, first_line},
     oidc,
 };
-use crate::runtime::runtime;
+use crate::support::runtime::runtime;
 
 /// Finds the cluster that kubectl would use: in the files of `$KUBECONFIG`, in `~/.kube/config`, or with the Pod's service account.
 ///

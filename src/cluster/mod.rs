@@ -22,12 +22,9 @@ mod oidc;
 mod plugin;
 mod route;
 
-#[cfg(feature = "cli")]
-pub(crate) use client::client;
-pub(crate) use client::clients;
+pub(crate) use client::{client, clients};
 pub use error::ClusterError;
 pub use kubeconfig::config;
-#[cfg(feature = "cli")]
 pub(crate) use kubeconfig::find;
 #[cfg(feature = "redis")]
 pub(crate) use route::choose_tls_provider;

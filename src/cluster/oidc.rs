@@ -23,7 +23,7 @@ use super::{
     login::{Login, TOKENS, Tokens},
     route::connector,
 };
-use crate::{emit::emit, telemetry::LEASE};
+use crate::support::{log::emit, telemetry::LEASE};
 
 /// A setting that we add in memory: the file that has the other settings.
 pub(super) const KUBECONFIG: &str = "leasewarden.dev/kubeconfig";

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     lock::{InvalidInput, LockError, LockState, StreamName, pause_reason},
-    mutex::lock,
+    support::mutex::lock,
 };
 
 /// Runs the work of many streams, each on one instance at a time.
@@ -400,7 +400,7 @@ impl LeaderElectionCoordinator {
 
     /// For a liveness probe: whether the thread that renews the locks of this process runs.
     pub fn is_alive(&self) -> bool {
-        crate::runtime::is_alive()
+        crate::support::runtime::is_alive()
     }
 
     /// For a readiness probe: true until the coordinator is shut down. A standby is ready too. Otherwise a rolling update would

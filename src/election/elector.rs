@@ -11,10 +11,9 @@ use super::{
     leadership::Leadership,
 };
 use crate::{
-    emit::emit,
     lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
     placement::Replica,
-    telemetry::ELECTION,
+    support::{log::emit, telemetry::ELECTION},
 };
 
 /// Waits until this process leads a stream, and keeps its lock renewed. Cheap to clone.
@@ -181,7 +180,6 @@ impl LeaderElector {
     }
 
     /// For work that is stopped this long before its grant ends. Renewals are earlier by as much, so it survives the same outages.
-    #[cfg(any(test, all(feature = "cli", target_os = "linux")))]
     pub(crate) fn grace_period(mut self, grace_period: Duration) -> Self {
         self.grace_period = grace_period;
         self

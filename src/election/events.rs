@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use super::leadership::LeadershipLost;
 use crate::{
-    emit::emit,
     lock::{FencingToken, LockError, Operation, StreamName},
+    support::log::emit,
 };
 
 /// An event of a stream in this process, for your metrics. Get them with [`LeaderElector::on_event`](super::LeaderElector::on_event).

@@ -7,7 +7,7 @@ use std::{collections::HashMap, sync::Mutex};
 
 use crate::{
     lock::{FencingToken, StreamName},
-    mutex::lock,
+    support::mutex::lock,
 };
 
 /// Remembers the highest fencing token of each stream and rejects lower ones. Use it in a store that keeps its data in the memory of one

@@ -17,16 +17,18 @@ use super::{
     schedule::{bounded, first_try, last_try, retry_after},
 };
 use crate::{
-    backoff::backoff,
-    emit::{emit, flush},
-    last_logged::{LOG_AGAIN, LastLogged},
     lock::{
         FencingToken, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, Moment, NotHeld, Operation,
         StreamName, Ttl,
     },
     placement::{Replica, Seat},
-    runtime::runtime,
-    telemetry::ELECTION,
+    support::{
+        backoff::backoff,
+        last_logged::{LOG_AGAIN, LastLogged},
+        log::{emit, flush},
+        runtime::runtime,
+        telemetry::ELECTION,
+    },
 };
 
 /// The answer to a call of `lead`: the [`Leadership`], or the error that ends the competition. The caller may drop the call while the

@@ -15,13 +15,10 @@ use tokio::{sync::watch, time::sleep};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
-    emit::emit,
     lock::{
         Clock, FencingToken, Grant, LockError, LockService, Moment, NoopLockService, NotHeld, StreamName,
     },
-    mutex::lock,
-    runtime::runtime,
-    telemetry::ELECTION,
+    support::{log::emit, mutex::lock, runtime::runtime, telemetry::ELECTION},
 };
 
 /// A release that waits longer than this for a clone logs a warning.
@@ -286,7 +283,6 @@ impl Leadership {
 
     /// Waits until a renewal has moved the end of this leadership, and returns the new end. `seen` is the end that the caller knows. If
     /// it is `None`, this returns at once. Cancellation safe.
-    #[cfg(feature = "cli")]
     pub(crate) async fn renewed(&self, seen: Option<Moment>) -> Moment {
         let mut state = self.0.state.clone();
         let renewed = state

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::{
     Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
     lock::{Clock, InMemoryLockService, Moment},
-    mutex::lock,
+    support::mutex::lock,
 };
 
 pub(crate) fn secs(seconds: f64) -> Duration {

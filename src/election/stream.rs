@@ -19,10 +19,8 @@ use super::{
     shutdown::Shutdown,
 };
 use crate::{
-    backoff::backoff,
-    emit::emit,
     lock::{FencingToken, LockError, StreamName},
-    telemetry::ELECTION,
+    support::{backoff::backoff, log::emit, telemetry::ELECTION},
 };
 
 /// Whether the work of a stream runs on one instance or on all.

@@ -30,9 +30,8 @@ use tokio::{
 
 use super::{window::return_after, wire::Lease};
 use crate::{
-    last_logged::LastLogged,
     lock::{LockError, chain},
-    retry_after::Pauses,
+    support::{last_logged::LastLogged, retry_after::Pauses},
 };
 
 /// The longest body that is read. etcd stores no object beyond 1.5 MiB, so a longer body does not come from an API server.

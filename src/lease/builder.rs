@@ -17,7 +17,7 @@ use super::{
 use crate::{
     cluster::{ClusterError, clients},
     lock::{Clock, SystemClock},
-    runtime::runtime,
+    support::runtime::runtime,
 };
 
 /// Why a [`LeaseLockService`] could not be set up. The text says what to do.

@@ -13,7 +13,8 @@ use super::{
     watch::{Update, watch},
 };
 use crate::{
-    emit::emit, last_logged::LastLogged, lock::Clock, mutex::lock, runtime::runtime, telemetry::LEASE,
+    lock::Clock,
+    support::{last_logged::LastLogged, log::emit, mutex::lock, runtime::runtime, telemetry::LEASE},
 };
 
 /// The watches share a connection, and an API server allows 100 requests on each.

@@ -301,7 +301,6 @@ impl Known {
     }
 
     /// The holder, and when this process first saw its last renewal.
-    #[cfg(feature = "cli")]
     pub(crate) fn held_since(&self) -> Option<(&str, Moment)> {
         Some((self.lease.as_ref()?.holder_who_may_act()?, self.since))
     }

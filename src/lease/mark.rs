@@ -15,7 +15,7 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
-use crate::{emit::emit, telemetry::LEASE};
+use crate::support::{log::emit, telemetry::LEASE};
 
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const PREFIX: &str = "leasewarden-ended:";

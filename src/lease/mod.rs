@@ -22,7 +22,6 @@
 // | `notes` | keeps the notes of replicas in Leases of their own |
 // | `mark` | marks the container, so that its Pod's status can prove a crash |
 
-#[cfg(feature = "cli")]
 mod abandoned;
 mod admission;
 mod api;
@@ -45,11 +44,8 @@ mod window;
 pub(crate) mod wire;
 mod write;
 
-#[cfg(feature = "cli")]
 pub(crate) use abandoned::{Abandoned, release_crashed};
-#[cfg(feature = "cli")]
 pub(crate) use api::{is_admission_error, is_terminating, server_time};
 pub use builder::{ConnectError, LeaseLockServiceBuilder};
-#[cfg(feature = "cli")]
 pub(crate) use name::{Prefix, is_namespace, lease_name, prefix_of, prefixed_lease_name};
 pub use service::LeaseLockService;

@@ -69,7 +69,6 @@ pub(super) fn note_slot(prefix: Option<&Prefix>, lease: &str) -> Option<u32> {
 }
 
 /// The name prefix of a note's Lease or of a lock's. Empty if it has none.
-#[cfg(feature = "cli")]
 pub(crate) fn prefix_of(lease: &str) -> &str {
     let start = lease.rsplit_once(NOTE).map_or(lease, |(start, _)| start);
     start.split_once('.').map_or("", |(prefix, _)| prefix)

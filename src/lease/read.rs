@@ -92,7 +92,6 @@ impl Lease {
     }
 
     /// The hash of the holder's [mark](super::mark), if it has asked for crash takeover.
-    #[cfg(any(test, feature = "cli"))]
     pub(crate) fn container(&self) -> Option<&str> {
         self.term().filter(|term| !term.released)?.container.as_deref()
     }

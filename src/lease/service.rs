@@ -39,8 +39,7 @@ use crate::{
         Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, Notes, Operation,
         StreamName, Ttl, random_below,
     },
-    mutex::lock,
-    runtime::runtime,
+    support::{mutex::lock, runtime::runtime},
 };
 
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.

@@ -9,7 +9,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{api::Api, window::Window};
-use crate::{emit::emit, mutex::lock, telemetry::LEASE};
+use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
 
 /// A write that takes longer than this is slow.
 const SLOW: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::known::{InstanceState, Known};
 use crate::{
     lock::{InstanceId, Moment},
-    mutex::lock,
+    support::mutex::lock,
 };
 
 /// The smallest and largest range of the random wait after a lost race, in microseconds.

@@ -18,12 +18,14 @@ use super::{
     wire::{LOCK_AND_NOTE_SELECTOR, Lease},
 };
 use crate::{
-    backoff::backoff,
-    emit::emit,
-    last_logged::{LOG_AGAIN, LastLogged},
     lock::chain,
-    retry_after::obeying_retry_after,
-    telemetry::LEASE,
+    support::{
+        backoff::backoff,
+        last_logged::{LOG_AGAIN, LastLogged},
+        log::emit,
+        retry_after::obeying_retry_after,
+        telemetry::LEASE,
+    },
 };
 
 pub(super) enum Update {

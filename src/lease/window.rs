@@ -20,7 +20,8 @@ use tokio::{
 };
 
 use crate::{
-    emit::emit, last_logged::LastLogged, lock::LockError, mutex::lock, runtime::runtime, telemetry::LEASE,
+    lock::LockError,
+    support::{last_logged::LastLogged, log::emit, mutex::lock, runtime::runtime, telemetry::LEASE},
 };
 
 const SLOTS_MIN: usize = 16;

@@ -18,12 +18,10 @@ pub(crate) const LABELS: [(&str, &str); 2] = [
 ];
 
 /// [`LABELS`] as a label selector.
-#[cfg(feature = "cli")]
 pub(crate) const LABEL_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=stream-lock";
 
 /// Selects the notes of replicas. Their component differs, so that older versions do not take them for locks.
-#[cfg(feature = "cli")]
 pub(crate) const NOTE_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=replica";
 
@@ -164,7 +162,6 @@ impl Lease {
     }
 
     /// The text of the note, if this is a note's Lease.
-    #[cfg(feature = "cli")]
     pub(crate) fn note(&self) -> Option<&str> {
         let text = self.metadata.annotations.others.get(NOTE).and_then(Value::as_str);
         (self.metadata.labels.component.as_deref() == Some(NOTE_COMPONENT)).then(|| text.unwrap_or_default())

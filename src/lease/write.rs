@@ -86,7 +86,6 @@ pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> W
 
 /// Frees the Lease as its holder would, if that ran in `container`, which has ended for `reason`. The holder's name proves nothing,
 /// because a restarted container may use it again.
-#[cfg(any(test, feature = "cli"))]
 pub(crate) fn release_after_crash(
     lease: &Lease,
     container: &str,

@@ -73,7 +73,7 @@ impl<S: LockService> Flamingock<S> {
     pub async fn release_lock(&self, key: &StreamName, owner: &InstanceId) {
         if let Err(error) = self.0.release(key, owner).await {
             tracing::warn!(
-                target: crate::telemetry::LOCK, stream = %key, instance = %owner, %error,
+                target: crate::support::telemetry::LOCK, stream = %key, instance = %owner, %error,
                 "could not release the lock; it will expire"
             );
         }

@@ -16,7 +16,7 @@ use super::{
     service::{Grant, LockService, LockState, NOTE_LIFE, NoteStore, Notes, StoredNote},
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
-use crate::mutex::lock;
+use crate::support::mutex::lock;
 
 /// Keeps locks in memory, so that you can test your service without a cluster. Clones and [`peer`](Self::peer)s share their
 /// locks.

@@ -6,9 +6,8 @@ use tokio::time::Instant;
 
 use super::note::Note;
 use crate::{
-    emit::emit,
     lock::{LockError, NOTE_LIFE, NOTE_MEMORY, Notes, StoredNote},
-    telemetry::ELECTION,
+    support::{log::emit, telemetry::ELECTION},
 };
 
 /// How often a note is written if it does not change.

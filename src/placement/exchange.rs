@@ -15,12 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{board::Board, note::STREAMS_MAX, state::State, view::View};
 use crate::{
-    backoff::backoff,
-    emit::emit,
-    last_logged::LastLogged,
     lock::{LockError, NOTE_LIFE, Notes},
-    mutex::lock,
-    telemetry::ELECTION,
+    support::{backoff::backoff, last_logged::LastLogged, log::emit, mutex::lock, telemetry::ELECTION},
 };
 
 /// How often the notes are read, and the most often that a replica writes its own.

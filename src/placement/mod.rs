@@ -27,6 +27,5 @@ mod state;
 mod tests;
 mod view;
 
-#[cfg(feature = "cli")]
 pub(crate) use self::{board::live_notes, note::Note, view::View};
 pub(crate) use replica::{Replica, Seat};

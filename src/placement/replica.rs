@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     lock::{FencingToken, InstanceId, Notes, StreamName, Ttl},
-    mutex::lock,
+    support::mutex::lock,
 };
 
 /// A new replica claims nothing for this long, or for two TTLs if that is shorter. In a rolling update, it gets its share anyway when an old
@@ -92,7 +92,6 @@ impl Replica {
     }
 
     /// The number of standbys of each stream that this replica leads, if it spreads.
-    #[cfg(feature = "cli")]
     pub(crate) fn standbys(&self) -> std::collections::BTreeMap<StreamName, usize> {
         let state = self.state();
         let led = state

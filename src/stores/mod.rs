@@ -12,21 +12,17 @@
 // All of them create fencing tokens by the same rule: a token is the time of the acquisition in milliseconds since 1970, or one more
 // than the last token if that is higher. So tokens rise even if somebody deletes the data.
 
-#[cfg(feature = "cli")]
-mod admin;
 #[cfg(feature = "mongodb")]
-mod mongodb;
+pub(crate) mod mongodb;
 #[cfg(feature = "redis")]
-mod redis;
+pub(crate) mod redis;
 #[cfg(feature = "sqlite")]
-mod sqlite;
+pub(crate) mod sqlite;
 
 use std::time::{Duration, SystemTime};
 
 use crate::lock::Moment;
 
-#[cfg(feature = "cli")]
-pub(crate) use self::admin::{Admin, Finding};
 #[cfg(feature = "mongodb")]
 pub use self::mongodb::MongoLockService;
 #[cfg(feature = "redis")]
@@ -35,7 +31,7 @@ pub use self::redis::RedisLockService;
 pub use self::sqlite::SqliteLockService;
 
 /// A time that a store keeps in milliseconds since 1970.
-fn time(millis: i64) -> Option<SystemTime> {
+pub(crate) fn time(millis: i64) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(u64::try_from(millis).ok()?))
 }
 

@@ -11,7 +11,7 @@ use crate::{
         DeploymentMode, LeaderElectionCoordinator, Role,
         simulation::{Outage, Store, secs},
     },
-    mutex::lock,
+    support::mutex::lock,
 };
 
 /// A coordinator, and when the work of each stream began and returned.

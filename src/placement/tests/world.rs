@@ -22,7 +22,7 @@ use crate::{
         simulation::{Store, elector_of, secs},
     },
     lock::{Clock, InMemoryLockService, NoteStore, Notes, StoredNote},
-    mutex::lock,
+    support::mutex::lock,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,7 @@ use super::{
     error::{DUPLICATE_KEY, code, explain, without_primary},
     record::{LOCKS, TOKENS},
 };
-use crate::{LockError, runtime::runtime};
+use crate::{LockError, support::runtime::runtime};
 
 /// How long a call may take.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -34,18 +34,18 @@ const WATCH_AGAIN: Duration = Duration::from_secs(30);
 /// How long the last token of a stream is kept. After that, the clock alone gives a higher one.
 const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
-pub(super) struct Connection {
-    pub(super) url: ConnectionString,
+pub(crate) struct Connection {
+    pub(crate) url: ConnectionString,
     /// The streams whose locks were released.
     pub(super) freed: broadcast::Sender<String>,
     /// The driver's view of the servers.
-    pub(super) topology: watch::Sender<Option<TopologyDescription>>,
+    pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
     store: OnceCell<Store>,
 }
 
-pub(super) struct Store {
-    pub(super) database: Database,
-    pub(super) locks: Collection<Document>,
+pub(crate) struct Store {
+    pub(crate) database: Database,
+    pub(crate) locks: Collection<Document>,
     token_index: Once,
     _watch: AbortOnDropHandle<()>,
 }
@@ -61,7 +61,7 @@ impl Connection {
     }
 
     /// Sends some requests, with one time limit for all of them.
-    pub(super) async fn call<'a, T, F>(
+    pub(crate) async fn call<'a, T, F>(
         &'a self,
         requests: impl FnOnce(&'a Store) -> F,
     ) -> Result<T, LockError>

@@ -84,7 +84,7 @@ pub(super) fn without_primary(topology: &TopologyDescription) -> Option<LockErro
 }
 
 /// The address and the state of a server.
-pub(super) fn describe(server: &ServerInfo<'_>) -> String {
+pub(crate) fn describe(server: &ServerInfo<'_>) -> String {
     let address = server.address();
     match (server.error(), server.server_type()) {
         (Some(error), _) => format!("{address}: {}", error.kind),

@@ -4,12 +4,10 @@
 //! `leasewarden`, which FlowWarden ignores. A release deletes the record, so we keep the last fencing token of each stream in a collection
 //! of our own, too.
 
-#[cfg(feature = "cli")]
-mod admin;
 mod connection;
-mod error;
+pub(crate) mod error;
 mod notes;
-mod record;
+pub(crate) mod record;
 mod service;
 mod url;
 

@@ -7,11 +7,11 @@ use crate::{
     stores::{micros, millis, time},
 };
 
-pub(super) const LOCKS: &str = "_fw_locks";
-pub(super) const TOKENS: &str = "_leasewarden_tokens";
+pub(crate) const LOCKS: &str = "_fw_locks";
+pub(crate) const TOKENS: &str = "_leasewarden_tokens";
 
 /// The actions that locks need on each collection.
-pub(super) const RIGHTS: [(&str, &[&str]); 2] = [
+pub(crate) const RIGHTS: [(&str, &[&str]); 2] = [
     (LOCKS, &["find", "insert", "update", "remove"]),
     (TOKENS, &["find", "insert", "update"]),
 ];
@@ -102,11 +102,11 @@ fn is_over() -> Document {
 }
 
 /// The stage of a pipeline that prepares a record for [`state`].
-pub(super) fn mark_expired() -> Document {
+pub(crate) fn mark_expired() -> Document {
     doc! { "$set": { "isOver": is_over() } }
 }
 
-pub(super) fn state(lock: &Document) -> LockState {
+pub(crate) fn state(lock: &Document) -> LockState {
     LockState {
         holder: holder(lock),
         acquired_at: date(lock, "acquiredAt"),
@@ -127,7 +127,7 @@ pub(super) fn holder(lock: &Document) -> String {
     lock.get_str("instanceId").unwrap_or_default().to_owned()
 }
 
-pub(super) fn date(lock: &Document, field: &str) -> Option<std::time::SystemTime> {
+pub(crate) fn date(lock: &Document, field: &str) -> Option<std::time::SystemTime> {
     time(
         lock.get_datetime(field)
             .ok()

@@ -20,9 +20,8 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, NotHeld, Notes,
         StreamName, SystemClock, Ttl,
     },
-    runtime::runtime,
     stores::micros,
-    telemetry::LOCK,
+    support::{runtime::runtime, telemetry::LOCK},
 };
 
 /// How long a standby waits for a notification before it asks again.
@@ -41,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// ```
 #[derive(Clone)]
 pub struct MongoLockService {
-    pub(super) connection: Arc<Connection>,
+    pub(crate) connection: Arc<Connection>,
     /// A random id of this process. It tells two processes apart if they use the same instance id.
     process: String,
     /// The acquisitions that are under way, even if their callers have given up.
@@ -76,7 +75,6 @@ impl MongoLockService {
     }
 
     /// The database that the URL names.
-    #[cfg(feature = "cli")]
     pub(crate) fn database(&self) -> Option<&str> {
         self.connection.url.default_database.as_deref()
     }

@@ -7,7 +7,10 @@ use futures_util::{
     future::{BoxFuture, Shared},
 };
 
-use crate::{LockError, mutex::lock, runtime::runtime};
+use crate::{
+    LockError,
+    support::{mutex::lock, runtime::runtime},
+};
 
 type Attempt<T> = Shared<BoxFuture<'static, Result<T, LockError>>>;
 

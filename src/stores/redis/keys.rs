@@ -3,7 +3,7 @@
 pub(super) const SLOTS: u16 = 16384;
 
 /// The key of the hash that only we use. In a cluster, both keys must be on the same server.
-pub(super) fn own_key(key: &str) -> String {
+pub(crate) fn own_key(key: &str) -> String {
     match hash_tag(key) {
         Some(_) => format!("token:{key}"),
         None => format!("{{{key}}}:token"),
@@ -11,14 +11,13 @@ pub(super) fn own_key(key: &str) -> String {
 }
 
 /// The reverse of [`own_key`].
-#[cfg(feature = "cli")]
-pub(super) fn lock_key(own: &str) -> Option<&str> {
+pub(crate) fn lock_key(own: &str) -> Option<&str> {
     let untagged = || own.strip_prefix('{')?.strip_suffix("}:token");
     own.strip_prefix("token:").or_else(untagged)
 }
 
 /// A pattern for all keys with this prefix, and perhaps others.
-pub(super) fn pattern(prefix: &str) -> String {
+pub(crate) fn pattern(prefix: &str) -> String {
     prefix.replace(['*', '?', '[', ']', '\\'], "?") + "*"
 }
 

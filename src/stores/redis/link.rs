@@ -20,7 +20,7 @@ use super::{
     topology::{Topology, announced_by},
     url::{Address, Kind, Url},
 };
-use crate::{LockError, runtime::runtime};
+use crate::{LockError, support::runtime::runtime};
 
 /// The limit of a whole call: finding the master, connecting, redirections and the reply.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,13 +34,13 @@ const EPOCH_MEMORY: Duration = Duration::from_secs(30);
 /// The pause after a redirection, from the second one on. Nodes that disagree send a command back and forth.
 const REDIRECT_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) struct Link {
-    pub(super) url: Url,
+pub(crate) struct Link {
+    pub(crate) url: Url,
     /// The connections for locks.
-    pub(super) masters: Pool,
+    pub(crate) masters: Pool,
     /// The connections for discovery. One discovery runs at a time, so that an older result never replaces a newer one.
     peers: Mutex<Peers>,
-    pub(super) topology: watch::Sender<Topology>,
+    pub(crate) topology: watch::Sender<Topology>,
     /// Whether `topology` was discovered after the last error.
     discovered: Cached<()>,
     /// The keys of locks that may be free now.
@@ -103,7 +103,7 @@ impl Link {
     }
 
     /// Sends a command to the master of `key`. It may arrive twice.
-    pub(super) async fn query<T: FromRedisValue>(
+    pub(crate) async fn query<T: FromRedisValue>(
         self: &Arc<Self>,
         key: &str,
         command: &Cmd,
@@ -123,7 +123,7 @@ impl Link {
     }
 
     /// Runs `request` when the topology is known. After an error, the next call discovers it again.
-    pub(super) async fn call<T>(
+    pub(crate) async fn call<T>(
         self: &Arc<Self>,
         request: impl Future<Output = Result<T, LockError>>,
     ) -> Result<T, LockError> {

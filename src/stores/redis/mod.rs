@@ -3,16 +3,14 @@
 //! Each lock has two hashes. The first one has FlowWarden's format, so that its instances and ours see each other's locks. The second one
 //! has our own fields, such as the fencing token. One script (`lock.lua`) reads and changes both.
 
-#[cfg(feature = "cli")]
-mod admin;
 mod cached;
 mod error;
-mod keys;
+pub(crate) mod keys;
 mod link;
 mod notes;
 mod pool;
 mod service;
 mod topology;
-mod url;
+pub(crate) mod url;
 
 pub use self::service::RedisLockService;

@@ -17,7 +17,7 @@ use super::{
     error::{explain, explain_handshake},
     url::{Address, TlsFiles},
 };
-use crate::{LockError, mutex::lock};
+use crate::{LockError, support::mutex::lock};
 
 /// How long to wait for a connection, and for a reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ pub(super) struct Settings {
     pub(super) on_message: Arc<dyn Fn(Msg) + Send + Sync>,
 }
 
-pub(super) struct Pool {
+pub(crate) struct Pool {
     settings: Settings,
     connections: Mutex<BTreeMap<Address, Cached<Arc<MultiplexedConnection>>>>,
 }
@@ -48,7 +48,7 @@ impl Pool {
         }
     }
 
-    pub(super) async fn query<T: FromRedisValue>(
+    pub(crate) async fn query<T: FromRedisValue>(
         &self,
         address: &Address,
         command: &Cmd,

@@ -1,7 +1,5 @@
 //! The lock service: each call is one run of `lock.lua`.
 
-#[cfg(feature = "cli")]
-use std::{collections::BTreeSet, sync::Mutex};
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
@@ -20,7 +18,7 @@ use crate::{
         StreamName, SystemClock, Ttl,
     },
     stores::{micros, time},
-    telemetry::LOCK,
+    support::telemetry::LOCK,
 };
 
 /// How long a standby waits for a notification before it asks again.
@@ -48,13 +46,10 @@ const SCRIPT: &str = include_str!("lock.lua");
 /// ```
 #[derive(Clone)]
 pub struct RedisLockService {
-    pub(super) link: Arc<Link>,
-    pub(super) prefix: String,
+    pub(crate) link: Arc<Link>,
+    pub(crate) prefix: String,
     /// A random id of this process. It tells two processes apart if they use the same instance id.
     process: String,
-    /// The streams that the last listing found free, and that still have a key.
-    #[cfg(feature = "cli")]
-    pub(super) listed_as_free: Arc<Mutex<BTreeSet<StreamName>>>,
 }
 
 impl RedisLockService {
@@ -105,17 +100,15 @@ impl RedisLockService {
             link: Link::new(url, &prefix),
             prefix,
             process: uuid::Uuid::new_v4().simple().to_string(),
-            #[cfg(feature = "cli")]
-            listed_as_free: Arc::default(),
         })
     }
 
-    pub(super) fn key(&self, stream: &StreamName) -> String {
+    pub(crate) fn key(&self, stream: &StreamName) -> String {
         format!("{}{stream}", self.prefix)
     }
 
     /// Runs `lock.lua`, which says what `more` is for each action.
-    pub(super) async fn run<T: FromRedisValue>(
+    pub(crate) async fn run<T: FromRedisValue>(
         &self,
         action: &str,
         stream: &StreamName,
@@ -133,7 +126,7 @@ impl RedisLockService {
     }
 
     /// Runs a script on both keys of a lock.
-    pub(super) async fn eval<T: FromRedisValue>(
+    pub(crate) async fn eval<T: FromRedisValue>(
         &self,
         script: &str,
         key: &str,

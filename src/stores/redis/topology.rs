@@ -24,7 +24,7 @@ use crate::LockError;
 const SECOND_OPINION: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Topology {
+pub(crate) struct Topology {
     shards: Vec<(RangeInclusive<u16>, Address)>,
     /// Sentinel raises it with each failover.
     pub(super) epoch: u64,
@@ -42,7 +42,7 @@ impl Topology {
             .find_map(|(slots, master)| slots.contains(&slot).then_some(master))
     }
 
-    pub(super) fn masters(&self) -> BTreeSet<Address> {
+    pub(crate) fn masters(&self) -> BTreeSet<Address> {
         self.shards.iter().map(|(_, master)| master.clone()).collect()
     }
 

@@ -13,7 +13,7 @@ const FORMS: &str = "The URL must be like redis://HOST:PORT/DATABASE, redis+sent
                      redis+cluster://HOST:PORT or redis+unix:///PATH";
 const ESCAPES: &str = "In a password, write @ / ? # & as %40 %2F %3F %23 %26";
 
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Single,
     /// With the name of the master.
     Sentinel(String),
@@ -21,14 +21,14 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Address {
+pub(crate) enum Address {
     Tcp(String, u16),
     Unix(std::path::PathBuf),
 }
 
-pub(super) struct Url {
-    pub(super) kind: Kind,
-    pub(super) addresses: Vec<Address>,
+pub(crate) struct Url {
+    pub(crate) kind: Kind,
+    pub(crate) addresses: Vec<Address>,
     /// The user, the password and the database.
     pub(super) login: RedisConnectionInfo,
     pub(super) sentinel_login: RedisConnectionInfo,

@@ -8,9 +8,8 @@ use super::{
     table::{Record, Request, Table},
 };
 use crate::{
-    emit::emit,
     lock::{Grant, LockError, NotHeld},
-    telemetry::LOCK,
+    support::{log::emit, telemetry::LOCK},
 };
 
 /// How often an acquisition also deletes old locks. That reads the whole table.
@@ -20,7 +19,7 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
 type Decision = rusqlite::Result<Result<Grant, LockError>>;
 
 /// All that a lock service keeps between transactions.
-pub(super) struct Contender {
+pub(crate) struct Contender {
     /// A random id of this process.
     id: String,
     /// Its id takes the place of ours in the locks that may be taken over after a crash.

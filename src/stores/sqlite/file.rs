@@ -9,7 +9,7 @@ use std::{
 
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
-use crate::{lock::LockError, mutex::lock};
+use crate::{lock::LockError, support::mutex::lock};
 
 /// Returns the absolute path, because the program may change to another folder later. Fails if other machines may share the file.
 pub(super) fn locate(given: &Path) -> Result<PathBuf, LockError> {
@@ -52,7 +52,7 @@ pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
 
 /// Whether this user may change the file, and create its journal.
 #[cfg(unix)]
-pub(super) fn is_writable(file: &Path) -> bool {
+pub(crate) fn is_writable(file: &Path) -> bool {
     let may_write = |path: &Path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
     // The journal is beside the target of a symbolic link.
     file.canonicalize()
@@ -60,7 +60,7 @@ pub(super) fn is_writable(file: &Path) -> bool {
 }
 
 #[cfg(not(unix))]
-pub(super) fn is_writable(_: &Path) -> bool {
+pub(crate) fn is_writable(_: &Path) -> bool {
     false
 }
 

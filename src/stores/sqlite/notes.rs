@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
-    runtime::runtime,
     stores::millis,
+    support::runtime::runtime,
 };
 
 /// `written` is in milliseconds since 1970, because the other clock starts again with the machine.

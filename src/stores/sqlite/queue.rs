@@ -40,7 +40,7 @@ enum Message {
 
 /// The thread ends when the last clone is dropped.
 #[derive(Debug, Clone)]
-pub(super) struct Queue(mpsc::Sender<Message>);
+pub(crate) struct Queue(mpsc::Sender<Message>);
 
 impl Queue {
     /// Fails if a person must solve a problem with the file.
@@ -67,7 +67,7 @@ impl Queue {
     }
 
     /// Runs `work` in a transaction, and returns its answer after the commit.
-    pub(super) async fn call<T: Send + 'static>(
+    pub(crate) async fn call<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Contender, &mut Table<'_>) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, LockError> {

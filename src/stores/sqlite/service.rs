@@ -26,7 +26,7 @@ use crate::lock::{Grant, InstanceId, LockError, LockService, LockState, Notes, S
 /// ```
 #[derive(Debug, Clone)]
 pub struct SqliteLockService {
-    pub(super) queue: Queue,
+    pub(crate) queue: Queue,
     pub(super) file: Arc<Path>,
 }
 

@@ -93,9 +93,9 @@ impl Request {
     }
 }
 
-pub(super) struct Table<'a> {
-    pub(super) file: &'a Path,
-    pub(super) connection: &'a Connection,
+pub(crate) struct Table<'a> {
+    pub(crate) file: &'a Path,
+    pub(crate) connection: &'a Connection,
     read: Statement<'a>,
     /// Whether a process has ended. One process may hold thousands of locks.
     ended: HashMap<String, bool>,
@@ -134,7 +134,7 @@ impl<'a> Table<'a> {
         self.read.query_row([stream.as_str()], read).optional()
     }
 
-    pub(super) fn state(&mut self, stream: &StreamName) -> Result<Option<LockState>> {
+    pub(crate) fn state(&mut self, stream: &StreamName) -> Result<Option<LockState>> {
         Ok(self.read(stream)?.map(|record| LockState {
             expired: !self.is_held(&record),
             acquired_at: time(record.acquired_at),
@@ -214,7 +214,7 @@ impl<'a> Table<'a> {
             .map(drop)
     }
 
-    pub(super) fn release(&self, stream: &StreamName, holder: &str) -> Result<()> {
+    pub(crate) fn release(&self, stream: &StreamName, holder: &str) -> Result<()> {
         let delete = "DELETE FROM locks WHERE stream = ?1 AND holder = ?2";
         self.connection
             .execute(delete, (stream.as_str(), holder))

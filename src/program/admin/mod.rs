@@ -1,0 +1,46 @@
+//! What the program needs of each store, beyond locking: lists, checks and repairs.
+
+mod hidden;
+mod mongodb;
+mod redis;
+mod sqlite;
+
+use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
+
+pub(crate) use self::{
+    hidden::{HIDDEN, create_hidden},
+    redis::RedisAdmin,
+};
+
+use crate::{LockError, LockService, LockState, StreamName};
+
+/// A store that people can inspect and repair.
+#[async_trait::async_trait]
+pub(crate) trait Admin: Send + Sync {
+    fn locks(&self) -> Arc<dyn LockService>;
+
+    /// The [record](LockService::record) of each lock that is held. Expired ones may be included.
+    ///
+    /// It reads them in pages, each with its own time limit, so that a long list does not delay renewals.
+    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError>;
+
+    /// The time on the clock that the records refer to.
+    async fn now(&self) -> Result<SystemTime, LockError>;
+
+    /// Releases the lock in one step, but only if its holder and its expiry are still those of `seen`. Returns whether it did.
+    async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError>;
+
+    /// Checks the settings and the rights that locks need in this store. It changes no lock.
+    async fn check(&self) -> Vec<Finding>;
+}
+
+/// The result of a check: a line in the report of `doctor`.
+#[derive(Debug)]
+pub(crate) enum Finding {
+    /// There is nothing to do.
+    Fine(String),
+    /// Locks work, but something could be better, or could not be checked.
+    Hint(String),
+    /// A problem, and how to solve it. It makes the command fail.
+    Fix(String),
+}

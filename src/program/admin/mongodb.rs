@@ -1,0 +1,182 @@
+//! Lists, frees and checks locks for the command line.
+
+use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt;
+use mongodb::bson::{Bson, DateTime, Document, doc};
+
+use super::{
+    Admin,
+    Finding::{self, Fine, Fix, Hint},
+};
+use crate::{
+    LockError, LockService, LockState, StreamName,
+    stores::{
+        MongoLockService,
+        mongodb::{
+            error::describe,
+            record::{LOCKS, RIGHTS, TOKENS, date, mark_expired, state},
+        },
+    },
+};
+
+const PAGE: u16 = 1000;
+
+/// Rights that locks can do without, and what happens then.
+const OPTIONAL_RIGHTS: [(&str, &str, &str); 2] = [
+    (
+        LOCKS,
+        "changeStream",
+        "a standby needs up to a second to notice a release",
+    ),
+    (
+        TOKENS,
+        "createIndex",
+        "the tokens of unused streams may never expire",
+    ),
+];
+
+#[async_trait]
+impl Admin for MongoLockService {
+    fn locks(&self) -> Arc<dyn LockService> {
+        Arc::new(self.clone())
+    }
+
+    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError> {
+        let (mut records, mut last) = (BTreeMap::new(), String::new());
+        loop {
+            let read = [
+                doc! { "$match": { "_id": { "$gt": &last } } },
+                doc! { "$sort": { "_id": 1 } },
+                doc! { "$limit": i32::from(PAGE) },
+                mark_expired(),
+            ];
+            let page = self
+                .connection
+                .call(|store| async { store.locks.aggregate(read).await?.try_collect().await });
+            let page: Vec<Document> = page.await?;
+            for lock in &page {
+                let Ok(name) = lock.get_str("_id") else { continue };
+                name.clone_into(&mut last);
+                records.extend(StreamName::new(name).map(|stream| (stream, state(lock))));
+            }
+            if page.len() < PAGE.into() {
+                return Ok(records);
+            }
+        }
+    }
+
+    async fn now(&self) -> Result<SystemTime, LockError> {
+        let hello = self.run_command(doc! { "isMaster": 1 }).await?;
+        date(&hello, "localTime")
+            .ok_or_else(|| LockError::Unknown("MongoDB does not tell its time".to_owned()))
+    }
+
+    async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError> {
+        let expires_at = seen.expires_at.map(DateTime::from_system_time);
+        let lock = doc! { "_id": stream.as_str(), "instanceId": &seen.holder, "expiresAt": expires_at };
+        let deleted = self.connection.call(|store| store.locks.delete_one(lock)).await?;
+        Ok(deleted.deleted_count == 1)
+    }
+
+    async fn check(&self) -> Vec<Finding> {
+        let rights = self.check_rights().await;
+        let mut findings =
+            rights.unwrap_or_else(|error| vec![Hint(format!("cannot check the rights: {error}"))]);
+        findings.push(
+            self.check_replication()
+                .await
+                .unwrap_or_else(|error| Fix(error.to_string())),
+        );
+        findings
+    }
+}
+
+impl MongoLockService {
+    async fn run_command(&self, command: Document) -> Result<Document, LockError> {
+        self.connection
+            .call(|store| store.database.run_command(command))
+            .await
+    }
+
+    async fn check_rights(&self) -> Result<Vec<Finding>, LockError> {
+        if self.connection.url.credential.is_none() {
+            let read = self.connection.call(|store| store.locks.find_one(doc! {})).await;
+            return Ok(Vec::from_iter(read.err().map(|error| Fix(error.to_string()))));
+        }
+        let status = self
+            .run_command(doc! { "connectionStatus": 1, "showPrivileges": true })
+            .await?;
+        let privileges = status
+            .get_document("authInfo")
+            .and_then(|user| user.get_array("authenticatedUserPrivileges"))
+            .map_err(|_| LockError::Unknown("MongoDB does not list them".to_owned()))?;
+        let database = self.database().unwrap_or("test");
+        let missing = |collection: &str, action: &str| {
+            let is_allowed = privileges
+                .iter()
+                .any(|privilege| allows(privilege, database, collection, action) == Some(true));
+            (!is_allowed).then(|| format!("the user lacks the right {action} on {database}.{collection}"))
+        };
+        let mut findings = Vec::new();
+        for (collection, actions) in RIGHTS {
+            let missing = actions.iter().filter_map(|action| missing(collection, action));
+            findings.extend(missing.map(|problem| Fix(format!("{problem}. Add it to the user's role"))));
+        }
+        if findings.is_empty() {
+            findings.push(Fine("the user has the rights that locks need".to_owned()));
+        }
+        for (collection, action, effect) in OPTIONAL_RIGHTS {
+            findings
+                .extend(missing(collection, action).map(|problem| Hint(format!("{problem}, so {effect}"))));
+        }
+        Ok(findings)
+    }
+
+    async fn check_replication(&self) -> Result<Finding, LockError> {
+        // Unlike `replSetGetStatus`, this needs no right.
+        let hello = self.run_command(doc! { "isMaster": 1 }).await?;
+        let count = |role| hello.get_array(role).map_or(0, Vec::len);
+        let with_data = count("hosts") + count("passives");
+        let topology = self.connection.topology.borrow();
+        let mut servers = topology
+            .iter()
+            .flat_map(|topology| topology.servers().into_values());
+        Ok(
+            if let Some(down) = servers.find(|server| server.error().is_some()) {
+                Hint(format!(
+                    "cannot reach {}. Locks need a majority of the members",
+                    describe(&down)
+                ))
+            } else if hello.get_str("msg").ok() == Some("isdbgrid") {
+                Hint("this is a sharded cluster. Keep the clocks of all mongos in sync, because each uses its own for locks".to_owned())
+            } else if with_data < 3 {
+                Hint("fewer than three servers have the data, so nobody leads while one is down. Use a replica set of three".to_owned())
+            } else if self.connection.url.direct_connection == Some(true) {
+                Fix("with directConnection=true, locks work only while this member is the primary. Name all members instead".to_owned())
+            } else {
+                Fine(format!("the replica set has {with_data} members with data"))
+            },
+        )
+    }
+}
+
+fn allows(privilege: &Bson, database: &str, collection: &str, action: &str) -> Option<bool> {
+    let privilege = privilege.as_document()?;
+    let resource = privilege.get_document("resource").ok()?;
+    // An empty name stands for all.
+    let covers = |field, name| {
+        resource
+            .get_str(field)
+            .is_ok_and(|found| found.is_empty() || found == name)
+    };
+    let is_covered =
+        resource.contains_key("anyResource") || (covers("db", database) && covers("collection", collection));
+    let mut actions = privilege
+        .get_array("actions")
+        .ok()?
+        .iter()
+        .filter_map(Bson::as_str);
+    Some(is_covered && actions.any(|found| found == action || found == "anyAction"))
+}

@@ -1,0 +1,262 @@
+//! Lists, frees and checks the locks in Redis, for the command line.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+use redis::{Cmd, FromRedisValue, InfoDict};
+
+use super::{Admin, Finding};
+use crate::{
+    lock::{Clock, LockError, LockService, LockState, StreamName, SystemClock},
+    stores::{
+        RedisLockService,
+        redis::{
+            keys::{lock_key, own_key, pattern},
+            url::{Address, Kind},
+        },
+        time,
+    },
+    support::mutex::lock,
+};
+
+/// How many locks are read at once.
+const PAGE: usize = 100;
+
+pub(crate) struct RedisAdmin {
+    locks: RedisLockService,
+    /// The streams that the last listing found free, and that still have a key.
+    listed_as_free: Mutex<BTreeSet<StreamName>>,
+}
+
+#[async_trait]
+impl Admin for RedisAdmin {
+    fn locks(&self) -> Arc<dyn LockService> {
+        Arc::new(self.locks.clone())
+    }
+
+    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError> {
+        let (found, now) = (self.scan().await?, self.now().await?);
+        // An acquisition or a renewal writes the first key. Until that is back, a lock that was free is not read again.
+        let mut free = std::mem::take(&mut *lock(&self.listed_as_free));
+        free.retain(|stream| found.get(stream) == Some(&false));
+        let unread: Vec<_> = found
+            .into_iter()
+            .filter(|(stream, _)| !free.contains(stream))
+            .collect();
+        let mut records = BTreeMap::new();
+        for page in unread.chunks(PAGE) {
+            let reads = page
+                .iter()
+                .map(|(stream, has_first_key)| self.held(stream, *has_first_key, now));
+            for ((stream, _), state) in page.iter().zip(try_join_all(reads).await?) {
+                if let Some(state) = state {
+                    records.insert(stream.clone(), state);
+                } else {
+                    free.insert(stream.clone());
+                }
+            }
+        }
+        *lock(&self.listed_as_free) = free;
+        Ok(records)
+    }
+
+    async fn now(&self) -> Result<SystemTime, LockError> {
+        let (seconds, micros): (u32, u32) = self
+            .locks
+            .link
+            .query(&self.locks.prefix, &redis::cmd("TIME"))
+            .await?;
+        Ok(SystemTime::UNIX_EPOCH
+            + Duration::from_secs(seconds.into())
+            + Duration::from_micros(micros.into()))
+    }
+
+    async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError> {
+        let expiry = seen
+            .expires_at
+            .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let expiry = expiry.unwrap_or_default().as_millis().to_string();
+        self.locks
+            .run("release", stream, &seen.holder, SystemClock.now(), expiry)
+            .await
+    }
+
+    async fn check(&self) -> Vec<Finding> {
+        let masters = match self.masters().await {
+            Ok(masters) => masters,
+            Err(error) => return vec![Finding::Fix(error.to_string())],
+        };
+        let mut findings = self.check_rights().await;
+        for master in masters {
+            match self.query_at(&master, &redis::cmd("INFO")).await {
+                Ok(info) => findings.extend(check_settings(&master, &info)),
+                Err(error) => findings.push(Finding::Hint(format!(
+                    "cannot check eviction and persistence: {error}"
+                ))),
+            }
+        }
+        if !matches!(self.locks.link.url.kind, Kind::Single) && self.locks.link.url.addresses.len() == 1 {
+            findings.push(Finding::Hint(
+                "the URL has one address, so a replica that starts while it is down must wait. List several, with commas".to_owned(),
+            ));
+        }
+        findings
+    }
+}
+
+impl RedisAdmin {
+    pub(crate) fn new(locks: RedisLockService) -> Self {
+        let listed_as_free = Mutex::default();
+        Self {
+            locks,
+            listed_as_free,
+        }
+    }
+
+    async fn masters(&self) -> Result<BTreeSet<Address>, LockError> {
+        self.locks
+            .link
+            .call(async { Ok(self.locks.link.topology.borrow().masters()) })
+            .await
+    }
+
+    async fn query_at<T: FromRedisValue>(&self, master: &Address, command: &Cmd) -> Result<T, LockError> {
+        self.locks
+            .link
+            .call(self.locks.link.masters.query(master, command))
+            .await
+    }
+
+    /// The streams that have a key, and whether they have the first one. A lock stays held if that is deleted.
+    async fn scan(&self) -> Result<BTreeMap<StreamName, bool>, LockError> {
+        let stream = |key: &str| StreamName::new(key.strip_prefix(&self.locks.prefix)?).ok();
+        let mut found = BTreeMap::new();
+        for master in self.masters().await? {
+            let mut cursor = 0_u64;
+            loop {
+                let mut scan = redis::cmd("SCAN");
+                scan.arg(cursor)
+                    .arg("MATCH")
+                    .arg(format!("*{}", pattern(&self.locks.prefix)));
+                scan.arg(&["COUNT", "1000", "TYPE", "hash"]);
+                let keys: Vec<Vec<u8>>;
+                (cursor, keys) = self.query_at(&master, &scan).await?;
+                for key in keys.iter().filter_map(|key| str::from_utf8(key).ok()) {
+                    if let Some(stream) = stream(key) {
+                        found.insert(stream, true);
+                    } else if let Some(stream) = lock_key(key).and_then(stream) {
+                        found.entry(stream).or_insert(false);
+                    }
+                }
+                if cursor == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    async fn held(
+        &self,
+        stream: &StreamName,
+        has_first_key: bool,
+        now: SystemTime,
+    ) -> Result<Option<LockState>, LockError> {
+        if !has_first_key {
+            // Nearly all of these are free, which a plain read shows at less cost than the script.
+            let key = own_key(&self.locks.key(stream));
+            let fields: HashMap<String, String> = self
+                .locks
+                .link
+                .query(&key, redis::cmd("HGETALL").arg(&key))
+                .await?;
+            let expiry = fields
+                .get("expiresAt")
+                .and_then(|millis| time(millis.parse().ok()?));
+            if expiry.is_none_or(|expiry| expiry <= now) {
+                return Ok(None);
+            }
+        }
+        self.locks.lock_state(stream).await
+    }
+
+    async fn check_rights(&self) -> Vec<Finding> {
+        let (key, channels) = (
+            format!("{}doctor", self.locks.prefix),
+            pattern(&self.locks.prefix),
+        );
+        let lacks = |command: String| {
+            let lacks = format!("the user lacks the right +{command}");
+            match &*command {
+                "publish" | "psubscribe" => Finding::Hint(format!(
+                    "{lacks} or &{channels}, so standbys notice a release up to a second later"
+                )),
+                "hpexpireat" => Finding::Hint(format!("{lacks}, so a key stays for each stream")),
+                "scan" => Finding::Hint(format!("{lacks}, so it cannot list the streams")),
+                _ => Finding::Fix(format!("{lacks}. Grant it with ACL SETUSER")),
+            }
+        };
+        match self
+            .locks
+            .eval::<Option<Vec<String>>>(include_str!("rights.lua"), &key, &channels)
+            .await
+        {
+            Ok(Some(missing)) if missing.is_empty() => vec![Finding::Fine(
+                "the user has the rights that locks need".to_owned(),
+            )],
+            Ok(Some(missing)) => missing.into_iter().map(lacks).collect(),
+            Ok(None) => vec![Finding::Hint(
+                "cannot check the rights to commands before Redis 7".to_owned(),
+            )],
+            Err(error) => vec![Finding::Fix(error.to_string())],
+        }
+    }
+}
+
+fn check_settings(master: &Address, info: &InfoDict) -> Vec<Finding> {
+    let field = |name: &str| info.get::<String>(name).unwrap_or_default();
+    let version = match info.get::<String>("valkey_version") {
+        Some(version) => format!("Valkey {version}"),
+        None => format!("Redis {}", field("redis_version")),
+    };
+    let role = match &*field("role") {
+        "slave" => Finding::Fix(format!(
+            "{master} is a replica, so it grants no lock. Connect to its master"
+        )),
+        _ => Finding::Fine(format!("{master} is a master, and runs {version}")),
+    };
+    let eviction = match &*field("maxmemory_policy") {
+        "noeviction" => Finding::Fine(format!("{master} evicts no lock: maxmemory-policy is noeviction")),
+        policy => Finding::Hint(format!(
+            "{master} may evict the locks of FlowWarden: maxmemory-policy is {policy:?}. If you use it, set noeviction"
+        )),
+    };
+    let persistence = match &*field("aof_enabled") {
+        "1" => Finding::Fine(format!("{master} keeps locks across a restart: appendonly is on")),
+        _ => Finding::Hint(format!(
+            "{master} forgets locks when it crashes, so there can be two leaders. Set appendonly yes and appendfsync always"
+        )),
+    };
+    let mut findings = vec![role, eviction, persistence];
+    let number = |name| info.get::<u64>(name).unwrap_or(0);
+    if (1..number("used_memory")).contains(&number("maxmemory")) && field("maxmemory_policy") == "noeviction"
+    {
+        findings.push(Finding::Fix(format!(
+            "{master} is full, so it grants no lock. Raise maxmemory"
+        )));
+    }
+    if number("connected_slaves") > 0
+        && field("cluster_enabled") != "1"
+        && field("min_slaves_good_slaves").is_empty()
+    {
+        findings.push(Finding::Hint(format!(
+            "{master} still grants locks if it is cut off from its replicas. With two replicas or more, set min-replicas-to-write 1"
+        )));
+    }
+    findings
+}

@@ -1,0 +1,105 @@
+//! Options that several subcommands have, and how their values are read.
+
+use std::{error::Error, path::PathBuf, time::Duration};
+
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use jiff::{Span, SpanRelativeTo};
+
+use super::print::without_secrets;
+use crate::{
+    LeaseLockService, Ttl,
+    cluster::{ClusterError, find},
+    program::targets,
+};
+
+/// The options of every subcommand that talks to a cluster.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Cluster {
+    /// The kubeconfig to use. Default: $KUBECONFIG, then ~/.kube/config, then the Pod's service account.
+    #[arg(long, value_name = "FILE", value_parser = OsStringValueParser::new().map(PathBuf::from))]
+    pub(crate) kubeconfig: Option<PathBuf>,
+
+    /// The kubeconfig context to use. Default: the current context.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+}
+
+impl Cluster {
+    /// Uses the given file and context, or else the environment.
+    pub(crate) async fn config(self) -> Result<kube::Config, ClusterError> {
+        // Scripts pass `--context "$CONTEXT"`. If that is empty, kubectl uses the default.
+        let file = self.kubeconfig.filter(|file| !file.as_os_str().is_empty());
+        find(file, self.context.filter(|name| !name.is_empty())).await
+    }
+}
+
+/// The options of every subcommand that works with locks.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Locks {
+    /// The namespace of the Leases. Default: the namespace of the kubeconfig or the service account.
+    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME")]
+    pub(crate) namespace: Option<String>,
+
+    /// The prefix of the Leases' names, if your programs set one. With different prefixes, several applications in a namespace can use
+    /// the same stream names. In Redis, it is the start of the keys, such as fw:.
+    #[arg(long, env = "LEASEWARDEN_NAME_PREFIX", value_name = "PREFIX")]
+    pub(crate) name_prefix: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) cluster: Cluster,
+}
+
+impl Locks {
+    pub(crate) fn has_namespace(&self) -> bool {
+        self.namespace.as_ref().is_some_and(|name| !name.is_empty())
+    }
+
+    pub(crate) fn name_prefix(&self) -> Option<&str> {
+        self.name_prefix.as_deref().filter(|prefix| !prefix.is_empty())
+    }
+
+    /// The cluster, with the chosen namespace as its default, and the name prefix.
+    pub(crate) async fn config(self) -> Result<(kube::Config, Option<String>), ClusterError> {
+        // A variable may be set but empty.
+        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let mut config = self.cluster.config().await?;
+        if let Some(namespace) = given(self.namespace) {
+            config.default_namespace = namespace;
+        }
+        Ok((config, given(self.name_prefix)))
+    }
+
+    /// Sets up the lock service. This sends no request to the API server yet.
+    pub(crate) async fn connect(self) -> Result<LeaseLockService, Box<dyn Error>> {
+        let (config, prefix) = self.config().await?;
+        tracing::info!(
+            target: targets::CLI_CONFIG, store = without_secrets(&config.cluster_url.to_string()),
+            namespace = config.default_namespace,
+            name_prefix = prefix,
+            "the locks are in Kubernetes"
+        );
+        let mut builder = LeaseLockService::builder(config);
+        if let Some(prefix) = prefix {
+            builder = builder.name_prefix(prefix);
+        }
+        Ok(builder.build()?)
+    }
+}
+
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    // Zero needs no unit, as in kubectl.
+    let text = if text.trim() == "0" { "0s" } else { text.trim() };
+    let with_days = |_| {
+        text.parse::<Span>()?
+            .to_duration(SpanRelativeTo::days_are_24_hours())
+    };
+    let duration = text
+        .parse()
+        .or_else(with_days)
+        .map_err(|_| "write a duration with its unit, such as 15s, 1m30s or 1d".to_owned())?;
+    Duration::try_from(duration).map_err(|_| "it must not be negative".to_owned())
+}
+
+pub(crate) fn ttl(text: &str) -> Result<Ttl, String> {
+    Ttl::new(duration(text)?).map_err(|e| e.to_string())
+}

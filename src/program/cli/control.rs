@@ -1,0 +1,168 @@
+//! `leasewarden transfer`, `pause` and `resume`.
+
+use std::{
+    error::Error,
+    io::{self, Write},
+    time::Duration,
+};
+
+use tokio::{select, time::sleep};
+
+use super::{config::duration, print::short, store::Store};
+use crate::{
+    InstanceId, StreamName, Ttl,
+    placement::commands::Command,
+    program::{process::stop_signal, text::printable},
+};
+
+/// Move a stream to another replica.
+///
+///   leasewarden transfer orders
+///   leasewarden transfer orders --to orders-6c9f-b7wnq
+///
+/// The leader finishes its work, and releases the lock. This command waits, and
+/// prints the new leader. If there is no standby, the same replica leads again. But
+/// `leasewarden run` without --restart exits, and then nobody leads.
+///
+/// The stream is not pinned there. If the replicas spread their streams, another
+/// one may move back.
+///
+/// On Kubernetes, you need the permissions get, create, update, list and watch on
+/// Leases.
+///
+/// Exit codes: 0 if the stream has a new leader, 1 if not, 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Transfer {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    /// The standby that should lead, as `leasewarden status -o wide` names it. It must run with --spread. Default: the next in line.
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+
+    /// How long to wait for the new leader.
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
+    timeout: Duration,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+/// Keep all replicas from leading a stream.
+///
+///   leasewarden pause orders --reason "schema migration" --for 2h
+///
+/// The leader finishes its work. This command then takes the lock, so it succeeds
+/// only when nobody can lead. The pause lasts until `leasewarden resume`, or until
+/// the time of --for has passed. `leasewarden status` shows it with its reason.
+///
+/// To change the length of your pause, run this again with the same reason.
+///
+/// On Kubernetes, you need the permissions get, create, update, list and watch on
+/// Leases.
+///
+/// Exit codes: 0 if the stream is paused, 1 if not, 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Pause {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    /// Why you pause it, for others to read.
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+
+    /// End the pause after this time. Default: never.
+    #[arg(long = "for", value_name = "DURATION", value_parser = length)]
+    length: Option<Ttl>,
+
+    /// How long to wait for the leader to stop.
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
+    timeout: Duration,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+/// End the pause of a stream, so that a replica can lead it again.
+///
+///   leasewarden resume orders
+///
+/// This never takes the lock from a leader.
+///
+/// Exit codes: 0 if the stream is not paused any more, 1 for a failure, 2 for wrong
+/// usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Resume {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
+    let command = command(&args.store, args.stream).await?;
+    let leader = command
+        .transfer(args.to.as_deref(), give_up(args.timeout)?)
+        .await?;
+    say(&leader.holder)
+}
+
+pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
+    let command = command(&args.store, args.stream.clone()).await?;
+    let length = args.length.unwrap_or(Ttl::MAX);
+    command
+        .pause(&args.reason, length, give_up(args.timeout)?)
+        .await?;
+    let end = args.length.map_or("until you resume it".to_owned(), |length| {
+        format!("for {}", short(length.as_duration()))
+    });
+    say(&format!("{} is paused {end}", args.stream))
+}
+
+pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
+    let was_paused = command(&args.store, args.stream.clone()).await?.resume().await?;
+    let result = if was_paused {
+        "is resumed"
+    } else {
+        "was not paused"
+    };
+    say(&format!("{} {result}", args.stream))
+}
+
+fn length(text: &str) -> Result<Ttl, String> {
+    let length = Ttl::new(duration(text)?)
+        .ok()
+        .filter(|length| length.as_millis() >= 1000);
+    length.ok_or_else(|| "a pause must last from 1s to 68 years".to_owned())
+}
+
+async fn command(store: &Store, stream: StreamName) -> Result<Command, Box<dyn Error>> {
+    let names = ["USER", "LOGNAME", "POD_NAME"]
+        .into_iter()
+        .flat_map(std::env::var);
+    let mut names = names.filter(|name| InstanceId::unique(name).is_ok());
+    let user = names.next().unwrap_or_else(|| "unknown user".to_owned());
+    Ok(Command::new(store.connect().await?, stream, &user).await?)
+}
+
+/// After Ctrl-C too, the command must withdraw its request.
+fn give_up(timeout: Duration) -> io::Result<impl Future<Output = ()>> {
+    let signal = stop_signal()?;
+    Ok(async move {
+        select! {
+            () = signal => {}
+            () = sleep(timeout) => {}
+        }
+    })
+}
+
+fn say(text: &str) -> Result<(), Box<dyn Error>> {
+    Ok(writeln!(io::stdout(), "{}", printable(text))?)
+}

@@ -1,0 +1,36 @@
+//! The arguments of `leasewarden dashboard`.
+
+use super::store::Store;
+use crate::program::http::Address;
+
+/// Show who leads each stream, on a live page in your browser.
+///
+///   leasewarden dashboard                the streams of the namespace
+///   leasewarden dashboard -A             the streams of all namespaces
+///   leasewarden dashboard --store local  the streams in another store
+///
+/// This prints the address of the page, and runs until you press Ctrl-C. It only
+/// reads, with your credentials. On Kubernetes, you need the permissions list and
+/// watch on leases.coordination.k8s.io.
+///
+/// The page has no login, so each user of this machine can read it.
+///
+/// Exit codes: 1 for a failure, 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The address to listen on. It must be a loopback address. Port 0 chooses a free port.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7080")]
+    pub(crate) listen: Address,
+
+    /// Show the streams of all namespaces.
+    #[arg(long, short = 'A')]
+    pub(crate) all_namespaces: bool,
+
+    /// Show only streams whose Leases have these labels, such as team=shop.
+    #[arg(long, short = 'l', value_name = "LABELS")]
+    pub(crate) selector: Option<String>,
+
+    #[command(flatten)]
+    pub(crate) store: Store,
+}

@@ -1,0 +1,84 @@
+//! `leasewarden history`: who led a stream, and why each leadership ended.
+
+use std::error::Error;
+
+use super::{
+    print::{NONE, Table, between, note},
+    store::Store,
+};
+use crate::{
+    StreamName,
+    crd::PastLeader,
+    program::observe::status::{ending, shown_leadership},
+};
+
+/// Show who led a stream, and how each leadership ended.
+///
+///   leasewarden history orders
+///
+/// The first line is the current leader, if there is one. ENDED is one of these:
+///
+///   Released    the leader released the lock, for example when it shut down
+///   Crashed     the operator released it after a crash, as in Crashed(OOMKilled)
+///   Expired     the leader crashed, or could not renew the lock in time
+///   TakenOver   another instance took the lock before it had expired
+///   Wiped       somebody removed the leader from the Lease
+///   Deleted     somebody deleted the Lease
+///   Reacquired  the leader acquired the lock again (only from older operators)
+///   Unknown     the operator did not see the end, for example because it was down
+///
+/// This needs Leases. Other stores keep no earlier leaders.
+///
+/// The operator records the last 10 leaders. Without it, you see only the last one.
+/// Long names are shortened. This shows them in full:
+///
+///   leasewarden status orders -o yaml
+///
+/// Exit codes: 0 for success, 1 for a failure or if there is no such stream, 2 for
+/// wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    let streams = args.store.streams().await?;
+    let leases = streams.leases().ok_or(
+        "history needs Leases and the operator, because other stores keep no earlier leaders. `leasewarden status --watch` prints each \
+         change from now on",
+    )?;
+    let mut found = [streams.get(&args.stream).await?];
+    leases.require(&found[0]).await?;
+    leases.add_history(false, &mut found).await.unwrap_or_else(note);
+    let status = found[0].status().cloned().unwrap_or_default();
+    let now = leases.now();
+    let row = |leader: &PastLeader, is_over: bool| {
+        let to = if is_over {
+            leader.to.as_ref().map(|to| to.0)
+        } else {
+            Some(now)
+        };
+        let cells = [
+            Some(leader.holder_identity.clone()),
+            leader.from.as_ref().map(|from| from.0.to_string()),
+            leader.from.as_ref().zip(to).map(|(from, to)| between(from.0, to)),
+            is_over.then(|| ending(leader)),
+            leader.fencing_token.map(|token| token.to_string()),
+        ];
+        cells.map(|cell| cell.unwrap_or_else(|| NONE.to_owned())).to_vec()
+    };
+    let header = ["HOLDER", "FROM", "LED FOR", "ENDED", "TOKEN"]
+        .map(str::to_owned)
+        .to_vec();
+    let present = shown_leadership(&status);
+    let rows = present.iter().map(|leader| row(leader, false));
+    let rows = rows.chain(status.history.iter().map(|leader| row(leader, true)));
+    Table::new(false).print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
+    Ok(())
+}

@@ -1,0 +1,277 @@
+//! The arguments of `leasewarden operator`.
+
+use std::{path::PathBuf, time::Duration};
+
+use super::config::{duration, ttl};
+use crate::{
+    Ttl,
+    crd::StatusPolicy,
+    lease::{ConnectError, is_namespace},
+    program::http::Address,
+};
+
+/// Run the operator, which lets `kubectl get csleaders` show who leads.
+///
+/// The operator watches the Leases that Leasewarden's locks use. It finds them by
+/// their labels, creates a ChangeStreamLeader for each, and updates its status. It
+/// grants no locks, so your leaders keep running if the operator is down.
+///
+/// If you run several replicas, they elect one that writes the statuses. The others
+/// watch too, so that they can take over at once. All replicas serve /healthz,
+/// /readyz and /metrics.
+///
+/// The operator needs these permissions. Grant them with a Role in each namespace
+/// that it watches, or with a ClusterRole:
+///
+///   leases.coordination.k8s.io                   get, list, watch
+///   changestreamleaders.leasewarden.dev          list, watch, create, delete
+///   changestreamleaders/status.leasewarden.dev   update
+///   events.events.k8s.io                         create, patch
+///
+/// With --events=false, it does not need the last line. With
+/// --delete-unused-leases-after, it also needs delete on Leases. In each
+/// --crash-takeover-namespace, it needs list and watch on Pods, and update on Leases.
+///
+/// In its own namespace, it also needs this, except with --leader-election=false:
+///
+///   leases.coordination.k8s.io                   get, list, watch, create, update
+///
+/// If a permission or the CRD is missing, or the API server does not respond, the
+/// operator logs that and tries again.
+///
+/// Exit codes: 0 after SIGTERM, 1 for a failure, 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+#[allow(clippy::struct_excessive_bools, reason = "switches of a command line")]
+pub(crate) struct Args {
+    /// The namespace to watch. For several, repeat the option or separate them with commas. Default: all namespaces.
+    #[arg(
+        long,
+        short = 'n',
+        env = "LEASEWARDEN_NAMESPACE",
+        value_name = "NAME",
+        value_parser = namespace,
+        value_delimiter = ','
+    )]
+    pub(crate) namespace: Vec<String>,
+
+    /// Create a ChangeStreamLeader for every Lease that has none. With =false, the operator only updates those that you create.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_DISCOVERY",
+        value_name = "BOOL",
+        default_value_t = true,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        default_missing_value = "true",
+        require_equals = true
+    )]
+    pub(crate) discovery: bool,
+
+    /// When to write the status of objects without a spec.statusPolicy. Full: on every change of leadership, and in between to
+    /// keep expirationTime in the future. TransitionsOnly: only on changes of leadership.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_STATUS_POLICY",
+        value_enum,
+        default_value_t = Policy::Full
+    )]
+    status_policy: Policy,
+
+    /// The most status writes per second that only keep an expirationTime in the future. If that is not enough, some statuses
+    /// have no expirationTime. The operator always writes changes of leadership at once.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_STATUS_WRITES_PER_SECOND",
+        value_name = "N",
+        default_value_t = 20
+    )]
+    pub(crate) status_writes_per_second: u32,
+
+    /// Delete Leases, and their ChangeStreamLeaders, that have been free for this long, such as 24h. This is for programs with many
+    /// short-lived streams. It keeps a Lease if you wrote a ChangeStreamLeader for it, or if the Lease has the annotation
+    /// helm.sh/resource-policy=keep. Default: delete none.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_DELETE_UNUSED_LEASES_AFTER",
+        value_name = "DURATION",
+        value_parser = duration
+    )]
+    pub(crate) delete_unused_leases_after: Option<Duration>,
+
+    /// In this namespace, watch Pods, and release a lock as soon as its leader's container has ended. The leader must ask for that, as
+    /// `run --crash-takeover` does. For several, repeat the option or separate them with commas. Default: none.
+    #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER_NAMESPACE", value_name = "NAME", value_parser = namespace, value_delimiter = ',')]
+    pub(crate) crash_takeover_namespace: Vec<String>,
+
+    /// Watch only the Pods with these labels there, such as app=orders. Default: all Pods.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_CRASH_TAKEOVER_POD_SELECTOR",
+        value_name = "SELECTOR"
+    )]
+    pub(crate) crash_takeover_pod_selector: Option<String>,
+
+    /// Let several replicas elect the one that writes. With =false, run only one replica.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_LEADER_ELECTION",
+        value_name = "BOOL",
+        default_value_t = true,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        default_missing_value = "true",
+        require_equals = true
+    )]
+    pub(crate) leader_election: bool,
+
+    /// The namespace of the Lease for that election. Default: $POD_NAMESPACE, or else the namespace of the kubeconfig or the service
+    /// account.
+    #[arg(long, env = "LEASEWARDEN_LEADER_ELECTION_NAMESPACE", value_name = "NAME")]
+    pub(crate) leader_election_namespace: Option<String>,
+
+    /// The name of the Lease for that election. It must be the same for all replicas.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_LEADER_ELECTION_LEASE_NAME",
+        value_name = "NAME",
+        default_value = "leasewarden-operator"
+    )]
+    pub(crate) leader_election_lease_name: String,
+
+    /// How long the other replicas wait before they take over from a replica that has crashed. Until then, no statuses are updated.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_LEADER_ELECTION_TTL",
+        value_name = "DURATION",
+        value_parser = ttl,
+        default_value = "15s"
+    )]
+    pub(crate) leader_election_ttl: Ttl,
+
+    /// The address for /metrics, such as 127.0.0.1:8080. :8080 means all addresses, of IPv4 and IPv6. If empty, it is not served.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_METRICS_BIND_ADDRESS",
+        value_name = "ADDRESS",
+        value_parser = address,
+        default_value = ":8080"
+    )]
+    pub(crate) metrics_bind_address: Bind,
+
+    /// Serve the metrics over TLS, and only to authorized clients. A client sends a bearer token, which needs the verb get on the
+    /// nonResourceURL /metrics. The operator asks the API server to check that. For this it needs the ClusterRole
+    /// system:auth-delegator. You cannot combine this with --namespace.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_METRICS_SECURE",
+        value_name = "BOOL",
+        default_value_t = false,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        default_missing_value = "true",
+        require_equals = true
+    )]
+    pub(crate) metrics_secure: bool,
+
+    /// The folder with tls.crt and tls.key for --metrics-secure. The operator reads them again every minute. Default: a
+    /// self-signed certificate.
+    #[arg(long, env = "LEASEWARDEN_METRICS_CERT_DIR", value_name = "FOLDER")]
+    pub(crate) metrics_cert_dir: Option<PathBuf>,
+
+    /// The address for /healthz and /readyz, such as :8081. If empty, they are not served.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_HEALTH_PROBE_BIND_ADDRESS",
+        value_name = "ADDRESS",
+        value_parser = address,
+        default_value = ":8081"
+    )]
+    pub(crate) health_probe_bind_address: Bind,
+
+    /// Send a Kubernetes Event for each change of leadership.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_EVENTS",
+        value_name = "BOOL",
+        default_value_t = true,
+        action = clap::ArgAction::Set,
+        num_args = 0..=1,
+        default_missing_value = "true",
+        require_equals = true
+    )]
+    pub(crate) events: bool,
+
+    #[command(flatten)]
+    pub(crate) cluster: super::config::Cluster,
+
+    #[command(flatten)]
+    pub(crate) log: super::log::Log,
+}
+
+/// The values of `spec.statusPolicy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Policy {
+    #[value(name = "Full")]
+    Full,
+    #[value(name = "TransitionsOnly")]
+    TransitionsOnly,
+}
+
+/// The address to listen on, if any.
+// An alias, because clap would take an `Option` in the struct for an optional argument.
+type Bind = Option<Address>;
+
+fn address(text: &str) -> Result<Bind, String> {
+    (!text.is_empty()).then(|| text.parse()).transpose()
+}
+
+/// An entry of a list such as `shop, billing,`. It may be empty.
+fn namespace(text: &str) -> Result<String, String> {
+    let is_blank = text.trim().is_empty();
+    // Spaces alone must not stand for all namespaces.
+    let text = if is_blank { text } else { text.trim() };
+    if text.is_empty() || is_namespace(text) {
+        Ok(text.to_owned())
+    } else {
+        Err(ConnectError::Namespace(text.to_owned()).to_string())
+    }
+}
+
+impl Args {
+    /// Removes empty values, and refuses options that contradict each other.
+    pub(crate) fn checked(mut self) -> Result<Self, String> {
+        self.namespace.retain(|name| !name.is_empty());
+        self.crash_takeover_namespace.retain(|name| !name.is_empty());
+        self.crash_takeover_pod_selector
+            .take_if(|selector| selector.is_empty());
+        if self.metrics_secure && !self.namespace.is_empty() {
+            return Err("--metrics-secure cannot be combined with --namespace: it needs a permission for the whole cluster, which \
+                        an operator for single namespaces does not have. Leave out one of them. To protect the port without \
+                        --metrics-secure, use a NetworkPolicy"
+                .into());
+        }
+        let is_watched = |name: &&String| self.namespace.is_empty() || self.namespace.contains(name);
+        if let Some(name) = self
+            .crash_takeover_namespace
+            .iter()
+            .find(|name| !is_watched(name))
+        {
+            return Err(format!(
+                "--crash-takeover-namespace: the operator does not watch {name}. Add it to --namespace"
+            ));
+        }
+        if self.crash_takeover_pod_selector.is_some() && self.crash_takeover_namespace.is_empty() {
+            return Err("--crash-takeover-pod-selector needs --crash-takeover-namespace".into());
+        }
+        Ok(self)
+    }
+
+    /// For objects that have no policy of their own.
+    pub(crate) fn status_policy(&self) -> StatusPolicy {
+        match self.status_policy {
+            Policy::Full => StatusPolicy::Full,
+            Policy::TransitionsOnly => StatusPolicy::TransitionsOnly,
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! `leasewarden release`: releases the lock of a crashed leader.
+
+use std::{
+    error::Error,
+    io::{self, BufRead, IsTerminal, Write},
+    ops::ControlFlow,
+    time::Duration,
+};
+
+use super::{
+    print::{note, short},
+    store::Store,
+};
+use crate::{
+    StreamName,
+    program::{release::Release, text::printable},
+};
+
+/// A longer check is refused, because nobody would wait for it.
+const LONGEST_CHECK: Duration = Duration::from_secs(3600);
+
+/// Release the lock of a crashed leader, without waiting for the TTL.
+///
+/// Only do this if you are sure that the leader no longer runs. If it was only cut
+/// off from the store, two instances work at the same time until it notices.
+///
+///   leasewarden release orders
+///
+/// You rarely need this. A leader that shuts down releases its lock itself. After a
+/// crash, another instance takes over when the TTL has passed. Use this command if
+/// the TTL is too long to wait.
+///
+/// This command first watches the lock for up to half of the TTL. If the leader
+/// still renews the lock, the command does not release it. To end such a
+/// leadership, stop the leader. If this check would take more than an hour, as
+/// after `run --min-hold 23h`, you must use --force.
+///
+/// On Kubernetes, you need the permissions get and update on Leases.
+///
+/// Exit codes: 0 if the lock is free, 1 if it was not released, 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    /// Do not ask for confirmation. Scripts need this, because they have no terminal.
+    #[arg(long, short = 'y')]
+    yes: bool,
+
+    /// Do not check whether the leader still renews the lock. If it still runs, two instances work at the same time until its next
+    /// renewal. After --min-hold, the same job may run again.
+    #[arg(long)]
+    force: bool,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    if !args.yes && !io::stdin().is_terminal() {
+        return Err("cannot ask for confirmation, because standard input is not a terminal. If you are sure that the leader no longer \
+                    runs, add --yes"
+            .into());
+    }
+    let streams = args.store.streams().await?;
+    if let Some(reason) = streams.get(&args.stream).await?.pause() {
+        return Err(format!("the stream is paused: {reason}. Use `leasewarden resume`").into());
+    }
+    let (mut is_told, mut too_long) = (false, None);
+    let wait = |holder: &str, left: Duration| {
+        if args.force || left > LONGEST_CHECK {
+            too_long = (!args.force).then(|| short(left));
+            return ControlFlow::Break(());
+        }
+        let left = left.as_secs() + 1;
+        if !std::mem::replace(&mut is_told, true) {
+            note(format!(
+                "checking for {left}s whether {holder} still renews the lock. --force skips this check"
+            ));
+        } else if io::stderr().is_terminal() {
+            // The spaces erase a longer number.
+            let _ = write!(io::stderr(), "\r{left}s left  \r");
+        }
+        ControlFlow::Continue(())
+    };
+    let Some(release) = Release::prepare(&streams, &args.stream, wait).await? else {
+        writeln!(io::stdout(), "nothing to release: nobody holds the lock")?;
+        return Ok(());
+    };
+    let holder = printable(release.holder());
+    if let Some(check) = too_long {
+        return Err(format!(
+            "it would take {check} to check whether {holder} still renews the lock. If you are sure that it no longer runs, use --force"
+        ).into());
+    }
+    let doubt = if args.force {
+        "was not checked, so"
+    } else {
+        "no longer renews the lock, but"
+    };
+    note(format!(
+        "{holder} {doubt} it may still be running. If it is, two instances will work at the same time"
+    ));
+    if !args.yes && !is_confirmed(&holder).map_err(|error| format!("cannot ask for confirmation: {error}"))? {
+        return Err("the lock was not released, because you did not confirm it".into());
+    }
+    release.write().await?;
+    writeln!(io::stdout(), "released the lock of {holder}")?;
+    Ok(())
+}
+
+fn is_confirmed(holder: &str) -> io::Result<bool> {
+    write!(io::stderr(), "Are you sure that {holder} no longer runs? [y/N] ")?;
+    let mut answer = String::new();
+    io::stdin().lock().read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}

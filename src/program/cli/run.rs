@@ -1,0 +1,131 @@
+//! The arguments of `leasewarden run`.
+
+use std::{ffi::OsString, time::Duration};
+
+use super::{
+    config::{duration, ttl},
+    store::Store,
+};
+use crate::{
+    StreamName, Ttl,
+    program::{http::Address, run::exit::NOT_AVAILABLE},
+};
+
+/// Run a command only while this instance is the leader.
+///
+/// Start this on as many machines or in as many Pods as you like. One of them
+/// becomes the leader of the stream orders, and runs the command. The others wait:
+///
+///   leasewarden run orders -- ./process-orders --queue orders
+///
+/// When the command ends, another instance takes over at once. If the leader
+/// crashes, that takes 15 seconds by default. The lock is a Lease in your cluster.
+///
+/// If cron starts a job on several machines, use --no-wait. Otherwise, each machine
+/// runs the job, one after the other:
+///
+///   leasewarden run backup --no-wait --min-hold 5m -- ./backup.sh
+///
+/// The command runs without a shell. If you need one, run: sh -c 'COMMAND'
+///
+/// How the command is stopped:
+///
+///   - If you send SIGTERM to this process, the command gets it too. The lock stays
+///     held until all its processes have ended. Other signals are passed on as well.
+///   - The same happens if the stream is transferred or paused. This process then
+///     exits with 76. With --restart, it stands by again.
+///   - If the lock cannot be renewed in time, all its processes get SIGTERM. Those
+///     that still run after the grace period are killed.
+///   - If the command ends and leaves processes behind, they are stopped too.
+///
+/// The command gets these environment variables:
+///
+///   LEASEWARDEN_STREAM        the name of the stream
+///   LEASEWARDEN_HOLDER        the name of this instance, as the Lease shows it
+///   LEASEWARDEN_TOKEN         the fencing token, a number that is higher for each
+///                             new leader. Send it with each write, so that your
+///                             database can reject late writes of a former leader
+///   LEASEWARDEN_EXPIRES_FILE  a file with the time until which this instance leads,
+///                             in seconds since 1970. Each renewal updates it
+///
+/// Exit codes:
+///
+///   64        wrong usage
+///   69        the API server or other store does not respond, or refuses access
+///   71        another failure, for example a process could not be started
+///   75        the lock was not available in time. Use -E to change this code
+///   76        leadership was lost, or the stream was transferred or paused
+///   126, 127  the command cannot be run, or was not found
+///   128+n     signal n ended the command, or ended the wait for the lock
+///   others    the exit code of the command
+///
+/// Your user or service account needs the permissions get, create, update, list and
+/// watch on leases.coordination.k8s.io.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct Args {
+    /// The stream: a name that you choose for the work that only one instance may do at a time.
+    #[arg(value_name = "STREAM")]
+    pub(crate) stream: StreamName,
+
+    /// The command and its arguments.
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<OsString>,
+
+    /// How long the lock stays held after the leader has crashed. With a longer TTL, the leader survives longer outages of the API
+    /// server.
+    #[arg(long, env = "LEASEWARDEN_TTL", value_name = "DURATION", value_parser = ttl, default_value = "15s")]
+    pub(crate) ttl: Ttl,
+
+    /// How long the command may take to end after SIGTERM, if the lock cannot be renewed. Default and maximum: a quarter of the TTL.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) grace_period: Option<Duration>,
+
+    /// Send signals to the whole process group of the command. Use this for a script that traps signals, but does not pass them on.
+    #[arg(long)]
+    pub(crate) signal_group: bool,
+
+    /// Give up if the lock is not available within this time. With 0s, try once. Default: wait forever.
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) wait: Option<Duration>,
+
+    /// Give up at once if another instance holds the lock.
+    #[arg(long, conflicts_with_all = ["wait", "restart"])]
+    pub(crate) no_wait: bool,
+
+    /// The exit code if --wait or --no-wait gives up because another instance holds the lock.
+    #[arg(long, short = 'E', value_name = "CODE", default_value_t = NOT_AVAILABLE)]
+    pub(crate) conflict_exit_code: u8,
+
+    /// Do not exit after the command has ended or leadership was lost. Wait for the lock again, and run the command again. Also
+    /// keep trying while the store refuses access.
+    #[arg(long)]
+    pub(crate) restart: bool,
+
+    /// Spread streams over the machines or Pods that have this option, so that each leads about as many. All `leasewarden run` with the
+    /// same POD_NAME or host name count together. Needs --restart.
+    #[arg(long, env = "LEASEWARDEN_SPREAD")]
+    pub(crate) spread: bool,
+
+    /// Keep the lock for at least this long, even if the command ends earlier. Then a machine whose clock is a little late does not
+    /// run the same cron job again.
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s")]
+    pub(crate) min_hold: Duration,
+
+    /// Let a standby take over as soon as this instance has crashed, without waiting for the TTL. Use it only if all work ends with the
+    /// command. If this process dies, the command is killed at once. Works with --store local, and in a Pod if the chart has
+    /// operator.crashTakeover. Has no effect with --min-hold.
+    #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]
+    pub(crate) crash_takeover: bool,
+
+    /// Serve /metrics, /healthz and /readyz at this address, such as :8080. By default, they are not served.
+    #[arg(long, env = "LEASEWARDEN_METRICS_BIND_ADDRESS", value_name = "ADDRESS")]
+    pub(crate) metrics_bind_address: Option<Address>,
+
+    #[command(flatten)]
+    pub(crate) store: Store,
+
+    #[command(flatten)]
+    pub(crate) log: super::log::Log,
+}

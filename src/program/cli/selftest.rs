@@ -1,0 +1,92 @@
+//! `leasewarden selftest`: acquires, reads and releases a lock, with the permissions of the user or service account that runs it.
+
+use std::{error::Error, time::Duration};
+
+use tokio::time::Instant;
+
+use super::print::step;
+use crate::{
+    InstanceId, LeaseLockService, LockError, LockService, LockState, StreamName, Ttl,
+    program::process::block_on,
+};
+
+const STREAM: &str = "leasewarden-selftest";
+/// Longer than the TTL of a lock that a killed selftest left behind.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Check that locks work in your cluster.
+///
+/// Acquires, reads and releases a lock for the stream leasewarden-selftest, as your
+/// programs do, and prints each step. `helm test` runs this too.
+///
+/// It needs these permissions on leases.coordination.k8s.io in the namespace:
+///
+///   create
+///   get and update of the Lease leasewarden-selftest
+///
+/// The Lease is not deleted, so that the next run can use it again.
+///
+/// Exit codes: 0 if locks work, 1 if they do not, 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The namespace of the Lease. Default: the namespace of the kubeconfig or the service account.
+    #[arg(long, short = 'n', env = "LEASEWARDEN_NAMESPACE", value_name = "NAME")]
+    namespace: Option<String>,
+
+    #[command(flatten)]
+    cluster: super::config::Cluster,
+}
+
+pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    let store = std::env::var("LEASEWARDEN_STORE").unwrap_or_default();
+    if !matches!(store.trim(), "" | "kubernetes") {
+        return Err("LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`".into());
+    }
+    block_on(async {
+        let config = args.cluster.config().await?;
+        let namespace = args.namespace.filter(|name| !name.is_empty());
+        let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
+        let client = crate::cluster::client(&config)?;
+        crate::program::admin::create_hidden(client, &namespace, STREAM).await;
+        let locks = LeaseLockService::builder(config).namespace(&namespace).build()?;
+        steps(&locks, &namespace).await
+    })
+}
+
+async fn steps(locks: &LeaseLockService, namespace: &str) -> Result<(), Box<dyn Error>> {
+    let stream = StreamName::new(STREAM)?;
+    let me = InstanceId::unique(STREAM)?;
+    let begun = Instant::now();
+    let grant = loop {
+        let problem = match locks.try_acquire(&stream, &me, Ttl::DEFAULT).await {
+            Ok(grant) => break grant,
+            Err(error @ LockError::ActionRequired(_)) => return Err(error.into()),
+            Err(error) => error,
+        };
+        if begun.elapsed() > TIMEOUT {
+            return Err(format!(
+                "could not acquire Lease {namespace}/{STREAM} within {TIMEOUT:?}: {problem}"
+            )
+            .into());
+        }
+        step(&format!("waiting: {problem}"))?;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    };
+    let token = grant.token.ok_or("the lock has no fencing token")?;
+    step(&format!(
+        "acquired Lease {namespace}/{STREAM} with fencing token {token}"
+    ))?;
+
+    let state = locks.lock_state(&stream).await?;
+    let shows_it = |state: &LockState| state.holder == me.as_str() && state.token == Some(token);
+    if !state.as_ref().is_some_and(shows_it) {
+        return Err(format!("acquired the lock, but the Lease shows {state:?}").into());
+    }
+    step(&format!("read it: held by {me}"))?;
+
+    locks.release(&stream, &me).await?;
+    step("released it")?;
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! `leasewarden status`: who leads each stream.
+
+use std::error::Error;
+
+use super::{
+    output::{Output, Printer},
+    print::note,
+    store::Store,
+};
+use crate::{
+    LockError, StreamName,
+    program::observe::{Row, Selection, Streams},
+};
+
+const NO_LEADER: &str = "found no leader. If your program leads, check that it uses the same --store";
+
+/// Show who leads each stream.
+///
+///   leasewarden status              all streams of the namespace
+///   leasewarden status orders -w    one stream, and each later change
+///   leasewarden status -A -o wide   all namespaces, with Pods and nodes
+///
+/// The columns:
+///
+///   HOLDER       the instance that leads, or "paused:" and the reason
+///   SINCE        how long it has led, or how long there has been no leader
+///   EXPIRES IN   when the lock expires, unless the leader renews it
+///   TOKEN        the fencing token of the leader
+///   STANDBYS     how many replicas could take over. Only for streams whose replicas
+///                run with --spread. -o wide names them
+///   REASON       how the previous leadership ended. `leasewarden history --help`
+///                explains the values
+///
+/// This reads the Leases, so it also works without the operator. But only the
+/// operator records earlier leaders. Without it, REASON is often empty. Stores
+/// outside Kubernetes have no REASON.
+///
+/// Exit codes: 0 for success, 1 for a failure or if there is no such stream, 2 for
+/// wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The stream to show. Default: all streams.
+    #[arg(value_name = "STREAM")]
+    stream: Option<StreamName>,
+
+    /// Show the streams of all namespaces.
+    #[arg(long, short = 'A', conflicts_with = "stream")]
+    all_namespaces: bool,
+
+    /// Show only streams whose Leases have these labels, such as team=shop.
+    #[arg(long, short = 'l', value_name = "LABELS", conflicts_with = "stream")]
+    selector: Option<String>,
+
+    /// The output format. table shortens long names to fit into 80 columns. wide shows them in full, and has more columns. On
+    /// Kubernetes, json and yaml show ChangeStreamLeader objects, and name prints the names of the Leases, for use with kubectl.
+    #[arg(long, short = 'o', value_enum, default_value_t = Output::Table)]
+    output: Output,
+
+    /// Keep running, and print each change of leadership.
+    #[arg(long, short = 'w')]
+    watch: bool,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    let streams = args.store.streams().await?;
+    let (leases, everywhere) = (streams.leases(), args.all_namespaces);
+    if leases.is_none() && (everywhere || args.selector.is_some()) {
+        return Err("--all-namespaces and --selector are only for kubernetes".into());
+    }
+    let is_named = args.stream.is_some();
+    let selection = Selection {
+        stream: args.stream,
+        all_namespaces: everywhere,
+        labels: args.selector,
+        renewals: false,
+    };
+    let mut rows = streams.list(&selection).await?;
+    match (rows.first(), leases) {
+        (None, _) => note(why_empty(&streams, everywhere).await),
+        (Some(first), Some(leases)) => {
+            leases.require(first).await?;
+            if args.output != Output::Name {
+                leases
+                    .add_history(everywhere, &mut rows)
+                    .await
+                    .unwrap_or_else(note);
+            }
+        }
+        (Some(row), None) if is_named && !args.watch && !row.exists() => return Err(NO_LEADER.into()),
+        (Some(_), None) => {}
+    }
+    streams.standbys(&mut rows).await;
+    let mut printer = Printer::new(&streams, args.output, everywhere);
+    if args.watch {
+        printer.print(&rows).await?;
+        let report = async |changed: Result<Vec<Row>, LockError>| {
+            let changed =
+                changed.inspect_err(|error| note(format!("cannot watch the streams, trying again: {error}")));
+            let mut changed = changed.unwrap_or_default();
+            if printer.may_show_standbys() {
+                streams.standbys(&mut changed).await;
+            }
+            printer.print(&changed).await
+        };
+        streams.watch(&selection, rows, report).await
+    } else if is_named && leases.is_some() {
+        // As in kubectl, an object that is asked for by name is not in a list.
+        printer.print(&rows).await
+    } else {
+        printer.print_list(&rows).await
+    }
+}
+
+async fn why_empty(streams: &Streams, everywhere: bool) -> String {
+    let hint = "A stream appears when a program first asks for its lock";
+    match streams.leases() {
+        None => NO_LEADER.to_owned(),
+        Some(_) if everywhere => format!("found no streams in any namespace. {hint}"),
+        Some(leases) => leases.namespace_problem().await.unwrap_or_else(|| {
+            let namespace = &leases.namespace;
+            format!("found no streams in namespace {namespace}. {hint}. Use -A to look in all namespaces")
+        }),
+    }
+}

@@ -1,0 +1,198 @@
+//! `--store`: where the locks are.
+
+use std::{
+    error::Error,
+    fs,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
+
+use super::{config::Locks, print::without_secrets, values::warn_of_typo};
+use crate::{
+    LockService,
+    cluster::ClusterError,
+    program::{
+        admin::{Admin, RedisAdmin},
+        observe::{Leases, Streams},
+        process::warn,
+        targets,
+    },
+    stores::{MongoLockService, RedisLockService, SqliteLockService},
+};
+
+/// The default of `XDG_STATE_HOME`, in the home folder.
+const STATE: &str = ".local/state";
+
+/// The options of the subcommands that work with locks in any store.
+#[derive(Debug, clap::Args)]
+#[expect(clippy::struct_field_names, reason = "clap names the option after the field")]
+pub(crate) struct Store {
+    /// Where the locks are: kubernetes, redis://HOST, mongodb://HOST/DATABASE, or local. local is a file for the programs of your user on
+    /// this machine. If several users run them, use local:FILE. If the URL has a password, write the URL into a file, and use @FILE.
+    #[arg(
+        long,
+        env = "LEASEWARDEN_STORE",
+        hide_env_values = true,
+        value_name = "STORE",
+        default_value = "kubernetes"
+    )]
+    store: String,
+
+    #[command(flatten)]
+    pub(crate) locks: Locks,
+
+    /// The absolute path of the lock file, once it is open.
+    #[arg(skip)]
+    file: OnceLock<PathBuf>,
+}
+
+impl Store {
+    pub(crate) async fn connect(&self) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
+        match self.outside_kubernetes()? {
+            Some(store) => Ok(store.locks()),
+            None => match self.locks.clone().connect().await {
+                Ok(locks) => Ok(Arc::new(locks)),
+                Err(error) if error.is::<ClusterError>() => {
+                    Err(format!("{error}. If you have no cluster, use --store local").into())
+                }
+                Err(error) => Err(error),
+            },
+        }
+    }
+
+    /// Like [`connect`](Self::connect), for subcommands that only read or release locks.
+    pub(crate) async fn streams(&self) -> Result<Streams, Box<dyn Error>> {
+        if let Some(store) = self.outside_kubernetes()? {
+            return Ok(Streams::Records(store));
+        }
+        let (config, prefix) = self.locks.clone().config().await?;
+        Ok(Streams::Leases(Leases::new(config, prefix.as_deref())?))
+    }
+
+    /// A value of `--store` that means this store in any folder. A password in a file stays there.
+    pub(crate) fn absolute(&self) -> std::ffi::OsString {
+        match (
+            self.file.get(),
+            self.store.strip_prefix('@').map(std::path::absolute),
+        ) {
+            (Some(file), _) => ["local:".as_ref(), file.as_os_str()].into_iter().collect(),
+            (None, Some(Ok(file))) => ["@".as_ref(), file.as_os_str()].into_iter().collect(),
+            _ => self.store.clone().into(),
+        }
+    }
+
+    /// Returns `None` if the locks are in Kubernetes.
+    pub(crate) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
+        let store = match self.store.strip_prefix('@') {
+            Some(file) => fs::read_to_string(file)
+                .map_err(|error| format!("cannot read the store's URL from {file}: {error}"))?,
+            None => self.store.clone(),
+        };
+        // Editors on Windows begin a file with a byte order mark.
+        let store = store.trim_start_matches('\u{feff}').trim();
+        let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
+        let is_kubernetes = matches!(kind, "" | "kubernetes");
+        if !is_kubernetes && self.locks.has_namespace() {
+            return Err(
+                "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE".into(),
+            );
+        }
+        Ok(match kind {
+            _ if is_kubernetes => {
+                if !rest.is_empty() {
+                    warn(
+                        "--store ignores the text after the colon, and uses Kubernetes. Use --namespace or --context",
+                    );
+                } else if store.is_empty() && self.store.starts_with('@') {
+                    warn("the file of --store is empty, so the locks are in Kubernetes");
+                }
+                None
+            }
+            "local" | "mongodb" | "mongodb+srv" if self.locks.name_prefix().is_some() => {
+                return Err("--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another \
+                            database (mongodb://HOST/DATABASE)"
+                    .into());
+            }
+            "local" => Some(Arc::new(local(store.strip_prefix("local:"), &self.file)?)),
+            _ if kind.starts_with("redis") || kind.starts_with("valkey") => {
+                let name_prefix = self.locks.name_prefix();
+                let locks = RedisLockService::with_warnings(store, name_prefix, warn)?;
+                tracing::info!(
+                    target: targets::CLI_STORE, store = without_secrets(store),
+                    name_prefix,
+                    "the locks are in Redis"
+                );
+                warn_of_typo("name prefix", name_prefix.unwrap_or_default());
+                Some(Arc::new(RedisAdmin::new(locks)))
+            }
+            _ if kind.starts_with("mongodb") => {
+                let locks = MongoLockService::with_warnings(store, warn)?;
+                let named = locks.database();
+                let database = named.unwrap_or("test");
+                tracing::info!(
+                    target: targets::CLI_STORE, store = without_secrets(store),
+                    database,
+                    "the locks are in MongoDB"
+                );
+                if named.is_none() {
+                    warn(
+                        "the URL names no database, so the locks are in the database test. Programs that name another one use other locks",
+                    );
+                }
+                Some(Arc::new(locks))
+            }
+            _ => {
+                return Err("--store must be kubernetes, local, local:FILE, redis://HOST, mongodb://HOST/DATABASE, or @FILE with one of \
+                            these in a file"
+                    .into());
+            }
+        })
+    }
+}
+
+/// Opens the file of `local`, or of `local:FILE`, and keeps its path in `opened`.
+fn local(given: Option<&str>, opened: &OnceLock<PathBuf>) -> Result<SqliteLockService, Box<dyn Error>> {
+    let name = given.unwrap_or_default();
+    let file = match name.strip_prefix("~/") {
+        // Shells do not replace a ~ in the middle of a word.
+        Some(rest) => home()?.join(rest),
+        None if name.is_empty() => local_file()?,
+        None => name.into(),
+    };
+    let locks = SqliteLockService::open(&file)?;
+    let full = std::path::absolute(&file)?;
+    let store = format!("local:{}", opened.get_or_init(|| full).display());
+    tracing::info!(target: targets::CLI_STORE, store, "the locks are in a file");
+    let doubt = match given {
+        Some("") => "--store names no file after the colon",
+        Some(_) if file.is_relative() => "the lock file depends on the current folder",
+        None if !home().is_ok_and(|home| file.starts_with(home.join(STATE).join("leasewarden"))) => {
+            "the lock file depends on XDG_STATE_HOME, which cron, for example, does not set"
+        }
+        _ => return Ok(locks),
+    };
+    warn(&format!(
+        "{doubt}. Programs with another file use other locks. To be sure, give all of them --store {store}"
+    ));
+    Ok(locks)
+}
+
+/// The file that the programs of a user share. It must outlive a restart of the machine, because fencing tokens must go on rising.
+fn local_file() -> Result<PathBuf, String> {
+    let given = std::env::var_os("XDG_STATE_HOME")
+        .map(PathBuf::from)
+        .filter(|folder| folder.is_absolute());
+    let folder = match given {
+        Some(folder) => folder,
+        None => home()?.join(STATE),
+    };
+    let folder = folder.join("leasewarden");
+    fs::create_dir_all(&folder)
+        .map_err(|error| format!("cannot create the folder {}: {error}", folder.display()))?;
+    Ok(folder.join("locks.db"))
+}
+
+fn home() -> Result<PathBuf, String> {
+    std::env::home_dir()
+        .ok_or_else(|| "this user has no home folder. Choose a file with --store local:/PATH".to_owned())
+}

@@ -1,0 +1,67 @@
+//! Rules for all options and variables. They are applied to clap's definition, so a new option follows them too.
+
+use std::any::TypeId;
+
+use clap::{Arg, ArgMatches, Command, builder::BoolishValueParser};
+
+use crate::{
+    StreamName,
+    program::{http::Address, process::warn, text::needs_escape},
+};
+
+/// Accepts values as people and templates write them: an empty variable, `False`, `1` or `JSON`.
+pub(crate) fn lenient(command: Command) -> Command {
+    command.mut_subcommands(lenient).mut_args(|mut arg| {
+        let is_empty = arg
+            .get_env()
+            .and_then(std::env::var_os)
+            .is_some_and(|value| value.is_empty());
+        // An empty address switches a port of the operator off. The default of the token file would switch authentication off.
+        if is_empty && arg.get_id() != "token_file" && !is::<Option<Address>>(&arg) {
+            arg = arg.env(None);
+        }
+        if is::<bool>(&arg) {
+            arg.value_parser(BoolishValueParser::new())
+        } else {
+            let has_choices = !arg.get_possible_values().is_empty();
+            arg.ignore_case(has_choices)
+        }
+    })
+}
+
+fn is<T: 'static>(arg: &Arg) -> bool {
+    arg.get_value_parser().type_id() == TypeId::of::<T>()
+}
+
+/// Checks the stream of a subcommand without a log. The others must start their log first.
+pub(crate) fn check_stream(matches: &ArgMatches) {
+    if let Some((_, matches)) = matches.subcommand()
+        && !matches.ids().any(|id| id == "log")
+        && let Ok(Some(stream)) = matches.try_get_one::<StreamName>("stream")
+    {
+        warn_of_typo("stream name", stream.as_str());
+    }
+}
+
+/// Warns if a name is probably not what the user meant. It is not corrected, because running replicas may hold its lock.
+pub(crate) fn warn_of_typo(what: &str, name: &str) {
+    let is_invisible =
+        |c| needs_escape(c) || matches!(c, '\u{a0}' | '\u{ad}' | '\u{200b}' | '\u{2060}' | '\u{feff}');
+    let problem = if name.trim() != name {
+        "begins or ends with a space"
+    } else if name.contains(is_invisible) {
+        "has an invisible character"
+    } else if name.starts_with(['"', '\'', '“', '‘']) {
+        "includes quotation marks"
+    } else if name.starts_with('$') || name.contains("$(") || name.contains("${") {
+        "has a variable that was not expanded"
+    } else {
+        return;
+    };
+    warn(&format!(
+        "the {what} {name:?} {problem}. Programs that spell it differently use another lock"
+    ));
+}
+
+#[cfg(test)]
+mod tests;

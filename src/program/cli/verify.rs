@@ -1,0 +1,65 @@
+//! `leasewarden verify`: whether a fencing token belongs to the current leader.
+
+use std::{
+    error::Error,
+    io::{self, Write},
+};
+
+use super::{print::note, store::Store};
+use crate::{StreamName, program::text::printable};
+
+/// Check whether a fencing token belongs to the current leader.
+///
+///   leasewarden verify orders 4711 && ./write-orders
+///
+/// Under `leasewarden run`, this uses its store, namespace, name prefix, kubeconfig
+/// and context, unless you give these options.
+///
+/// The leader can change just after the check. So this makes late writes of a
+/// former leader rare, but does not prevent them. To prevent them, let your
+/// database compare the tokens.
+///
+/// Exit codes: 0 if the token is valid, 1 if it is not, 2 for a failure, for
+/// example if the store does not respond.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    /// The fencing token that the leader got with the lock. `leasewarden run` passes it to the command as LEASEWARDEN_TOKEN.
+    #[arg(value_name = "TOKEN", value_parser = clap::value_parser!(i64).range(1..))]
+    token: i64,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+/// Returns whether the token is valid.
+pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+    let streams = args.store.streams().await?;
+    let stream = streams.get(&args.stream).await?;
+    let token = args.token;
+    match (stream.working_holder(), stream.token()) {
+        (Some(holder), Some(valid)) if valid == token => {
+            writeln!(
+                io::stdout(),
+                "{token} is the token of the current leader, {}",
+                printable(holder)
+            )?;
+            return Ok(true);
+        }
+        (Some(holder), Some(valid)) => {
+            note(format!("{token} is not valid: {holder} leads with token {valid}"));
+        }
+        (Some(holder), None) => note(format!(
+            "{token} is not valid: {holder} leads, but has no fencing token"
+        )),
+        (None, _) => note(format!(
+            "{token} is not valid: {}",
+            streams.why_no_leader(&stream).await
+        )),
+    }
+    Ok(false)
+}

@@ -1,0 +1,38 @@
+//! `leasewarden who`: the leader of a stream, for scripts.
+
+use std::{
+    error::Error,
+    io::{self, Write},
+};
+
+use super::{print::note, store::Store};
+use crate::{StreamName, program::text::printable};
+
+/// Print the name of the instance that leads a stream.
+///
+///   leasewarden who orders
+///   leader=$(leasewarden who orders) || echo "nobody leads"
+///
+/// Exit codes: 0 if an instance leads, 1 if none does, 2 for a failure, for example
+/// if the store does not respond.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Args {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    #[command(flatten)]
+    store: Store,
+}
+
+/// Returns whether an instance leads.
+pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+    let streams = args.store.streams().await?;
+    let stream = streams.get(&args.stream).await?;
+    match stream.working_holder() {
+        Some(holder) => writeln!(io::stdout(), "{}", printable(holder))?,
+        None => note(streams.why_no_leader(&stream).await),
+    }
+    Ok(stream.working_holder().is_some())
+}

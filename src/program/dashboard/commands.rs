@@ -1,0 +1,160 @@
+//! The commands that the page offers for copying. Names come from the store, so a shell must never take one for code or for an option.
+
+use std::fmt::Write;
+
+use serde::Serialize;
+
+use super::stream::{Stream, Term};
+use crate::{lease::lease_name, program::text::needs_escape};
+
+/// The parts that all commands share.
+pub(crate) struct Commands {
+    pub(crate) program: &'static str,
+    /// The options that choose the store or the cluster, already quoted.
+    pub(crate) options: Vec<String>,
+    /// Where a first stream would appear. `None` outside Kubernetes.
+    pub(crate) namespace: Option<String>,
+    pub(crate) name_prefix: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Command {
+    purpose: String,
+    line: String,
+}
+
+impl Commands {
+    /// A command that leads a first stream.
+    pub(super) fn first_stream(&self) -> String {
+        let options = self.options_for(self.namespace.as_deref(), self.name_prefix.as_deref());
+        format!("{} run orders{options} -- sleep 600", self.program)
+    }
+
+    /// Empty if no command can address the stream's Lease, because another tool has named it.
+    pub(super) fn of(&self, stream: &Stream) -> Vec<Command> {
+        // Without --name-prefix, the page shows the Leases of all prefixes.
+        let prefix = match &stream.lease {
+            None => self.name_prefix.as_deref(),
+            Some((_, name)) => match (name.split_once('.'), lease_name(&stream.name)) {
+                (None, plain) if *name == plain => None,
+                (Some((prefix, rest)), plain) if rest == plain => Some(prefix),
+                _ => return Vec::new(),
+            },
+        };
+        let (program, name) = (self.program, quote(&stream.name));
+        let options = self.options_for(stream.namespace(), prefix);
+        let command = |purpose: &str, verb: &str, own: &str| Command {
+            purpose: purpose.to_owned(),
+            line: if stream.name.starts_with('-') {
+                format!("{program} {verb}{own}{options} -- {name}")
+            } else {
+                format!("{program} {verb} {name}{own}{options}")
+            },
+        };
+        let mut commands = vec![command("Show it in a terminal", "status", "")];
+        if stream.lease.is_some() {
+            commands.push(command("List its leaders", "history", ""));
+        }
+        if stream.leader.as_ref().and_then(Term::pause).is_some() {
+            commands.push(command("End the pause", "resume", ""));
+            return commands;
+        }
+        if stream.leader.is_some() {
+            commands.push(command("Move it to a standby", "transfer", ""));
+            if let Some(standby) = stream.standbys.iter().flatten().next() {
+                let to = format!(" {}", option("to", standby));
+                commands.push(command("Move it to a certain standby", "transfer", &to));
+            }
+        }
+        commands.push(command("Let nobody lead it", "pause", " --reason=maintenance"));
+        commands
+    }
+
+    fn options_for(&self, namespace: Option<&str>, prefix: Option<&str>) -> String {
+        let namespace = namespace.map(|name| option("namespace", name));
+        let prefix = prefix.map(|prefix| option("name-prefix", prefix));
+        let all = self.options.iter().chain(&namespace).chain(&prefix);
+        all.flat_map(|option| [" ", option]).collect()
+    }
+}
+
+/// An option for a shell. With the `=`, its value may begin with a dash.
+pub(crate) fn option(name: &str, value: &str) -> String {
+    format!("--{name}={}", quote(value))
+}
+
+/// One word for bash or zsh.
+fn quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    if !text.contains(needs_escape) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    // A terminal would obey these characters when they are pasted, and the page would hide them.
+    let mut escaped = String::new();
+    for byte in text.bytes() {
+        if is_plain(byte.into()) {
+            escaped.push(byte.into());
+        } else {
+            // Writing to a text cannot fail.
+            let _ = write!(escaped, "\\x{byte:02x}");
+        }
+    }
+    format!("$'{escaped}'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(unix)]
+    fn bash_reads_a_quoted_name_as_it_was() {
+        for name in [
+            "a/b",
+            "a b",
+            "it's",
+            "$(date)",
+            "`date`",
+            "*",
+            "~",
+            "!!",
+            "a\\",
+            "ü\u{202e}'\nb",
+            "\u{1b}[0m",
+        ] {
+            let quoted = quote(name);
+            assert!(!quoted.contains(needs_escape), "{quoted:?}");
+            let mut bash = std::process::Command::new("bash");
+            let output = bash
+                .args(["-c", &format!("printf '<%s>' {quoted}")])
+                .output()
+                .unwrap();
+            assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{name}>"));
+        }
+    }
+
+    #[test]
+    fn a_command_names_the_prefix_of_its_lease() {
+        let commands = Commands {
+            program: "kubectl leasewarden",
+            options: vec![option("context", "my cluster")],
+            namespace: Some("default".to_owned()),
+            name_prefix: None,
+        };
+        let status = |lease: &str| {
+            let stream = Stream {
+                name: "orders".to_owned(),
+                lease: Some(("shop".to_owned(), lease.to_owned())),
+                ..Stream::default()
+            };
+            commands.of(&stream).first().map(|command| command.line.clone())
+        };
+        let plain = "kubectl leasewarden status orders --context='my cluster' --namespace=shop";
+        assert_eq!(status("orders").unwrap(), plain);
+        assert_eq!(status("eu.orders").unwrap(), format!("{plain} --name-prefix=eu"));
+        assert_eq!(status("another-name"), None);
+    }
+}

@@ -1,0 +1,106 @@
+//! Keeps the board up to date. After a failure it lists all streams again, because the operator may have seen leaders in the meantime.
+
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::api::ListParams;
+use tokio::{sync::watch::Sender, time::sleep};
+
+use super::board::Board;
+use crate::{
+    LockError,
+    program::{
+        cli::print::note,
+        observe::{Row, Selection, Streams, explain},
+    },
+    support::backoff::backoff,
+};
+
+/// How often to check that the API server still answers, and to read the standbys.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The pauses after a failure. They are short, because somebody is waiting for the page.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Returns only if the first read needs a person, for example to grant a permission.
+pub(super) async fn follow(streams: &Streams, selection: &Selection, board: &Sender<Board>) -> LockError {
+    let mut failures = 0;
+    loop {
+        let works = || {
+            if std::mem::take(&mut failures) > 0 {
+                note("the store answers again");
+            }
+        };
+        let Err(error) = list_and_watch(streams, selection, board, works).await else {
+            continue;
+        };
+        if matches!(error, LockError::ActionRequired(_)) && board.borrow().read.is_none() {
+            return error;
+        }
+        if failures == 0 {
+            note(format!("cannot read the streams, trying again: {error}"));
+        }
+        board.send_modify(|board| board.problem = Some(error.to_string()));
+        failures += 1;
+        sleep(backoff(FIRST_PAUSE, LONGEST_PAUSE, failures)).await;
+    }
+}
+
+/// Runs until the first failure. Calls `works` as long as the watch does.
+async fn list_and_watch(
+    streams: &Streams,
+    selection: &Selection,
+    board: &Sender<Board>,
+    mut works: impl FnMut(),
+) -> Result<(), LockError> {
+    let mut rows = streams.list(selection).await?;
+    let now = streams.now().await;
+    board.send_modify(|board| board.replace(&rows, now));
+    // The page can already show the leaders while these are read.
+    if let Some(leases) = streams.leases() {
+        if !rows.is_empty() {
+            let history = leases.add_history(selection.all_namespaces, &mut rows).await;
+            board.send_modify(|board| {
+                board.update(&rows, now);
+                board.notice = history.err();
+            });
+        } else if !selection.all_namespaces {
+            let why_empty = leases.namespace_problem().await;
+            board.send_modify(|board| board.why_empty = why_empty);
+        }
+    }
+
+    let (mut checked, mut reports) = (None::<Instant>, 0_u8);
+    let report = async |changed: Result<Vec<Row>, LockError>| {
+        let changed = changed?;
+        if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) {
+            check(streams, selection).await?;
+            let standbys = streams.all_standbys(selection.all_namespaces).await;
+            board.send_modify(|board| board.set_standbys(&standbys));
+            checked = Some(Instant::now());
+        }
+        let now = streams.now().await;
+        // The first report on Leases comes from a list. So it also comes if the user has no permission to watch.
+        reports = reports.saturating_add(1);
+        board.send_modify(|board| {
+            board.update(&changed, now);
+            board.problem.take_if(|_| reports > 1);
+        });
+        if reports > 1 {
+            works();
+        }
+        Ok(())
+    };
+    streams.watch(selection, rows, report).await
+}
+
+/// If the API server or etcd hangs, a watch just falls silent, and all locks would seem to expire. The other stores are polled anyway.
+async fn check(streams: &Streams, selection: &Selection) -> Result<(), LockError> {
+    if let Some(leases) = streams.leases() {
+        let api = leases.api::<Lease>(selection.all_namespaces);
+        api.list_metadata(&ListParams::default().limit(1))
+            .await
+            .map_err(explain)?;
+    }
+    Ok(())
+}

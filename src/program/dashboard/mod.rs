@@ -1,0 +1,25 @@
+//! `leasewarden dashboard`: a live page of all leaders. It only reads.
+//!
+//! One task follows the store, and keeps a board up to date. Each open page asks once a second for the part of the board that it shows.
+//! So the store's load does not depend on the number of pages, and a page's load does not depend on the number of streams.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `start` | starts the server, and names the store |
+//! | `follow` | reads the store, and starts again after a failure |
+//! | `board` | remembers all streams, and how old that knowledge is |
+//! | `stream` | **one stream: its time line, and whether it needs attention** |
+//! | `view` | searches, sorts and counts the streams for a page |
+//! | `commands` | the commands to copy, quoted for a shell |
+//! | `routes` | the files, and the guard against other web pages |
+//! | `page/` | what the browser runs. It has no build step |
+
+mod board;
+mod commands;
+mod follow;
+mod routes;
+mod start;
+mod stream;
+mod view;
+
+pub(super) use start::run;

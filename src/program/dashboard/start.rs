@@ -1,0 +1,111 @@
+//! Starts the dashboard, and describes its store for the page.
+
+use std::{
+    error::Error,
+    io::{self, Write},
+};
+
+use tokio::sync::watch;
+
+use super::{
+    board::Board,
+    commands::{Commands, option},
+    follow::follow,
+    routes::routes,
+};
+use crate::program::{
+    cli::{
+        dashboard::Args,
+        print::{note, without_secrets},
+        store::Store,
+    },
+    http,
+    observe::Selection,
+    process::block_on_threads,
+};
+
+/// Stands for a store whose URL has a secret. With an empty `--store`, the command would use Kubernetes, so the shell must refuse that.
+const SECRET_STORE: &str = "--store=\"${LEASEWARDEN_STORE:?set it to the URL of the store}\"";
+
+/// Returns only if it cannot start, or if the store refuses the first read.
+pub(crate) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
+    if !args.listen.is_loopback() {
+        return Err(format!(
+            "anybody who can connect to {} could read your streams. Listen on 127.0.0.1. To see the page on another machine, forward the \
+             port with ssh -L",
+            args.listen
+        )
+        .into());
+    }
+    // The page gets a thread of its own, so that it still answers while a long list is read.
+    block_on_threads(async {
+        let streams = args.store.streams().await?;
+        if streams.leases().is_none() && (args.all_namespaces || args.selector.is_some()) {
+            return Err("--all-namespaces and --selector are only for kubernetes".into());
+        }
+        let (title, options) = match streams.leases() {
+            Some(_) if args.all_namespaces => cluster(&args, "all namespaces"),
+            Some(leases) => cluster(&args, &format!("namespace {}", leases.namespace)),
+            None => other_store(&args.store),
+        };
+        let commands = Commands {
+            program: if is_plugin {
+                "kubectl leasewarden"
+            } else {
+                "leasewarden"
+            },
+            options,
+            namespace: streams.leases().map(|leases| leases.namespace.clone()),
+            name_prefix: args.store.locks.name_prefix().map(str::to_owned),
+        };
+        let selection = Selection {
+            all_namespaces: args.all_namespaces,
+            labels: args.selector,
+            renewals: true,
+            ..Selection::default()
+        };
+        let listener = args.listen.listen("dashboard", "--listen").await?;
+        writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
+        note("open this address in your browser. Press Ctrl-C to stop");
+        let (board, reader) = watch::channel(Board::default());
+        tokio::spawn(http::serve(listener, routes(reader, title, commands)));
+        Err(follow(&streams, &selection, &board).await.into())
+    })
+}
+
+/// The cluster's name on the page, and the options that choose it.
+fn cluster(args: &Args, scope: &str) -> (String, Vec<String>) {
+    let cluster = &args.store.locks.cluster;
+    let file = cluster
+        .kubeconfig
+        .as_ref()
+        .and_then(|file| std::path::absolute(file).ok());
+    let context = cluster.context.as_deref().filter(|name| !name.is_empty());
+    let title = [
+        context.or(Some("Kubernetes")),
+        Some(scope),
+        args.selector.as_deref(),
+    ];
+    let options = [
+        // Otherwise the variable would choose the store of a copied command.
+        std::env::var_os("LEASEWARDEN_STORE").map(|_| option("store", "kubernetes")),
+        file.map(|file| option("kubeconfig", &file.to_string_lossy())),
+        context.map(|name| option("context", name)),
+    ];
+    (
+        title.into_iter().flatten().collect::<Vec<_>>().join(", "),
+        options.into_iter().flatten().collect(),
+    )
+}
+
+/// The same for a store outside Kubernetes. Neither has a password.
+fn other_store(store: &Store) -> (String, Vec<String>) {
+    let store = store.absolute().to_string_lossy().into_owned();
+    let is_file = store.starts_with('@') || store.starts_with("local:");
+    if is_file || without_secrets(&store) == store {
+        let options = vec![option("store", &store)];
+        (store, options)
+    } else {
+        (without_secrets(&store), vec![SECRET_STORE.to_owned()])
+    }
+}

@@ -1,0 +1,82 @@
+//! Checks both halves of crash takeover. The Lease shows the leader's half, and a condition shows the operator's.
+
+use std::collections::{BTreeMap, HashMap};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{ResourceExt, api::ListParams};
+
+use crate::{
+    crd::{CRASH_TAKEOVER, ChangeStreamLeader},
+    program::{
+        admin::Finding::{self, Fine, Hint},
+        observe::{Leases, explain, observed::ObservedLease},
+    },
+};
+
+/// How many streams a finding names.
+const NAMES: usize = 3;
+
+/// Checks the streams that have a leader. Those with the same result share a finding.
+pub(super) async fn check(streams: &Leases, leases: &[ObservedLease]) -> Vec<Finding> {
+    let held: Vec<_> = leases
+        .iter()
+        .filter(|lease| !lease.is_hidden && lease.end(streams.now()).is_none())
+        .collect();
+    if held.is_empty() {
+        return Vec::new();
+    }
+    let objects = match streams
+        .api::<ChangeStreamLeader>(false)
+        .list(&ListParams::default())
+        .await
+    {
+        Ok(list) => list.items,
+        Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
+        Err(error) => return vec![Hint(format!("cannot check crash takeover: {}", explain(error)))],
+    };
+    let conditions: HashMap<_, _> = objects
+        .iter()
+        .filter_map(|object| object.status.as_ref())
+        .filter_map(|status| status.lease_name.as_ref().zip(status.condition(CRASH_TAKEOVER)))
+        .collect();
+    let mut results = BTreeMap::<_, Vec<_>>::new();
+    for lease in held {
+        let result = judge(lease, conditions.get(&lease.name_any()).copied());
+        results.entry(result).or_default().push(lease.stream());
+    }
+    let findings = results.into_iter().map(|(result, names)| {
+        let names = match names.split_at_checked(NAMES) {
+            Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+            _ => names.join(", "),
+        };
+        match result {
+            Ok(terms) => Fine(format!("crash takeover is in effect for {names}. {terms}")),
+            Err(missing) => Hint(format!(
+                "no crash takeover for {names}, so standbys wait for the TTL. {missing}"
+            )),
+        }
+    });
+    findings.collect()
+}
+
+/// Returns the operator's promise, or the missing steps.
+fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, String> {
+    let mut missing = Vec::new();
+    if lease.container.is_none() {
+        missing.push("The leader has not asked for it: use `run --crash-takeover` or LeaderElector::crash_takeover in a Pod, without a \
+                      minimum hold. If you do, the leader's log has the reason");
+    }
+    match operator {
+        None => missing.push(
+            "No ChangeStreamLeader shows that an operator offers it: add this namespace to the chart's value \
+                              operator.crashTakeover.namespaces",
+        ),
+        Some(condition) if condition.reason == "RequestRefused" => {
+            missing.extend(["The operator cannot do its part", &condition.message]);
+        }
+        Some(_) if !missing.is_empty() => {}
+        Some(condition) if condition.status == "True" => return Ok(condition.message.clone()),
+        Some(_) => missing.push("The operator has not seen this leader yet"),
+    }
+    Err(missing.join(". "))
+}

@@ -1,0 +1,147 @@
+//! Checks whether a user may use locks in a namespace: with all Leases, or with those that a Role lists by name.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::{
+    authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectRulesReview},
+    coordination::v1::Lease,
+};
+use kube::{Api, Client, api::PostParams};
+
+use crate::program::{
+    admin::Finding::{self, Fine, Fix, Hint},
+    observe::{Leases, explain},
+};
+
+const GROUP: &str = "coordination.k8s.io";
+
+pub(super) struct Permissions<'a> {
+    /// A client of the user to check.
+    pub(super) user: Client,
+    pub(super) streams: &'a Leases,
+}
+
+impl Permissions<'_> {
+    /// Why the namespace cannot have locks. A `ClusterRole` grants permissions even in a namespace that does not exist.
+    pub(super) async fn namespace_problem(&self) -> Option<String> {
+        if let Some(problem) = self.streams.namespace_problem().await {
+            return Some(problem);
+        }
+        // Few programs may read namespaces, but a dry run tells them too.
+        let mut lease = Lease::default();
+        lease.metadata.generate_name = Some("leasewarden-doctor-".to_owned());
+        let dry_run = PostParams {
+            dry_run: true,
+            ..PostParams::default()
+        };
+        match self.leases().create(&dry_run, &lease).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => {
+                Some(format!("{}. Choose another one with --namespace", status.message))
+            }
+            _ => None,
+        }
+    }
+
+    /// The only Leases that the user may update. Empty if the permissions do not depend on names, or if the API server does not tell.
+    pub(super) async fn named_leases(&self) -> Vec<String> {
+        if self.may("update", None).await.unwrap_or(true) {
+            return Vec::new();
+        }
+        let mut review = SelfSubjectRulesReview::default();
+        review.spec.namespace = Some(self.streams.namespace.clone());
+        let review = Api::all(self.user.clone())
+            .create(&PostParams::default(), &review)
+            .await;
+        let rules = review
+            .ok()
+            .and_then(|review| review.status)
+            .unwrap_or_default()
+            .resource_rules;
+        let has = |list: Option<&Vec<String>>, wanted: &str| {
+            list.into_iter()
+                .flatten()
+                .any(|item| item == wanted || item == "*")
+        };
+        let rules = rules.into_iter().filter(|rule| {
+            has(rule.api_groups.as_ref(), GROUP)
+                && has(rule.resources.as_ref(), "leases")
+                && has(Some(&rule.verbs), "update")
+        });
+        let names: BTreeSet<_> = rules
+            .flat_map(|rule| rule.resource_names.unwrap_or_default())
+            .collect();
+        names.into_iter().collect()
+    }
+
+    /// Checks each of these Leases. Without names, it checks the whole namespace.
+    pub(super) async fn check(&self, names: &[String]) -> Vec<Finding> {
+        let all = names.is_empty().then_some(None);
+        let mut findings = Vec::new();
+        for name in names.iter().map(|name| Some(name.as_str())).chain(all) {
+            findings.push(match self.missing(name).await {
+                Ok(missing) => judge(&missing, &self.streams.namespace, name),
+                Err(error) => return vec![Fix(format!("cannot check the permissions: {}", explain(error)))],
+            });
+        }
+        findings
+    }
+
+    async fn missing(&self, name: Option<&str>) -> kube::Result<Vec<&'static str>> {
+        let mut missing = Vec::new();
+        for verb in ["get", "create", "update", "list", "watch"] {
+            let is_fine = match (verb, name) {
+                // A Role cannot limit this verb to a name, and a Lease that exists does not need it.
+                ("create", Some(name)) => {
+                    self.may(verb, None).await? || self.leases().get(name).await.is_ok()
+                }
+                _ => self.may(verb, name).await?,
+            };
+            if !is_fine {
+                missing.push(verb);
+            }
+        }
+        Ok(missing)
+    }
+
+    async fn may(&self, verb: &str, name: Option<&str>) -> kube::Result<bool> {
+        let mut review = SelfSubjectAccessReview::default();
+        review.spec.resource_attributes = Some(ResourceAttributes {
+            group: Some(GROUP.to_owned()),
+            resource: Some("leases".to_owned()),
+            namespace: Some(self.streams.namespace.clone()),
+            verb: Some(verb.to_owned()),
+            name: name.map(str::to_owned),
+            ..ResourceAttributes::default()
+        });
+        let review = Api::all(self.user.clone())
+            .create(&PostParams::default(), &review)
+            .await?;
+        Ok(review.status.is_some_and(|status| status.allowed))
+    }
+
+    fn leases(&self) -> Api<Lease> {
+        Api::namespaced(self.user.clone(), &self.streams.namespace)
+    }
+}
+
+fn judge(missing: &[&str], namespace: &str, name: Option<&str>) -> Finding {
+    let only = name
+        .map(|name| format!(", for the Lease {name}"))
+        .unwrap_or_default();
+    let place = format!("leases.{GROUP} in namespace {namespace}{only}");
+    let text = format!("missing permission: {} {place}", missing.join(", "));
+    match missing {
+        [] => Fine(format!("all permissions on {place}")),
+        ["list" | "watch", ..] => Hint(format!(
+            "{text}. Without it, each standby sends a request every second"
+        )),
+        ["create"] if name.is_some() => Fix(format!(
+            "{text}, which does not exist. Grant the permission, or create the Lease with the chart's value worker.leases"
+        )),
+        _ => Fix(format!(
+            "{text}. Create a Role: kubectl create role leasewarden -n {namespace} \
+             --verb=get,list,watch,create,update --resource=leases.{GROUP}. Then bind it to your program's service account: \
+             kubectl create rolebinding leasewarden -n {namespace} --role=leasewarden --serviceaccount={namespace}:NAME"
+        )),
+    }
+}

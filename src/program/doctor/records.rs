@@ -1,0 +1,50 @@
+//! The checks for Redis, MongoDB and a file. Each store adds those of its own settings.
+
+use super::timing::{clock_difference, latency, long_hold, pause};
+use crate::{
+    LockError, StreamName, Ttl,
+    program::{
+        admin::{
+            Admin,
+            Finding::{self, Fix, Hint},
+        },
+        observe::observed::LONGEST_TTL,
+    },
+};
+
+pub(super) async fn check(store: &dyn Admin, only: Option<&StreamName>, ttl: Ttl) -> Vec<Finding> {
+    let now = match store.now().await {
+        Ok(now) => now,
+        // Each further request would wait for the same time-out.
+        Err(LockError::Unknown(problem)) => return vec![Fix(problem)],
+        Err(error) => {
+            return [Fix(error.to_string())]
+                .into_iter()
+                .chain(store.check().await)
+                .collect();
+        }
+    };
+    let mut findings = Vec::new();
+    if let Some(difference) = now.try_into().ok().and_then(clock_difference) {
+        findings.push(Hint(format!(
+            "the clock of this machine is {difference} that of the store. That matters only to instances of FlowWarden, which use their \
+             own clocks. Synchronize the clock, for example with chrony"
+        )));
+    }
+    let request = async || store.now().await.map(drop).map_err(|error| error.to_string());
+    findings.push(latency("the store", ttl, request).await);
+    findings.extend(store.check().await);
+    match store.records().await {
+        Ok(records) => findings.extend(records.iter().filter_map(|(stream, record)| {
+            if record.expired || only.is_some_and(|only| only != stream) {
+                return None;
+            }
+            let left = record.expires_at?.duration_since(now).ok()?;
+            let remedy = "free it with `leasewarden release --force`";
+            let blocks = || long_hold(&record.holder, &format!("the lock of {stream}"), left, remedy);
+            pause(stream.as_str(), &record.holder).or_else(|| (left > LONGEST_TTL).then(blocks))
+        })),
+        Err(error) => findings.push(Hint(format!("cannot check the locks: {error}"))),
+    }
+    findings
+}

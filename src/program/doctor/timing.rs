@@ -1,0 +1,77 @@
+//! The checks of clocks, delays and TTLs, which are the same for all stores.
+
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+
+use crate::{
+    Ttl,
+    program::{
+        admin::Finding::{self, Fine, Fix, Hint},
+        cli::print::short,
+    },
+};
+
+/// How many requests measure the latency.
+const SAMPLES: usize = 5;
+/// A TTL should allow for this many slow replies in a row.
+const REPLIES: u32 = 10;
+/// `run --min-hold` of a monthly job is no fault.
+const LONGEST_HOLD: Duration = Duration::from_secs(32 * 24 * 3600);
+
+/// How the clock of this machine differs from the server's, such as "9s behind". `None` if they agree.
+pub(super) fn clock_difference(server: Timestamp) -> Option<String> {
+    let ahead = Timestamp::now().duration_since(server);
+    let difference = ahead.unsigned_abs();
+    let way = if ahead.is_positive() { "ahead of" } else { "behind" };
+    (difference >= Duration::from_secs(5)).then(|| format!("{difference:.0?} {way}"))
+}
+
+pub(super) async fn latency(
+    server: &str,
+    ttl: Ttl,
+    request: impl AsyncFn() -> Result<(), String>,
+) -> Finding {
+    let mut slowest = Duration::ZERO;
+    let mut failures = Vec::new();
+    for _ in 0..SAMPLES {
+        let begun = Instant::now();
+        failures.extend(request().await.err());
+        slowest = slowest.max(begun.elapsed());
+    }
+    if let Some(error) = failures.last() {
+        let kind = if failures.len() == SAMPLES { Fix } else { Hint };
+        return kind(format!(
+            "{} of {SAMPLES} requests failed: {error}",
+            failures.len()
+        ));
+    }
+    let needed = slowest * REPLIES;
+    if needed <= ttl.as_duration() {
+        return Fine(format!(
+            "{server} responds within {slowest:.0?}, which is fast enough for a TTL of {ttl}"
+        ));
+    }
+    Fix(format!(
+        "{server} took {slowest:.1?} to respond. Leaders with a TTL of {ttl} may lose their locks. Use a TTL of at least {}s",
+        needed.as_secs() + 1
+    ))
+}
+
+/// Reports a lock that would block its stream for days if its holder has crashed.
+pub(super) fn long_hold(holder: &str, lock: &str, left: Duration, remedy: &str) -> Finding {
+    let kind = if left > LONGEST_HOLD { Fix } else { Hint };
+    kind(format!(
+        "{holder} holds {lock} for another {}, even if it has crashed. If you do not want that, give it a shorter TTL. If it no longer \
+         runs, {remedy}",
+        short(left)
+    ))
+}
+
+/// Says that nobody can lead, if this holder is a pause.
+pub(super) fn pause(stream: &str, holder: &str) -> Option<Finding> {
+    let reason = crate::lock::pause_reason(holder)?;
+    Some(Finding::Hint(format!(
+        "{stream} is paused: {reason}. `leasewarden resume` ends that"
+    )))
+}

@@ -1,0 +1,111 @@
+//! Starts the subcommand that the arguments name, and turns its result into an exit code.
+
+use std::{
+    error::Error,
+    io::{self, Write},
+    path::Path,
+    process::ExitCode,
+};
+
+use clap::{CommandFactory, FromArgMatches};
+
+#[cfg(target_os = "linux")]
+use super::run;
+#[cfg(unix)]
+use super::serve;
+use super::{
+    cli::{
+        completion, control, crd, history, inherit,
+        parser::{Cli, Command, definition},
+        print, reference, release, selftest, status, values, verify, wait, who,
+    },
+    dashboard, doctor, operator,
+    process::block_on,
+};
+use crate::lock::chain;
+
+/// Runs the program with the process's arguments.
+pub fn main() -> ExitCode {
+    let args: Vec<_> = std::env::args_os().collect();
+    let program = args.first().and_then(|program| Path::new(program).file_stem());
+    let program = program.unwrap_or_default().to_string_lossy().into_owned();
+    if program == "kubectl_complete-leasewarden" {
+        return exit_code(completion::for_kubectl(definition(true), args).map(done), 1);
+    }
+    let is_plugin = program == "kubectl-leasewarden";
+    let command = values::lenient(definition(is_plugin));
+    let matches = inherit::parse(command, &args).inspect(values::check_stream);
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => cli,
+        Err(error) => return explain(&error),
+    };
+    // These use 1 for "no".
+    let answers = matches!(
+        cli.command,
+        Command::Who(_) | Command::Wait(_) | Command::Verify(_)
+    );
+    let result = match cli.command {
+        #[cfg(target_os = "linux")]
+        Command::Run(args) => Ok(run::run(*args)),
+        #[cfg(target_os = "linux")]
+        Command::Supervise(args) => return exit_code(run::supervisor::run(&args), run::exit::OTHER_FAILURE),
+        #[cfg(unix)]
+        Command::Serve(args) => serve::run(args).map(done),
+        Command::Status(args) => block_on(status::run(*args)).map(done),
+        Command::Dashboard(args) => dashboard::run(*args, is_plugin).map(done),
+        Command::Who(args) => block_on(who::run(args)).map(answer),
+        Command::Wait(args) => block_on(wait::run(args)).map(answer),
+        Command::History(args) => block_on(history::run(args)).map(done),
+        Command::Verify(args) => block_on(verify::run(args)).map(answer),
+        Command::Transfer(args) => block_on(control::transfer(args)).map(done),
+        Command::Pause(args) => block_on(control::pause(args)).map(done),
+        Command::Resume(args) => block_on(control::resume(args)).map(done),
+        Command::Release(args) => block_on(release::run(args)).map(done),
+        Command::Doctor(args) => block_on(doctor::run(*args)).map(answer),
+        Command::Selftest(args) => selftest::run(args).map(done),
+        Command::Operator(args) => operator::run(*args).map(done),
+        Command::Crd(args) => crd::run(&args).map(done),
+        Command::Completion(args) => completion::run(&args, Cli::command()).map(done),
+        Command::Version => version().map(done),
+        Command::Reference => reference::run(Cli::command()).map(done),
+    };
+    exit_code(result, if answers { 2 } else { 1 })
+}
+
+/// Prints what is wrong with the arguments, or the help or the version that was asked for.
+fn explain(error: &clap::Error) -> ExitCode {
+    // The reader may be gone, as in `leasewarden --help | head -1`.
+    let _ = error.print();
+    #[cfg(target_os = "linux")]
+    if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|command| command == "run") {
+        return ExitCode::from(run::exit::USAGE);
+    }
+    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
+}
+
+fn version() -> Result<(), Box<dyn Error>> {
+    io::stdout().write_all(Cli::command().render_version().as_bytes())?;
+    Ok(())
+}
+
+fn done((): ()) -> ExitCode {
+    ExitCode::SUCCESS
+}
+
+fn answer(yes: bool) -> ExitCode {
+    if yes { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints the error, if there is one.
+fn exit_code(result: Result<ExitCode, Box<dyn Error>>, on_error: u8) -> ExitCode {
+    let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+    match result {
+        Ok(code) => code,
+        // The reader has enough, as in `leasewarden status | head -1`.
+        Err(error) if error.downcast_ref().is_some_and(is_closed) => ExitCode::SUCCESS,
+        Err(error) => {
+            print::note(chain(&*error));
+            ExitCode::from(on_error)
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! The `leasewarden` program: everything that needs the feature `cli`. The library never imports it.
+//!
+//! `entry` starts the subcommand. `ARCHITECTURE.md` says what each folder does.
+
+mod admin;
+mod cli;
+mod dashboard;
+mod doctor;
+mod entry;
+mod http;
+mod observe;
+mod operator;
+mod process;
+mod release;
+#[cfg(target_os = "linux")]
+mod run;
+#[cfg(unix)]
+mod serve;
+mod targets;
+mod text;
+
+pub use entry::main;

@@ -1,0 +1,229 @@
+//! Reports a change of leadership in the log and as a Kubernetes Event.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ObjectReference;
+use kube::{
+    Resource, ResourceExt,
+    runtime::events::{Event, EventType},
+};
+
+use super::{context::Operator, exits::Exit};
+use crate::{
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
+    program::{
+        observe::status::{PAUSED, held_reason},
+        targets,
+        text::{printable, shorten},
+    },
+};
+
+/// How many bytes the API server accepts.
+const NOTE_MAX: usize = 1024;
+const ACTION_MAX: usize = 128;
+/// The time limit for sending an Event. The next change of the object has to wait for it.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// Reports the change, if there was one.
+pub(crate) async fn tell(
+    operator: &Operator,
+    object: &ChangeStreamLeader,
+    before: &ChangeStreamLeaderStatus,
+    after: &ChangeStreamLeaderStatus,
+) {
+    let Some(change) = Change::between(before, after) else {
+        return;
+    };
+    tracing::info!(
+        target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
+        namespace = object.namespace(),
+        lease = after.lease_name,
+        holder = after.holder_identity,
+        token = after.fencing_token,
+        reason = change.reason,
+        "{}",
+        change.text
+    );
+    change.publish(operator, &object.object_ref(&())).await;
+}
+
+pub(crate) struct Change {
+    type_: EventType,
+    pub(crate) reason: &'static str,
+    pub(crate) text: String,
+}
+
+impl Change {
+    pub(crate) fn crash(leader: &str, exit: &Exit) -> Self {
+        let Exit {
+            pod, reason, code, ..
+        } = exit;
+        let leader = printable(leader);
+        Self {
+            type_: EventType::Warning,
+            reason: "LeaderCrashed",
+            text: format!(
+                "{leader} crashed in Pod {pod}: {reason}, exit code {code}. The operator released the lock."
+            ),
+        }
+    }
+
+    /// Sends the Event.
+    pub(crate) async fn publish(self, operator: &Operator, regarding: &ObjectReference) {
+        let Some(events) = &operator.events else { return };
+        let event = Event {
+            type_: self.type_,
+            reason: self.reason.to_owned(),
+            note: Some(shorten(&self.text, NOTE_MAX)),
+            // kube merges Events with the same reason and action, and keeps only the first note. So the action has to differ too.
+            action: shorten(&self.text, ACTION_MAX),
+            secondary: None,
+        };
+        // If this fails, the log says why. An Event is not worth another attempt.
+        let _ = tokio::time::timeout(LIMIT, events.publish(&event, regarding)).await;
+    }
+
+    /// `None` if the leader is still the same, or if there is still none, for the same reason.
+    fn between(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> Option<Self> {
+        let leader =
+            |status: &ChangeStreamLeaderStatus| (status.holder_identity.clone(), status.fencing_token);
+        if leader(before) == leader(after)
+            && (leader(after).0.is_some() || held_reason(before) == held_reason(after))
+        {
+            return None;
+        }
+        let (type_, reason, text) = if let Some(leader) = &after.holder_identity {
+            let (reason, text) = match &before.holder_identity {
+                _ if held_reason(after) == PAUSED => ("StreamPaused", format!("The stream is {leader}.")),
+                Some(last) if last != leader && held_reason(before) != PAUSED => {
+                    ("LeaderChanged", format!("{leader} took over from {last}."))
+                }
+                _ => ("LeaderElected", format!("{leader} leads.")),
+            };
+            (EventType::Normal, reason, text + &missed(before, after))
+        } else {
+            let last = after.history.first();
+            let last = last.map_or("The last leader", |last| &last.holder_identity);
+            match held_reason(after) {
+                "LeaseReleased" if held_reason(before) == PAUSED => (
+                    EventType::Normal,
+                    "LeaderReleased",
+                    "The pause has ended.".to_owned(),
+                ),
+                "LeaseReleased" => (
+                    EventType::Normal,
+                    "LeaderReleased",
+                    format!("{last} released the lock."),
+                ),
+                "LeaseExpired" => (
+                    EventType::Warning,
+                    "LeaseExpired",
+                    format!("{last} did not renew the lock in time."),
+                ),
+                "HolderWiped" => {
+                    let text = format!("Somebody removed the leader {last} from the Lease.");
+                    (EventType::Warning, "HolderWiped", text)
+                }
+                "LeaseNotFound" if before.conditions.is_empty() => {
+                    let text = "There is no Lease yet. The first instance creates it.";
+                    (EventType::Normal, "LeaseNotFound", text.to_owned())
+                }
+                "LeaseNotFound" => (
+                    EventType::Warning,
+                    "LeaseNotFound",
+                    "The Lease was deleted.".to_owned(),
+                ),
+                "LeaseConflict" => (
+                    EventType::Warning,
+                    "LeaseConflict",
+                    "The Lease belongs to another stream.".to_owned(),
+                ),
+                // A crash is reported with its release, because a standby may lead before the next status.
+                _ => return None,
+            }
+        };
+        Some(Self { type_, reason, text })
+    }
+}
+
+/// Says how many leaders there were between two statuses, if there were any.
+fn missed(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> String {
+    let same_lease = before.lease_uid == after.lease_uid;
+    let transitions = before
+        .lease_transitions
+        .zip(after.lease_transitions)
+        .filter(|_| same_lease);
+    match transitions.map_or(0, |(before, after)| {
+        after.saturating_sub(before).saturating_sub(1)
+    }) {
+        ..=0 => String::new(),
+        1 => " The operator missed one short leadership in between.".to_owned(),
+        missed => format!(" The operator missed {missed} short leaderships in between."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::crd::HELD;
+
+    fn status(holder: Option<&str>, reason: &str, transitions: i32) -> ChangeStreamLeaderStatus {
+        let held = if holder.is_some() { "True" } else { "False" };
+        from_value(json!({
+            "holderIdentity": holder, "leaseTransitions": transitions, "leaseUid": "u",
+            "conditions": [{
+                "type": HELD, "status": held, "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z",
+            }],
+            "history": [{"holderIdentity": "old", "ended": "Unknown"}],
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn each_change_is_reported_once() {
+        let new = ChangeStreamLeaderStatus::default();
+        let (a, b) = (
+            status(Some("a"), "LeaseHeld", 1),
+            status(Some("b"), "LeaseHeld", 2),
+        );
+        let nobody = |reason| status(None, reason, 1);
+        let table = [
+            (&new, &a, Some("LeaderElected: a leads.")),
+            (&a, &a, None),
+            (&a, &b, Some("LeaderChanged: b took over from a.")),
+            (
+                &a,
+                &nobody("LeaseReleased"),
+                Some("LeaderReleased: old released the lock."),
+            ),
+            (
+                &a,
+                &nobody("LeaseExpired"),
+                Some("LeaseExpired: old did not renew the lock in time."),
+            ),
+            (
+                &a,
+                &nobody("LeaseNotFound"),
+                Some("LeaseNotFound: The Lease was deleted."),
+            ),
+            (
+                &new,
+                &nobody("LeaseNotFound"),
+                Some("LeaseNotFound: There is no Lease yet. The first instance creates it."),
+            ),
+            (&nobody("LeaseExpired"), &nobody("LeaseExpired"), None),
+            (
+                &nobody("LeaseFree"),
+                &status(Some("a"), "LeaseHeld", 4),
+                Some("LeaderElected: a leads. The operator missed 2 short leaderships in between."),
+            ),
+        ];
+        for (before, after, expected) in table {
+            let told =
+                Change::between(before, after).map(|change| format!("{}: {}", change.reason, change.text));
+            assert_eq!(told.as_deref(), expected);
+        }
+    }
+}

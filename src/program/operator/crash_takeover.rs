@@ -1,0 +1,148 @@
+//! Watches Pods, and releases each lock whose holder's container has ended. [`exits`](super::exits) decides what proves that.
+
+use std::{
+    future::pending,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use kube::{
+    Api, Resource, ResourceExt,
+    runtime::{
+        reflector::{ObjectRef, store},
+        watcher::Config,
+    },
+};
+
+use super::{change::Change, context::Operator, exits::Exit, scope::Scope, watch::watch};
+use crate::{
+    lease::release_crashed,
+    program::{
+        observe::{observed::ObservedLease, status::ConditionText},
+        targets,
+    },
+    support::mutex::lock,
+};
+
+/// A page of a list is in memory as a whole, and Pods are large.
+const PAGE: u32 = 100;
+/// How soon the statuses show that the API server refuses a request.
+const CHECK_REFUSALS: Duration = Duration::from_secs(2);
+
+/// Watches the Pods of this scope's namespaces with crash takeover, until dropped.
+pub(crate) async fn watch_pods(scope: &Scope) {
+    let namespaces = scope
+        .operator
+        .exits
+        .iter()
+        .filter(|(namespace, _)| scope.namespace.as_ref().is_none_or(|own| own == *namespace));
+    join_all(namespaces.map(|(namespace, exits)| async move {
+        let operator = &scope.operator;
+        let mut config = Config::default().page_size(PAGE);
+        config
+            .label_selector
+            .clone_from(&operator.args.crash_takeover_pod_selector);
+        let (no_pods, _) = store();
+        let watching = watch(
+            Api::namespaced(operator.client.clone(), namespace),
+            config,
+            &no_pods,
+            |event| {
+                if !lock(exits).apply(&event, Instant::now()) {
+                    return;
+                }
+                for lease in scope.leases.state() {
+                    if exit_of_holder(operator, &lease).is_some() {
+                        scope.reconcile_lease(ObjectRef::from_obj(&*lease));
+                    }
+                }
+            },
+        );
+        tokio::join!(watching, show_refusals(scope, namespace));
+    }))
+    .await;
+    pending::<()>().await;
+}
+
+/// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
+async fn show_refusals(scope: &Scope, namespace: &str) {
+    loop {
+        tokio::time::sleep(CHECK_REFUSALS).await;
+        refusal(scope, namespace);
+    }
+}
+
+/// Each caller that finds a new answer updates all statuses. If only the timer did, a status would keep a refusal that began and
+/// ended between two of its checks.
+fn refusal(scope: &Scope, namespace: &str) -> Option<String> {
+    let mut shown = lock(&scope.refusals);
+    let resources = ["pods", "leases.coordination.k8s.io"];
+    let refusal = scope.operator.requests.refusal(namespace, &resources);
+    if shown.insert(namespace.to_owned(), refusal.clone()).flatten() != refusal {
+        scope.reconcile_all();
+    }
+    refusal
+}
+
+fn exit_of_holder(operator: &Operator, lease: &ObservedLease) -> Option<Exit> {
+    let exits = operator.exits.get(lease.meta().namespace.as_ref()?)?;
+    lock(exits).get(lease.container.as_ref()?).cloned()
+}
+
+/// Releases the lock if its holder has crashed.
+pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
+    let operator = &scope.operator;
+    let (Some(exit), Some(container), Some(leader)) = (
+        exit_of_holder(operator, lease),
+        &lease.container,
+        &lease.leadership,
+    ) else {
+        return Ok(());
+    };
+    let (namespace, name) = (lease.namespace().unwrap_or_default(), lease.name_any());
+    let released = release_crashed(&operator.client, &namespace, &name, container, exit.reason).await;
+    if !released.map_err(|error| kube::Error::Service(error.into()))? {
+        return Ok(());
+    }
+    operator.metrics.released_after_crash(&namespace, exit.reason);
+    let change = Change::crash(&leader.holder_identity, &exit);
+    tracing::info!(
+        target: targets::OPERATOR_CRASH_TAKEOVER, stream = lease.stream(),
+        namespace,
+        lease = name,
+        reason = change.reason,
+        "{}",
+        change.text
+    );
+    let object = scope
+        .objects_of(&namespace, &name)
+        .into_iter()
+        .find(|object| object.spec.stream_name == lease.stream());
+    let regarding = object.map_or_else(|| lease.object_ref(&()), |object| object.object_ref(&()));
+    change.publish(operator, &regarding).await;
+    Ok(())
+}
+
+/// The condition `CrashTakeover`. `None` if the Lease's namespace has no crash takeover.
+pub(crate) fn condition(scope: &Scope, lease: &ObservedLease) -> Option<ConditionText> {
+    let operator = &scope.operator;
+    let namespace = lease
+        .meta()
+        .namespace
+        .as_ref()
+        .filter(|namespace| operator.exits.contains_key(*namespace))?;
+    Some(if let Some(refusal) = refusal(scope, namespace) {
+        ConditionText::new("False", "RequestRefused", refusal)
+    } else if lease.container.is_none() {
+        ConditionText::new("False", "NotRequested", "No leader has asked for crash takeover.")
+    } else {
+        let selector = operator.args.crash_takeover_pod_selector.as_ref();
+        let labels = selector
+            .map(|selector| format!(" and matches {selector}"))
+            .unwrap_or_default();
+        let text = format!(
+            "The operator releases the lock when the leader's container ends, if its Pod is in this namespace{labels}."
+        );
+        ConditionText::new("True", "InEffect", text)
+    })
+}

@@ -1,0 +1,39 @@
+//! The operator. It shows each lock as a `ChangeStreamLeader`, so that `kubectl get csleaders` shows who leads each stream.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `reconcile` | compares each object with its Lease, and writes the status |
+//! | `discovery` | creates an object for each Lease, and deletes unused Leases |
+//! | `exits` | **decides whether a Pod's status proves a crash** |
+//! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
+//! | `names` | names discovered objects |
+//! | `budget` | limits how many statuses show an `expirationTime` |
+//! | `watch` | lists and watches, also after errors |
+//! | `scope` | keeps the latest Leases and objects, and queues what has changed |
+//! | `context` | the settings and the state that all scopes share |
+//! | `change` | reports changes of leadership as Events and in the log |
+//! | `election` | elects the replica that writes |
+//! | `start` | starts and stops all that |
+//! | `metrics`, `collector` | the counters, and the metrics of streams |
+//!
+//! [`status`] decides what a status says, and when to write it. The command line uses it too.
+//!
+//! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
+//! operator grants no locks, so your leaders keep running if it is down.
+
+mod budget;
+mod change;
+mod collector;
+mod context;
+mod crash_takeover;
+mod discovery;
+mod election;
+mod exits;
+mod metrics;
+mod names;
+mod reconcile;
+mod scope;
+mod start;
+mod watch;
+
+pub(super) use start::run;

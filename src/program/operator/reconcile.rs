@@ -1,0 +1,255 @@
+//! Keeps the statuses up to date: looks at an object and its Lease, and writes the status if [`status`](super::status) says so.
+//!
+//! kube-runtime calls [`reconcile`] when the object or its Lease changes, after the delay that the last call returned, and after an
+//! error. It never makes two calls for the same object at the same time.
+
+use std::{convert::Infallible, future::Future, pin::pin, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use k8s_openapi::NamespaceResourceScope;
+use kube::{
+    Resource, ResourceExt,
+    api::DynamicObject,
+    runtime::{
+        controller::{Action, Config, Error, applier},
+        reflector::{ObjectRef, Store},
+    },
+};
+use tokio::time::Instant;
+
+use super::{
+    change,
+    context::{Operator, write_params},
+    crash_takeover, discovery,
+    scope::Scope,
+};
+use crate::{
+    crd::{CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderStatus},
+    lease::is_terminating,
+    lock::random_below,
+    program::{
+        observe::{
+            observed::ObservedLease,
+            requests::LONGEST_PAUSE,
+            status::{Reason, escaped, lease_name_of, reason_to_write, requeue_after, wanted},
+        },
+        targets,
+    },
+    support::{
+        backoff::backoff,
+        last_logged::{LOG_AGAIN, LastLogged},
+        mutex::lock,
+    },
+};
+
+/// How many objects are reconciled at the same time.
+const CONCURRENCY: u16 = 50;
+/// The longest pause before trying to refresh again. Refreshes are due well before an `expirationTime` passes.
+const REFRESH_AGAIN: Duration = Duration::from_secs(1);
+/// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+/// How long a stop waits for requests that were sent before.
+const LAST_REQUESTS: Duration = Duration::from_secs(10);
+
+/// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
+pub(crate) async fn run(scope: Arc<Scope>, stop: impl Future<Output = ()> + Clone + Send + 'static) {
+    // Wait for the first lists. Before that, a Lease may only seem to be missing.
+    tokio::select! {
+        () = scope.listed() => {}
+        () = stop.clone() => return,
+    }
+    let (leases, objects) = scope.queues();
+    let statuses = apply(
+        &scope,
+        scope.objects.clone(),
+        objects.take_until(stop.clone()),
+        reconcile,
+    );
+    let discovery = apply(
+        &scope,
+        scope.leases.clone(),
+        leases.take_until(stop.clone()),
+        reconcile_lease,
+    );
+    let mut late = pin!(async {
+        stop.await;
+        tokio::time::sleep(LAST_REQUESTS).await;
+    });
+    tokio::select! {
+        _ = async { tokio::join!(statuses, discovery) } => {}
+        () = crash_takeover::watch_pods(&scope) => {}
+        () = &mut late => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
+    }
+}
+
+/// Calls `reconcile` for each object of the queue.
+async fn apply<K, F>(
+    scope: &Arc<Scope>,
+    store: Store<K>,
+    queue: impl Stream<Item = Result<ObjectRef<K>, Infallible>>,
+    reconcile: impl Fn(Arc<K>, Arc<Scope>) -> F,
+) where
+    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + 'static,
+    F: Future<Output = kube::Result<Action>> + Send + 'static,
+{
+    let look = |object: Arc<K>, scope: Arc<Scope>| {
+        let (begun, key) = (Instant::now(), ObjectRef::from_obj(&*object).erase());
+        let result = reconcile(object, Arc::clone(&scope));
+        async move {
+            let result = match ignore_missing(result.await) {
+                // Not an error: somebody else was faster.
+                Err(kube::Error::Api(status)) if status.code == 409 => Ok(retry(&scope.operator, key)),
+                result => result.inspect(|_| {
+                    lock(&scope.operator.failures).remove(&key);
+                }),
+            };
+            scope.operator.metrics.reconciled(begun.elapsed(), result.is_ok());
+            result
+        }
+        .boxed()
+    };
+    let pause = |object: Arc<K>, _: &kube::Error, scope: Arc<Scope>| {
+        retry(&scope.operator, ObjectRef::from_obj(&*object).erase())
+    };
+    let config = Config::default().concurrency(CONCURRENCY);
+    let mut results = pin!(applier(look, pause, Arc::clone(scope), store, queue, config));
+    let mut logged = LastLogged::default();
+    while let Some(result) = results.next().await {
+        match result {
+            // Log only one of them, because thousands may fail for the same reason.
+            Err(Error::ReconcilerFailed(error, object)) if logged.is_due((), LOG_AGAIN) => {
+                tracing::warn!(target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error), "could not reconcile this object, and maybe others. Trying again");
+            }
+            // It was deleted before it could be reconciled again.
+            Err(Error::ObjectNotFound(object)) => {
+                lock(&scope.operator.failures).remove(&*object);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn retry(operator: &Operator, object: ObjectRef<DynamicObject>) -> Action {
+    let mut failures = lock(&operator.failures);
+    let failed = failures.entry(object).or_default();
+    *failed += 1;
+    Action::requeue(backoff(FIRST_PAUSE, LONGEST_PAUSE, *failed))
+}
+
+/// It is not an error if the object or its namespace is gone.
+fn ignore_missing(result: kube::Result<Action>) -> kube::Result<Action> {
+    match result {
+        Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {
+            Ok(Action::await_change())
+        }
+        result => result,
+    }
+}
+
+async fn reconcile_lease(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
+    // If the release fails, the stream must still be shown.
+    let released = crash_takeover::reconcile(&lease, &scope).await;
+    released.and(discovery::reconcile(lease, scope).await)
+}
+
+/// Reconciles an object: its status has to show its Lease.
+async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::Result<Action> {
+    let operator = &scope.operator;
+    let lease_name = lease_name_of(&object);
+    let policy = object.spec.status_policy.unwrap_or(operator.args.status_policy());
+    let before = object.status.clone().unwrap_or_default();
+    let look = |lease: Option<&ObservedLease>| {
+        let now = operator.requests.now();
+        let mut wanted = escaped(wanted(&object, &lease_name, lease, policy, now));
+        if let Some(text) = lease.and_then(|lease| crash_takeover::condition(&scope, lease)) {
+            text.add_to(&mut wanted, CRASH_TAKEOVER, &before, now);
+        }
+        let reason = reason_to_write(&before, &wanted, now);
+        (wanted, reason)
+    };
+
+    let key = ObjectRef::new(&lease_name).within(&object.namespace().unwrap_or_default());
+    let mut lease = scope.leases.get(&key);
+    let (mut wanted, mut reason) = look(lease.as_deref());
+    if lease.is_none() || (reason.is_some() && may_be_outdated(lease.as_deref(), &before, operator)) {
+        lease = read(&scope, &object, &lease_name, lease).await?;
+        (wanted, reason) = look(lease.as_deref());
+    }
+
+    if discovery::delete_if_obsolete(&object, lease.is_some(), &scope).await? {
+        return Ok(Action::await_change());
+    }
+    let key = ObjectRef::from_obj(&*object);
+    if reason.is_some() {
+        lock(&operator.budget).reserve(&key, &mut wanted);
+    }
+    // A refresh has nothing to write if the budget leaves the status without an `expirationTime`.
+    let reason =
+        reason.filter(|reason| *reason == Reason::Change || wanted.expiration_time != before.expiration_time);
+    let mut shown = before.clone();
+    if let Some(reason) = reason {
+        let turn = (reason == Reason::Refresh).then(|| operator.refreshes.try_acquire());
+        if matches!(turn, Some(Err(_))) {
+            scope.update_budget(&key);
+            return Ok(Action::requeue(random_below(REFRESH_AGAIN)));
+        }
+        let written = write(&scope, &object, &wanted, reason).await;
+        written.inspect_err(|_| scope.update_budget(&key))?;
+        if reason == Reason::Change {
+            change::tell(operator, &object, &before, &wanted).await;
+        }
+        shown = wanted;
+    }
+    let next = requeue_after(&shown, lease.as_deref(), operator.requests.now());
+    Ok(next.map_or_else(Action::await_change, Action::requeue))
+}
+
+/// Whether to read the Lease again. If it seems to have expired, or if the status shows a newer version, the watch may be late.
+fn may_be_outdated(
+    lease: Option<&ObservedLease>,
+    shown: &ChangeStreamLeaderStatus,
+    operator: &Operator,
+) -> bool {
+    let version = shown
+        .lease_resource_version
+        .as_ref()
+        .and_then(|version| version.parse().ok());
+    lease.is_some_and(|lease| version > Some(lease.version) || lease.has_expired(operator.requests.now()))
+}
+
+/// The Lease as it is now. `known` is the version from the watch.
+async fn read(
+    scope: &Scope,
+    object: &ChangeStreamLeader,
+    name: &str,
+    known: Option<Arc<ObservedLease>>,
+) -> kube::Result<Option<Arc<ObservedLease>>> {
+    let Some(mut lease) = scope.api::<ObservedLease>(object).get_opt(name).await? else {
+        return Ok(None);
+    };
+    Ok(Some(match known {
+        Some(known) if known.version == lease.version => known,
+        Some(known) => {
+            lease.follow(&known, false);
+            Arc::new(lease)
+        }
+        None => Arc::new(lease),
+    }))
+}
+
+async fn write(
+    scope: &Scope,
+    object: &ChangeStreamLeader,
+    status: &ChangeStreamLeaderStatus,
+    reason: Reason,
+) -> kube::Result<()> {
+    // It has the object's resourceVersion. So if another replica has written in the meantime, this fails.
+    let mut object = object.clone();
+    object.status = Some(status.clone());
+    let objects = scope.api::<ChangeStreamLeader>(&object);
+    objects
+        .replace_status(&object.name_any(), &write_params(), &object)
+        .await?;
+    scope.operator.metrics.wrote(reason);
+    Ok(())
+}

@@ -1,0 +1,325 @@
+//! Keeps the latest version of each Lease and `ChangeStreamLeader` in a store, and says what to reconcile.
+//!
+//! Both watches run on every replica, so that each can take over at once. Only the replica that writes has a queue.
+
+use std::{
+    collections::HashMap,
+    convert::Infallible,
+    sync::{Arc, Mutex},
+};
+
+use futures_util::{Stream, StreamExt, stream};
+use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use kube::{
+    Api, Resource, ResourceExt,
+    runtime::{
+        reflector::{
+            ObjectRef, Store,
+            store::{Writer, store},
+        },
+        watcher::{Config, Event},
+    },
+};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::{
+    context::{MANAGER, Operator},
+    names::{SUFFIX, is_discovered},
+    watch::watch,
+};
+use crate::{
+    crd::ChangeStreamLeader,
+    lease::wire::LOCK_AND_NOTE_SELECTOR,
+    program::observe::{observed::ObservedLease, status::lease_name_of},
+    support::mutex::lock,
+};
+
+/// The Leases and objects of one namespace, or of all.
+pub(crate) struct Scope {
+    pub(crate) operator: Arc<Operator>,
+    /// `None` for all namespaces.
+    pub(crate) namespace: Option<String>,
+    pub(crate) leases: Store<ObservedLease>,
+    pub(crate) objects: Store<ChangeStreamLeader>,
+    /// The notes of replicas, by the namespace and the name of their Lease.
+    pub(crate) notes: Mutex<HashMap<ObjectRef<ObservedLease>, ObservedLease>>,
+    /// Why crash takeover does not work in a namespace, as the statuses show it.
+    pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
+    /// The names of `objects`, by the namespace and the name of their Lease.
+    by_lease: Mutex<HashMap<(String, String), Vec<String>>>,
+    /// `None` while this replica does not write.
+    queues: Mutex<Option<(Queue<ObservedLease>, Queue<ChangeStreamLeader>)>>,
+}
+
+type Queue<K> = UnboundedSender<ObjectRef<K>>;
+
+/// The stores of a scope, to be filled by its watches.
+pub(crate) struct Stores {
+    leases: Writer<ObservedLease>,
+    objects: Writer<ChangeStreamLeader>,
+}
+
+impl Scope {
+    pub(crate) fn new(operator: Arc<Operator>, namespace: Option<String>) -> (Self, Stores) {
+        let ((leases, leases_writer), (objects, objects_writer)) = (store(), store());
+        let scope = Self {
+            operator,
+            namespace,
+            leases,
+            objects,
+            notes: Mutex::default(),
+            refusals: Mutex::default(),
+            by_lease: Mutex::default(),
+            queues: Mutex::default(),
+        };
+        let stores = Stores {
+            leases: leases_writer,
+            objects: objects_writer,
+        };
+        (scope, stores)
+    }
+
+    /// Starts to queue what has to be reconciled. That is everything, at first.
+    pub(crate) fn queues(
+        &self,
+    ) -> (
+        impl Stream<Item = Result<ObjectRef<ObservedLease>, Infallible>> + use<>,
+        impl Stream<Item = Result<ObjectRef<ChangeStreamLeader>, Infallible>> + use<>,
+    ) {
+        let ((leases, next_lease), (objects, next_object)) = (unbounded_channel(), unbounded_channel());
+        *lock(&self.queues) = Some((leases, objects));
+        self.reconcile_all();
+        (queue(next_lease), queue(next_object))
+    }
+
+    /// Waits until both stores have a first list. Cancellation safe.
+    pub(crate) async fn listed(&self) {
+        // An error means that the watches have ended, and the program with them.
+        let _ = tokio::join!(self.leases.wait_until_ready(), self.objects.wait_until_ready());
+    }
+
+    /// Whether this replica writes the statuses.
+    pub(crate) fn is_writing(&self) -> bool {
+        lock(&self.queues)
+            .as_ref()
+            .is_some_and(|(leases, _)| !leases.is_closed())
+    }
+
+    /// The objects that are about this Lease. They may expect another stream there.
+    pub(crate) fn objects_of(&self, namespace: &str, lease: &str) -> Vec<Arc<ChangeStreamLeader>> {
+        let by_lease = lock(&self.by_lease);
+        let names = by_lease.get(&(namespace.to_owned(), lease.to_owned()));
+        let object = |name: &String| self.objects.get(&ObjectRef::new(name).within(namespace));
+        names.into_iter().flatten().filter_map(object).collect()
+    }
+
+    /// Lets the budget count the stored status of an object. This undoes a reservation for a status that was not written.
+    pub(crate) fn update_budget(&self, key: &ObjectRef<ChangeStreamLeader>) {
+        let object = self.objects.get(key);
+        let status = object.as_ref().and_then(|object| object.status.as_ref());
+        lock(&self.operator.budget).record(key, status);
+    }
+
+    /// Updates the index and the budget after this object was added to the store, changed or removed.
+    fn index(&self, object: &ChangeStreamLeader) {
+        let key = ObjectRef::from_obj(object);
+        self.update_budget(&key);
+        let lease = (object.namespace().unwrap_or_default(), lease_name_of(object));
+        let is_stored = self
+            .objects
+            .get(&key)
+            .is_some_and(|stored| lease_name_of(&stored) == lease.1);
+        let mut by_lease = lock(&self.by_lease);
+        let mut names = by_lease.remove(&lease).unwrap_or_default();
+        names.retain(|name| *name != key.name);
+        names.extend(is_stored.then_some(key.name));
+        if !names.is_empty() {
+            names.shrink_to_fit();
+            by_lease.insert(lease, names);
+        }
+    }
+
+    pub(crate) fn reconcile_lease(&self, lease: ObjectRef<ObservedLease>) {
+        if let Some((queue, _)) = &*lock(&self.queues) {
+            // The receiver is gone if this replica no longer writes.
+            let _ = queue.send(lease);
+        }
+    }
+
+    fn reconcile_object(&self, object: &ChangeStreamLeader) {
+        if let Some((_, queue)) = &*lock(&self.queues) {
+            let _ = queue.send(ObjectRef::from_obj(object));
+        }
+    }
+
+    pub(crate) fn reconcile_all(&self) {
+        for object in self.objects.state() {
+            self.index(&object);
+            self.reconcile_object(&object);
+        }
+        for lease in self.leases.state() {
+            self.reconcile_lease(ObjectRef::from_obj(&*lease));
+        }
+    }
+
+    /// The API for objects of type `K` in the namespace of `object`.
+    pub(crate) fn api<K>(&self, object: &impl ResourceExt) -> Api<K>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    {
+        Api::namespaced(
+            self.operator.client.clone(),
+            &object.namespace().unwrap_or_default(),
+        )
+    }
+
+    /// Runs both watches until dropped.
+    pub(crate) async fn watch(&self, stores: Stores) {
+        tokio::join!(
+            self.watch_leases(stores.leases),
+            self.watch_objects(stores.objects)
+        );
+    }
+
+    async fn watch_leases(&self, mut store: Writer<ObservedLease>) {
+        let config = Config::default().labels(LOCK_AND_NOTE_SELECTOR);
+        watch(
+            self.watched(),
+            config,
+            &self.leases,
+            |mut event: Event<ObservedLease>| {
+                if self.take_if_note(&event) {
+                    return;
+                }
+                let mut is_news = true;
+                if let Event::Apply(lease) = &mut event
+                    && let Some(earlier) = self.leases.get(&ObjectRef::from_obj(lease))
+                {
+                    is_news = !lease.only_renews(&earlier);
+                    lease.follow(&earlier, true);
+                }
+                store.apply_watcher_event(&event);
+                match &event {
+                    Event::Apply(lease) | Event::Delete(lease) => {
+                        for object in
+                            self.objects_of(&lease.namespace().unwrap_or_default(), &lease.name_any())
+                        {
+                            // An object that shows a leader has a timer for its expiry. For the others, a late renewal is news.
+                            let status = object.status.as_ref();
+                            if is_news || status.is_none_or(|status| status.holder_identity.is_none()) {
+                                self.reconcile_object(&object);
+                            }
+                        }
+                        if is_news {
+                            self.reconcile_lease(ObjectRef::from_obj(lease));
+                        }
+                    }
+                    Event::InitDone => self.reconcile_all(),
+                    _ => {}
+                }
+            },
+        )
+        .await;
+    }
+
+    /// Keeps notes apart from the locks. Returns whether the event was about a note.
+    fn take_if_note(&self, event: &Event<ObservedLease>) -> bool {
+        let mut notes = lock(&self.notes);
+        match event {
+            Event::Apply(lease) | Event::InitApply(lease) if lease.note.is_some() => {
+                notes.insert(ObjectRef::from_obj(lease), lease.clone());
+                true
+            }
+            Event::Delete(lease) => notes.remove(&ObjectRef::from_obj(lease)).is_some(),
+            Event::Init => {
+                notes.clear();
+                false
+            }
+            _ => false,
+        }
+    }
+
+    async fn watch_objects(&self, mut store: Writer<ChangeStreamLeader>) {
+        watch(self.watched(), Config::default(), &self.objects, |event| {
+            let event = event.modify(strip);
+            let replaced = match &event {
+                Event::Apply(object) => Vec::from_iter(self.objects.get(&ObjectRef::from_obj(object))),
+                Event::InitDone => self.objects.state(),
+                _ => Vec::new(),
+            };
+            store.apply_watcher_event(&event);
+            for object in &replaced {
+                self.index(object);
+            }
+            match &event {
+                Event::Apply(object)
+                    if replaced
+                        .iter()
+                        .any(|earlier| is_discovered(earlier) == is_discovered(object)) =>
+                {
+                    self.reconcile_object(object);
+                }
+                Event::Apply(object) | Event::Delete(object) => {
+                    self.index(object);
+                    self.reconcile_related(object);
+                }
+                Event::InitDone => self.reconcile_all(),
+                _ => {}
+            }
+        })
+        .await;
+    }
+
+    /// After an object was created, adopted or deleted, its Lease may need one object more or less. Another Lease may need its name.
+    fn reconcile_related(&self, object: &ChangeStreamLeader) {
+        let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
+        let lease = lease_name_of(object);
+        for object in self.objects_of(&namespace, &lease) {
+            self.reconcile_object(&object);
+        }
+        for lease in [lease.as_str(), name.as_str()]
+            .into_iter()
+            .chain(name.strip_suffix(SUFFIX))
+        {
+            self.reconcile_lease(ObjectRef::new(lease).within(&namespace));
+        }
+    }
+
+    /// The API for all objects of type `K` in this scope.
+    fn watched<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
+        let client = self.operator.client.clone();
+        match &self.namespace {
+            Some(namespace) => Api::namespaced(client, namespace),
+            None => Api::all(client),
+        }
+    }
+}
+
+fn queue<T>(mut receiver: UnboundedReceiver<T>) -> impl Stream<Item = Result<T, Infallible>> {
+    stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok)
+}
+
+/// Removes the metadata that the operator does not need, to save memory.
+fn strip(object: &mut ChangeStreamLeader) {
+    // If a status is written without somebody's label, Kubernetes 1.34 keeps the label, but forgets its owner. Server-side apply
+    // can then no longer remove it. So the metadata stays if others have written to the object.
+    let owners = object.metadata.managed_fields.take().unwrap_or_default();
+    if owners
+        .iter()
+        .any(|owner| owner.manager.as_deref() != Some(MANAGER))
+    {
+        return;
+    }
+    let generate_name = is_discovered(object).then(String::new);
+    let full = std::mem::take(&mut object.metadata);
+    object.metadata = ObjectMeta {
+        name: full.name,
+        namespace: full.namespace,
+        uid: full.uid,
+        resource_version: full.resource_version,
+        generation: full.generation,
+        deletion_timestamp: full.deletion_timestamp,
+        generate_name,
+        ..ObjectMeta::default()
+    };
+}

@@ -1,0 +1,159 @@
+//! Starts and stops the operator.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    error::Error,
+    sync::{Arc, Mutex},
+};
+
+use futures_util::{FutureExt, future::join_all};
+use kube::runtime::events::{Recorder, Reporter};
+use tokio::{sync::Semaphore, task::JoinSet};
+
+use super::{
+    budget::Budget,
+    collector::Streams,
+    context::{MANAGER, Operator, REFRESHES},
+    election::elect,
+    metrics::Metrics,
+    reconcile,
+    scope::Scope,
+};
+use crate::program::{
+    cli::operator::Args,
+    http,
+    observe::requests::Requests,
+    process::{block_on, start_log, stop_signal},
+    targets,
+    text::shorten,
+};
+
+/// How many bytes of the Pod's name fit into an Event.
+const INSTANCE_MAX: usize = 128;
+
+/// Runs the operator until SIGTERM or SIGINT, and a little longer to finish what it is doing.
+///
+/// # Errors
+/// If a setting cannot work. After the start, the operator tries again after each error.
+pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    let args = args.checked()?;
+    start_log(&args.log)?;
+    block_on(operate(args))
+}
+
+async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
+    // Do this first, so that a signal also stops the program while it looks for the API server.
+    let stop = stop_signal()?;
+    let config = args.cluster.clone().config().await?;
+    // Outside a Pod, the log and the Events still need a name.
+    let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
+    let name = name.unwrap_or_else(|| MANAGER.to_owned());
+    let (requests, metrics) = (Arc::<Requests>::default(), Arc::<Metrics>::default());
+    let client = requests.client(config.clone())?;
+    let reporter = Reporter {
+        controller: MANAGER.to_owned(),
+        instance: Some(shorten(&name, INSTANCE_MAX)),
+    };
+    let operator = Arc::new(Operator {
+        events: args.events.then(|| Recorder::new(client.clone(), reporter)),
+        client,
+        budget: Mutex::new(Budget::new(args.status_writes_per_second)),
+        requests: Arc::clone(&requests),
+        metrics: Arc::clone(&metrics),
+        failures: Mutex::new(HashMap::new()),
+        refreshes: Semaphore::new(REFRESHES),
+        exits: args
+            .crash_takeover_namespace
+            .iter()
+            .map(|namespace| (namespace.clone(), Mutex::default()))
+            .collect(),
+        args,
+    });
+    let args = &operator.args;
+    // A namespace that is given twice would have each of its metrics twice.
+    let namespaces: BTreeSet<_> = match args.namespace.as_slice() {
+        [] => [None].into(),
+        some => some.iter().cloned().map(Some).collect(),
+    };
+    // All tasks end when this is dropped.
+    let mut tasks = JoinSet::new();
+    let scopes = namespaces.into_iter().map(|namespace| {
+        let (scope, stores) = Scope::new(Arc::clone(&operator), namespace);
+        let scope = Arc::new(scope);
+        let watching = Arc::clone(&scope);
+        tasks.spawn(async move { watching.watch(stores).await });
+        scope
+    });
+    let scopes: Arc<[_]> = scopes.collect();
+
+    if let Some(address) = &args.health_probe_bind_address {
+        let listener = address
+            .listen("/healthz and /readyz", "--health-probe-bind-address")
+            .await?;
+        let (requests, scopes) = (Arc::clone(&requests), Arc::clone(&scopes));
+        tasks.spawn(http::serve(
+            listener,
+            http::probes(move || state(&requests, &scopes)),
+        ));
+    }
+    if let Some(address) = &args.metrics_bind_address {
+        let listener = address.listen("/metrics", "--metrics-bind-address").await?;
+        let streams = Streams {
+            requests: Arc::clone(&requests),
+            scopes: Arc::clone(&scopes),
+        };
+        let routes = http::metrics(metrics.registry(&requests, streams));
+        if args.metrics_secure {
+            let (cert_dir, client) = (args.metrics_cert_dir.clone(), operator.client.clone());
+            tasks.spawn(http::serve_securely(listener, routes, cert_dir, client).await?);
+        } else {
+            tasks.spawn(http::serve(listener, routes));
+        }
+    }
+
+    tracing::info!(
+        target: targets::OPERATOR_RUN, version = env!("CARGO_PKG_VERSION"),
+        server = %config.cluster_url,
+        namespaces = if args.namespace.is_empty() { "all".to_owned() } else { args.namespace.join(", ") },
+        "started"
+    );
+
+    let stop = stop.boxed().shared();
+    let write = || {
+        join_all(
+            scopes
+                .iter()
+                .map(|scope| reconcile::run(Arc::clone(scope), stop.clone())),
+        )
+    };
+    if args.leader_election {
+        elect(config, &operator, &name, stop.clone(), write).await?;
+    } else {
+        write().await;
+    }
+    tasks.shutdown().await;
+    tracing::info!(target: targets::OPERATOR_RUN, "stopped");
+    Ok(())
+}
+
+/// Says what this replica does, or why it is not ready.
+fn state(requests: &Requests, scopes: &[Arc<Scope>]) -> Result<&'static str, String> {
+    let problems: Vec<_> = requests
+        .failing()
+        .into_iter()
+        .map(|(_, problem)| problem)
+        .collect();
+    if !problems.is_empty() {
+        return Err(problems.join("\n"));
+    }
+    let is_listed = |scope: &Arc<Scope>| scope.listed().now_or_never().is_some();
+    if !scopes.iter().all(is_listed) {
+        return Err("waiting for the lists of Leases and ChangeStreamLeaders".to_owned());
+    }
+    let is_writing = scopes.iter().any(|scope| scope.is_writing());
+    Ok(if is_writing {
+        "this replica writes the statuses"
+    } else {
+        "standing by"
+    })
+}

@@ -1,0 +1,123 @@
+//! Lists and watches one kind of object. After an error, it decides how long to wait, and whether to list again.
+
+use std::{fmt::Debug, time::Duration};
+
+use futures_util::StreamExt;
+use kube::{
+    Api, Resource, ResourceExt,
+    core::DeserializeGuard,
+    runtime::{
+        reflector::{ObjectRef, Store},
+        watcher::{Config, Error, Event, watcher},
+    },
+};
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    program::targets,
+    support::{
+        backoff::backoff,
+        last_logged::{LOG_AGAIN, LastLogged},
+    },
+};
+
+/// How long a watch lasts before it is renewed. If its connection dies silently, that is noticed 5 s later.
+const WATCH_SECONDS: u32 = 30;
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// After an outage, all statuses may be late by this much.
+const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+
+/// Passes on the events of a watch until dropped. `saw` applies them to `store`.
+pub(crate) async fn watch<K>(
+    api: Api<DeserializeGuard<K>>,
+    config: Config,
+    store: &Store<K>,
+    mut saw: impl FnMut(Event<K>),
+) where
+    K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
+{
+    let start = || watcher(api.clone(), config.clone().timeout(WATCH_SECONDS)).boxed();
+    let mut events = start();
+    let (mut failures, mut retried, mut logged) = (0, Instant::now(), LastLogged::default());
+    while let Some(event) = events.next().await {
+        let error = match event {
+            Ok(event) => {
+                readable(event, store).into_iter().for_each(&mut saw);
+                continue;
+            }
+            Err(error) => error,
+        };
+        // A list that succeeds does not show that the watch after it works. Only time does.
+        if retried.elapsed().as_secs() >= WATCH_SECONDS.into() {
+            failures = 0;
+        }
+        failures += 1;
+        if is_unexpected(&error) && logged.is_due((), LOG_AGAIN) {
+            tracing::warn!(target: targets::OPERATOR_WATCH, resource = %K::plural(&()), %error, "the watch reported an error. Trying again");
+        } else {
+            tracing::debug!(target: targets::OPERATOR_WATCH, resource = %K::plural(&()), %error, "the watch failed");
+        }
+        if !can_resume(&error) {
+            events = start();
+        }
+        sleep(backoff(FIRST_PAUSE, LONGEST_PAUSE, failures).max(retry_after(&error))).await;
+        retried = Instant::now();
+    }
+}
+
+/// Whether the watch can go on without a new list. kube would ask for the same version for ever, even if that causes the error.
+fn can_resume(error: &Error) -> bool {
+    match error {
+        // A list would add to the load of a busy API server.
+        Error::WatchStartFailed(kube::Error::Api(status)) | Error::WatchError(status) => status.code == 429,
+        Error::WatchFailed(kube::Error::ReadEvents(_)) => true,
+        _ => false,
+    }
+}
+
+/// Whether the error needs a warning. The client logs failed requests. A compaction (410) and a broken connection are normal.
+fn is_unexpected(error: &Error) -> bool {
+    match error {
+        Error::WatchError(status) => status.code != 410,
+        Error::InitialListFailed(error) => matches!(error, kube::Error::SerdeError(_)),
+        Error::WatchStartFailed(_) | Error::WatchFailed(kube::Error::ReadEvents(_)) => false,
+        _ => true,
+    }
+}
+
+/// The pause that an ERROR event asks for. The client obeys the header of a reply.
+fn retry_after(error: &Error) -> Duration {
+    let Error::WatchError(status) = error else {
+        return Duration::ZERO;
+    };
+    let seconds = status
+        .details
+        .as_ref()
+        .map_or(0, |details| details.retry_after_seconds);
+    Duration::from_secs(seconds.into()).min(crate::support::retry_after::LONGEST)
+}
+
+/// An object that cannot be read counts as missing, in a list and in a watch alike.
+fn readable<K: Resource<DynamicType = ()> + Clone>(
+    event: Event<DeserializeGuard<K>>,
+    store: &Store<K>,
+) -> Option<Event<K>> {
+    let read = |object: DeserializeGuard<K>| {
+        let (kind, name) = (K::kind(&()), object.name_any());
+        let warn = |error: &_| tracing::warn!(target: targets::OPERATOR_WATCH, %kind, name, %error, "ignoring an object that cannot be read");
+        object.0.inspect_err(warn).ok()
+    };
+    let read_or_delete = |object: DeserializeGuard<K>, event: fn(K) -> Event<K>| {
+        let key = ObjectRef::new(&object.name_any()).within(&object.namespace().unwrap_or_default());
+        let deleted = || store.get(&key).map(|stored| Event::Delete(K::clone(&stored)));
+        read(object).map(event).or_else(deleted)
+    };
+    match event {
+        Event::Apply(object) => read_or_delete(object, Event::Apply),
+        Event::Delete(object) => read_or_delete(object, Event::Delete),
+        Event::Init => Some(Event::Init),
+        Event::InitApply(object) => read(object).map(Event::InitApply),
+        Event::InitDone => Some(Event::InitDone),
+    }
+}

@@ -1,0 +1,136 @@
+//! The shell of a process: its runtime, its stop signals and its log.
+
+use std::{
+    error::Error,
+    fmt,
+    io::{self, IsTerminal, Write},
+};
+
+use tokio::runtime::Builder;
+use tracing_subscriber::{
+    EnvFilter,
+    field::RecordFields,
+    filter::LevelFilter,
+    fmt::format::{DefaultFields, FormatFields, Writer},
+};
+
+use super::{
+    cli::{
+        log::{Log, LogFormat},
+        print::note,
+    },
+    targets,
+    text::{printable, printable_lines},
+};
+
+/// Runs a subcommand on this thread alone. Each further thread would cost memory, because the allocator keeps a pool for it.
+pub(crate) fn block_on<T>(
+    command: impl Future<Output = Result<T, Box<dyn Error>>>,
+) -> Result<T, Box<dyn Error>> {
+    Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(command)
+}
+
+/// Like [`block_on`], but the tasks that it spawns run on threads of their own, one for each processor.
+pub(crate) fn block_on_threads<T>(
+    command: impl Future<Output = Result<T, Box<dyn Error>>>,
+) -> Result<T, Box<dyn Error>> {
+    Builder::new_multi_thread()
+        .enable_all()
+        .build()?
+        .block_on(command)
+}
+
+/// Completes after SIGTERM or SIGINT. From this call on, they no longer end the process.
+#[cfg(unix)]
+pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        let name = tokio::select! {
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        };
+        tracing::info!(target: targets::CLI_OPERATOR, signal = name, "stopping");
+    })
+}
+
+#[cfg(not(unix))]
+pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
+    Ok(async {
+        let _ = tokio::signal::ctrl_c().await;
+        tracing::info!(target: targets::CLI_OPERATOR, "stopping");
+    })
+}
+
+/// Starts the log: text for people, or JSON for machines. It goes to standard error.
+pub(crate) fn start_log(options: &Log) -> Result<(), Box<dyn Error>> {
+    // Without this, a wrong level would be the name of a target, and nothing would be logged.
+    let is_level = options.log.parse::<LevelFilter>().is_ok() || options.log.is_empty();
+    if !is_level && !options.log.contains('=') {
+        return Err(format!(
+                "--log must be error, warn, info, debug, trace, off or a filter such as leasewarden=debug, not {:?}",
+                options.log
+            )
+            .into());
+    }
+    let filter = EnvFilter::try_new(&options.log)
+        .map_err(|e| format!("--log {:?} is not a valid filter: {e}", options.log))?;
+    let has_no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        // It would report a closed standard error on standard error, and panic.
+        .log_internal_errors(false);
+    match options.log_format {
+        LogFormat::Text => subscriber
+            .with_writer(io::stderr)
+            .fmt_fields(EscapedFields)
+            .with_ansi(io::stderr().is_terminal() && !has_no_color)
+            .with_target(false)
+            .try_init(),
+        LogFormat::Json => subscriber
+            .with_writer(|| EscapedJson)
+            .json()
+            .flatten_event(true)
+            .with_current_span(false)
+            .try_init(),
+    }
+    .map_err(|e| e.to_string().into())
+}
+
+/// Logs a warning, or prints it if the subcommand has no log.
+pub(crate) fn warn(text: &str) {
+    if tracing::dispatcher::has_been_set() {
+        tracing::warn!(target: targets::CLI_LOG, "{text}");
+    } else {
+        note(text);
+    }
+}
+
+/// Escapes the message and the fields of a line of text, but not the colors around them.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&printable(&text))
+    }
+}
+
+/// Standard error, for whole lines of JSON. JSON itself escapes only the first 32 characters.
+struct EscapedJson;
+
+impl Write for EscapedJson {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        io::stderr().write_all(printable_lines(&String::from_utf8_lossy(line)).as_bytes())?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}

@@ -1,0 +1,100 @@
+//! Releases the lock of a leader that has stopped renewing it, in any store.
+//!
+//! The release applies only to the record that was watched, so it fails if the holder renews the lock after all.
+
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::{admin::Admin, observe::Streams};
+use crate::{LockError, LockState, StreamName, Ttl, lease::Abandoned};
+
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// A release that is prepared, but not written yet.
+pub(crate) enum Release {
+    Lease(Box<Abandoned>),
+    Record(Arc<dyn Admin>, StreamName, LockState),
+}
+
+impl Release {
+    /// Watches a lock until its holder has missed a renewal. About every second, this calls `wait` with the holder and the time that is
+    /// left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
+    ///
+    /// # Errors
+    /// If the holder renews the lock, or if there is no usable answer.
+    pub(crate) async fn prepare(
+        streams: &Streams,
+        stream: &StreamName,
+        wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
+    ) -> Result<Option<Self>, LockError> {
+        Ok(match streams {
+            Streams::Leases(leases) => {
+                leases.require(&streams.get(stream).await?).await?;
+                let (client, name) = (leases.client.clone(), leases.lease_name(stream));
+                let lease = Abandoned::watch(client, &leases.namespace, &name, stream, wait).await?;
+                lease.map(|lease| Self::Lease(Box::new(lease)))
+            }
+            Streams::Records(store) => {
+                let record = watch_record(&**store, stream, wait).await?;
+                record.map(|record| Self::Record(Arc::clone(store), stream.clone(), record))
+            }
+        })
+    }
+
+    pub(crate) fn holder(&self) -> &str {
+        match self {
+            Self::Lease(lease) => lease.holder(),
+            Self::Record(_, _, record) => &record.holder,
+        }
+    }
+
+    /// # Errors
+    /// If the lock has changed since it was watched, or if there is no usable answer.
+    pub(crate) async fn write(self) -> Result<(), LockError> {
+        match self {
+            Self::Lease(lease) => lease.release().await,
+            Self::Record(store, stream, record) => {
+                // The lock may have expired while a person thought about it.
+                if store.release_unchanged(&stream, &record).await?
+                    || store.locks().lock_state(&stream).await?.is_none()
+                {
+                    return Ok(());
+                }
+                Err(LockError::ActionRequired(
+                    "the lock has changed in the meantime, so it was not released. `leasewarden status` shows who leads".to_owned(),
+                ))
+            }
+        }
+    }
+}
+
+async fn watch_record(
+    store: &dyn Admin,
+    stream: &StreamName,
+    mut wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
+) -> Result<Option<LockState>, LockError> {
+    let now = store.now().await?;
+    let Some(first) = store.locks().lock_state(stream).await? else {
+        return Ok(None);
+    };
+    // A record does not tell its TTL. But after half of the remaining time, at least half of the TTL has passed since the last renewal.
+    // Leaders renew after a third.
+    let remaining = first
+        .expires_at
+        .and_then(|expiry| expiry.duration_since(now).ok());
+    let silence = remaining.unwrap_or(Ttl::DEFAULT.as_duration()) / 2;
+    let begun = Instant::now();
+    loop {
+        let left = silence.saturating_sub(begun.elapsed());
+        if left.is_zero() || wait(&first.holder, left).is_break() {
+            return Ok(Some(first));
+        }
+        sleep(left.min(LOOK_AGAIN)).await;
+        match store.locks().lock_state(stream).await? {
+            None => return Ok(None),
+            Some(record) if record != first => return Err(Abandoned::still_renews(&record.holder)),
+            Some(_) => {}
+        }
+    }
+}

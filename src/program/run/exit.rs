@@ -1,0 +1,21 @@
+//! The exit codes of `leasewarden run`, as in sysexits.h where it has a similar one.
+
+use nix::libc::{SIGHUP, SIGINT, SIGQUIT};
+
+pub(crate) const USAGE: u8 = 64;
+pub(super) const UNREACHABLE: u8 = 69;
+pub(crate) const OTHER_FAILURE: u8 = 71;
+pub(crate) const NOT_AVAILABLE: u8 = 75;
+pub(super) const LOST: u8 = 76;
+pub(super) const CANNOT_RUN: u8 = 126;
+pub(super) const NOT_FOUND: u8 = 127;
+
+/// The code that a shell reports for a process that this signal has ended.
+pub(super) fn code_of(signal: i32) -> u8 {
+    u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+/// On a terminal, Ctrl-C reaches only the command. So only its exit code shows that the user wants to stop.
+pub(super) fn is_interrupted(code: u8) -> bool {
+    [SIGHUP, SIGINT, SIGQUIT].map(code_of).contains(&code)
+}

@@ -1,0 +1,295 @@
+//! The second process of `leasewarden run`. It starts the command, and ends it before the lock expires.
+
+use std::{collections::HashSet, error::Error, ffi::OsString, fs::File, process::ExitCode, time::Duration};
+
+use nix::{
+    sys::{
+        prctl,
+        signal::{Signal, kill},
+    },
+    unistd::{Pid, close},
+};
+use rustix::{
+    io::Errno,
+    process::{WaitOptions, wait},
+};
+use tokio::{
+    io::AsyncReadExt,
+    net::unix::pipe,
+    select,
+    signal::unix::{SignalKind, signal},
+};
+
+use super::{
+    exit::{LOST, OTHER_FAILURE, code_of, is_interrupted},
+    processes,
+    signals::{Received, Signals},
+    spawn::{explain_exit, spawn},
+    terminal::Terminal,
+};
+use crate::{
+    lock::{Clock, Moment, SystemClock},
+    program::{
+        cli::{config::duration, log::Log, print::note},
+        process::{block_on, start_log},
+        targets,
+    },
+    support::log::{emit, flush},
+};
+
+/// `leasewarden run` calls this. Do not call it yourself.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The file descriptor of the pipe that says until when the lock is valid.
+    #[arg(long)]
+    lock: i32,
+
+    #[arg(long, value_parser = duration)]
+    grace_period: Duration,
+
+    #[arg(long)]
+    signal_group: bool,
+
+    /// A standby may lead as soon as `leasewarden run` has died.
+    #[arg(long)]
+    crash_takeover: bool,
+
+    #[command(flatten)]
+    log: Log,
+
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<ExitCode, Box<dyn Error>> {
+    // So that `killall leasewarden` does not kill both processes.
+    prctl::set_name(c"supervisor")?;
+    let signals = Signals::listen()?;
+    start_log(&args.log)?;
+    let code = block_on(async {
+        let code = supervise(args, signals).await;
+        flush().await;
+        code
+    })?;
+    Ok(ExitCode::from(code))
+}
+
+/// The message that `leasewarden run` writes into the pipe after each renewal.
+pub(super) fn encode(valid_until: Moment) -> [u8; 8] {
+    let nanos = u64::try_from(valid_until.since_origin().as_nanos());
+    nanos.unwrap_or(u64::MAX).to_be_bytes()
+}
+
+/// Returns `None` if `leasewarden run` was killed.
+async fn read(lock: &mut pipe::Receiver) -> Option<Moment> {
+    let nanos = lock.read_u64().await.ok()?;
+    Some(Moment::from_origin(Duration::from_nanos(nanos)))
+}
+
+async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
+    // Open the pipe again, because there is no safe way to use a number as a file.
+    let mut lock = pipe::Receiver::from_file(File::open(format!("/proc/self/fd/{}", args.lock))?)?;
+    close(args.lock)?;
+    processes::adopt_orphans()?;
+    let mut children = signal(SignalKind::child())?;
+    let mut valid_until = read(&mut lock).await.ok_or("leasewarden run has ended")?;
+    // If the lock was acquired slowly, it may soon expire. The command would then be stopped as soon as it has started, so first wait
+    // for a renewal.
+    while SystemClock.now() >= stop_at(valid_until, args.grace_period) {
+        select! {
+            renewed = read(&mut lock) => valid_until = renewed.ok_or("leasewarden run has ended")?,
+            signal = signals.next_end() => return Ok(signal.exit_code()),
+            () = SystemClock.sleep_until(valid_until) => return Ok(LOST),
+        }
+    }
+
+    let [program, arguments @ ..] = &*args.command else {
+        return Err("there is no command".into());
+    };
+    let mut command = match spawn(program, arguments) {
+        Ok(pid) => Supervised::new(pid, args),
+        Err(code) => return Ok(code),
+    };
+
+    let mut is_lost = false;
+    // Set once the lock is no longer renewed.
+    let mut kill_at = None;
+    loop {
+        let is_ending = kill_at.is_some();
+        select! {
+            _ = children.recv() => {
+                if !command.reap() {
+                    break;
+                }
+                if !is_ending {
+                    command.terminate_orphans();
+                }
+            }
+            signal = signals.next() => command.pass_on(signal),
+            renewed = read(&mut lock), if !is_ending || args.crash_takeover => match renewed {
+                Some(renewed) => valid_until = renewed,
+                // With a shared process namespace, CRI-O reports the end of the container although its other processes still run.
+                None if args.crash_takeover => {
+                    processes::end_all().await;
+                    return Ok(LOST);
+                }
+                None => kill_at = Some(end(args.grace_period, valid_until)),
+            },
+            () = SystemClock.sleep_until(stop_at(valid_until, args.grace_period)), if !is_ending => {
+                // A command that has finished by itself keeps its exit code.
+                is_lost = command.ended.is_none() || command.is_stop_requested;
+                kill_at = Some(end(args.grace_period, valid_until));
+                // Standard error may be full.
+                emit(|| note("could not renew the lock in time. Stopping the command"));
+            }
+            () = SystemClock.sleep_until(kill_at.unwrap_or(Moment::NEVER).min(command.kill_orphans_at())) => {
+                emit(|| tracing::warn!(target: targets::RUN_SUPERVISOR, "killing the processes of the command that did not end within the grace period"));
+                processes::end_all().await;
+                break;
+            }
+        }
+    }
+    if is_lost {
+        return Ok(LOST);
+    }
+    explain_exit(program, command.exit_code);
+    Ok(command.exit_code)
+}
+
+/// The command and the processes that it has started.
+struct Supervised<'a> {
+    args: &'a Args,
+    pid: Pid,
+    terminal: Option<Terminal>,
+    ended: Option<Moment>,
+    exit_code: u8,
+    is_stop_requested: bool,
+    /// The processes that were asked to end. Many programs take a second request as an order to drop their work.
+    terminated: HashSet<Pid>,
+}
+
+impl<'a> Supervised<'a> {
+    fn new(pid: Pid, args: &'a Args) -> Self {
+        let terminal = Terminal::open(pid);
+        if let Some(terminal) = &terminal {
+            terminal.give();
+        }
+        Self {
+            args,
+            pid,
+            terminal,
+            ended: None,
+            exit_code: OTHER_FAILURE,
+            is_stop_requested: false,
+            terminated: HashSet::new(),
+        }
+    }
+
+    /// Collects the children that have ended. Returns whether any process is left.
+    fn reap(&mut self) -> bool {
+        let was_running = self.ended.is_none();
+        loop {
+            // nix cannot report an end by a real-time signal.
+            let (pid, status) = match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+                Ok(Some((pid, status))) => (Pid::from_raw(pid.as_raw_nonzero().get()), status),
+                // We adopt all orphans, so no child means no descendant.
+                Err(Errno::CHILD) => return false,
+                Ok(None) | Err(_) => break,
+            };
+            if pid != self.pid || self.ended.is_some() {
+                continue;
+            }
+            if let Some(signal) = status.stopping_signal() {
+                if let (Some(terminal), Ok(signal)) = (&self.terminal, Signal::try_from(signal)) {
+                    terminal.stopped(signal);
+                }
+            } else {
+                let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
+                self.exit_code = code
+                    .or(status.terminating_signal().map(code_of))
+                    .unwrap_or(OTHER_FAILURE);
+                // A terminal sends Ctrl-C to the command, and not to us.
+                self.is_stop_requested |= self.terminal.is_some() && is_interrupted(self.exit_code);
+                self.ended = Some(SystemClock.now());
+            }
+        }
+        if was_running && self.ended.is_some() {
+            let pids: Vec<_> = processes::descendants()
+                .iter()
+                .map(|process| process.pid.as_raw())
+                .collect();
+            emit(move || {
+                tracing::info!(
+                    target: targets::RUN_SUPERVISOR, ?pids,
+                    "the command has ended. Waiting for the processes that it left behind"
+                );
+            });
+        }
+        true
+    }
+
+    /// The processes that get signals in place of a command that has ended. By default, they look after their own children.
+    fn orphans(&self) -> Vec<Pid> {
+        let all = processes::descendants().into_iter();
+        let chosen = all.filter(|process| self.args.signal_group || process.parent == Pid::this());
+        chosen.map(|process| process.pid).collect()
+    }
+
+    /// Once the command has ended, sends one SIGTERM to each process that has no parent left to stop it.
+    fn terminate_orphans(&mut self) {
+        if self.ended.is_none() {
+            return;
+        }
+        for process in processes::descendants() {
+            if process.parent == Pid::this() && self.terminated.insert(process.pid) {
+                let _ = kill(process.pid, Signal::SIGTERM);
+            }
+        }
+        processes::continue_stopped();
+    }
+
+    /// After a requested stop, the orphans may be the real work, as in `sh -c 'worker; echo end'`. Then they take as long as they need.
+    fn kill_orphans_at(&self) -> Moment {
+        match self.ended {
+            Some(ended) if !self.is_stop_requested => ended + self.args.grace_period,
+            _ => Moment::NEVER,
+        }
+    }
+
+    fn pass_on(&mut self, signal: Received) {
+        let continues = signal.is_one_of(&[Signal::SIGCONT]);
+        if continues && let Some(terminal) = &self.terminal {
+            terminal.give();
+        }
+        if self.ended.is_some() {
+            for pid in self.orphans() {
+                signal.send(pid, false);
+            }
+        } else {
+            if self.args.signal_group && signal.is_one_of(&[Signal::SIGTERM]) {
+                let members = processes::descendants()
+                    .into_iter()
+                    .filter(|process| process.group == self.pid);
+                self.terminated.extend(members.map(|process| process.pid));
+            }
+            signal.send(self.pid, self.args.signal_group);
+        }
+        // A shell's `fg` must continue all that Ctrl-Z has stopped.
+        if signal.ends_us() || (continues && self.terminal.is_some()) {
+            processes::continue_stopped();
+        }
+        self.is_stop_requested |= signal.requests_stop();
+    }
+}
+
+/// When to ask the command to end if the lock is not renewed.
+fn stop_at(valid_until: Moment, grace_period: Duration) -> Moment {
+    Moment::from_origin(valid_until.since_origin().saturating_sub(grace_period))
+}
+
+/// Asks everything to end. Returns when to kill what is left.
+fn end(grace_period: Duration, valid_until: Moment) -> Moment {
+    processes::signal_all(Signal::SIGTERM);
+    processes::continue_stopped();
+    valid_until.min(SystemClock.now() + grace_period)
+}

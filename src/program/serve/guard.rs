@@ -1,0 +1,107 @@
+//! Checks the bearer token of each request, limits the number of requests, and counts the replies.
+
+use std::{fs, path::PathBuf, sync::Arc};
+
+use axum::{
+    extract::{MatchedPath, Request, State},
+    http::{StatusCode, header::ORIGIN},
+    middleware::Next,
+    response::{IntoResponse, Response},
+};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+
+use super::problem::{Code, Problem};
+use crate::program::{http::bearer_token, targets};
+
+/// How many requests may run at the same time. Those of `lead` count only until they begin to wait.
+const REQUESTS: usize = 256;
+
+pub(super) struct Guard {
+    token_file: Option<PathBuf>,
+    places: Semaphore,
+    replies: Family<[(&'static str, String); 2], Counter>,
+}
+
+impl Guard {
+    /// # Errors
+    /// The token file cannot be used.
+    pub(super) fn new(token_file: Option<PathBuf>) -> Result<Self, String> {
+        let guard = Self {
+            token_file,
+            places: Semaphore::new(REQUESTS),
+            replies: Family::default(),
+        };
+        guard.token()?;
+        Ok(guard)
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "http_requests",
+            "Requests by path and status code",
+            self.replies.clone(),
+        );
+    }
+
+    /// Reads the file each time, because somebody may replace the token.
+    fn token(&self) -> Result<Option<String>, String> {
+        let Some(file) = &self.token_file else {
+            return Ok(None);
+        };
+        let text = fs::read_to_string(file)
+            .map_err(|error| format!("cannot read the token file {}: {error}", file.display()))?;
+        match text.trim() {
+            "" => Err(format!(
+                "the token file {} is empty. Write a token into it",
+                file.display()
+            )),
+            token => Ok(Some(token.to_owned())),
+        }
+    }
+
+    fn refuse(&self, request: &Request) -> Result<(), Problem> {
+        if request.headers().contains_key(ORIGIN) {
+            // Otherwise any page that somebody opens on this machine could take locks.
+            let text =
+                "requests from web pages are not allowed. Other programs must not send the header Origin";
+            return Err(Problem::new(StatusCode::FORBIDDEN, Code::Unauthorized, text));
+        }
+        let token = self.token().map_err(|error| {
+            tracing::error!(target: targets::SERVE_GUARD, error, "refusing all requests");
+            Problem::unavailable(
+                Code::Unauthorized,
+                "the server cannot read its token file. Its log says why",
+            )
+        })?;
+        let Some(token) = token else { return Ok(()) };
+        // Comparing the hashes takes the same time for each wrong token.
+        let is_right = |sent: &str| Sha256::digest(sent) == Sha256::digest(&token);
+        if bearer_token(request.headers()).is_some_and(is_right) {
+            return Ok(());
+        }
+        let text =
+            "send the header Authorization: Bearer TOKEN, with the token from the server's --token-file";
+        Err(Problem::new(StatusCode::UNAUTHORIZED, Code::Unauthorized, text))
+    }
+}
+
+pub(super) async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
+    let path = request.extensions().get::<MatchedPath>();
+    let path = path.map_or_else(String::new, |path| path.as_str().to_owned());
+    let reply = match (guard.refuse(&request), guard.places.try_acquire()) {
+        (Err(problem), _) => problem.into_response(),
+        (Ok(()), Ok(_place)) => next.run(request).await,
+        (Ok(()), Err(_)) => {
+            Problem::unavailable(Code::Busy, "too many requests at the same time. Try again later")
+                .into_response()
+        }
+    };
+    let labels = [("path", path), ("code", reply.status().as_u16().to_string())];
+    guard.replies.get_or_create(&labels).inc();
+    reply
+}

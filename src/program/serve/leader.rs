@@ -1,0 +1,84 @@
+//! Tells probes and other Pods who leads. They may ask often, so each answer is cached for a moment.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::{
+    App,
+    held::{Grant, until_now},
+    json::{Json, Stream},
+    problem::{Code, Problem},
+};
+use crate::{
+    FencingToken, LockService,
+    lock::{Clock, Moment, SystemClock, pause_reason},
+    support::mutex::lock,
+};
+
+/// How long an answer is used again without asking the API server.
+const FRESH: Duration = Duration::from_secs(1);
+/// How long an answer is used if the API server does not respond.
+const TRUSTED: Duration = Duration::from_secs(15);
+/// How long to wait for the API server. Many probes fail after a second.
+const TIMEOUT: Duration = Duration::from_millis(800);
+
+/// The leader of a stream.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub(super) struct Leader {
+    /// The instance that leads, or null if there is none.
+    #[serde(rename = "leader")]
+    holder: Option<String>,
+    /// Its fencing token.
+    #[schemars(with = "Option<i64>")]
+    token: Option<FencingToken>,
+    /// How old this answer is, in milliseconds.
+    #[serde(rename = "age_ms", serialize_with = "until_now")]
+    #[schemars(with = "u64")]
+    seen: Moment,
+}
+
+pub(super) async fn leader(
+    State(app): State<Arc<App>>,
+    Stream(stream): Stream,
+) -> Result<Json<Leader>, Problem> {
+    let asked = SystemClock.now();
+    let known = lock(&app.leaders).entries.get(&stream).cloned();
+    let known_for = |limit| known.clone().filter(|leader| asked.since(leader.seen) < limit);
+    if let Some(leader) = known_for(FRESH) {
+        return Ok(Json(leader));
+    }
+    let why = match timeout(TIMEOUT, app.locks.lock_state(&stream)).await {
+        Ok(Ok(state)) => {
+            let state = state.filter(|state| pause_reason(&state.holder).is_none());
+            let leader = Leader {
+                token: state.as_ref().and_then(|state| state.token),
+                holder: state.map(|state| state.holder),
+                seen: asked,
+            };
+            let mut leaders = lock(&app.leaders);
+            leaders.sweep(|leader| asked.since(leader.seen) < TRUSTED);
+            leaders.entries.insert(stream, leader.clone());
+            return Ok(Json(leader));
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the API server does not respond".to_owned(),
+    };
+    known_for(TRUSTED).map(Json).ok_or_else(|| {
+        let text = format!("cannot find out who leads {stream}: {why}");
+        Problem::unavailable(Code::Unknown, text)
+    })
+}
+
+pub(super) async fn is_leader(
+    State(app): State<Arc<App>>,
+    Stream(stream): Stream,
+) -> Result<Json<Grant>, Problem> {
+    app.held.get(&stream).map(Json).ok_or_else(|| {
+        let text = format!("no client of this server leads {stream}");
+        Problem::unavailable(Code::NotLeader, text)
+    })
+}

@@ -1,0 +1,31 @@
+//! The targets of the program's log events. Filters such as `--log leasewarden::operator=debug` and the field `target` of the JSON log
+//! depend on them, so they do not follow the paths of the modules.
+
+pub(crate) const CLI_CONFIG: &str = "leasewarden::cli::config";
+pub(crate) const CLI_LOG: &str = "leasewarden::cli::log";
+pub(crate) const CLI_OPERATOR: &str = "leasewarden::cli::operator";
+pub(crate) const CLI_STORE: &str = "leasewarden::cli::store";
+pub(crate) const HTTP: &str = "leasewarden::pages";
+pub(crate) const HTTP_AUTH: &str = "leasewarden::pages::auth";
+pub(crate) const HTTP_TLS: &str = "leasewarden::pages::tls";
+pub(crate) const OPERATOR_CHANGE: &str = "leasewarden::operator::change";
+pub(crate) const OPERATOR_CRASH_TAKEOVER: &str = "leasewarden::operator::crash_takeover";
+pub(crate) const OPERATOR_DISCOVERY: &str = "leasewarden::operator::discovery";
+pub(crate) const OPERATOR_RECONCILE: &str = "leasewarden::operator::reconcile";
+pub(crate) const OPERATOR_REQUESTS: &str = "leasewarden::streams::requests";
+pub(crate) const OPERATOR_RUN: &str = "leasewarden::operator::run";
+pub(crate) const OPERATOR_WATCH: &str = "leasewarden::operator::watch";
+#[cfg(target_os = "linux")]
+pub(crate) const RUN: &str = "leasewarden::cli::run";
+#[cfg(target_os = "linux")]
+pub(crate) const RUN_STANDBY: &str = "leasewarden::cli::run::standby";
+#[cfg(target_os = "linux")]
+pub(crate) const RUN_SUPERVISOR: &str = "leasewarden::cli::run::supervisor";
+#[cfg(unix)]
+pub(crate) const SERVE: &str = "leasewarden::serve";
+#[cfg(unix)]
+pub(crate) const SERVE_GUARD: &str = "leasewarden::serve::guard";
+#[cfg(unix)]
+pub(crate) const SERVE_LABEL: &str = "leasewarden::serve::label";
+#[cfg(unix)]
+pub(crate) const SERVE_LISTEN: &str = "leasewarden::serve::listen";

@@ -1,0 +1,9 @@
+//! Small tools that the library and the program share. None of them decides anything about a lock.
+
+pub(crate) mod backoff;
+pub(crate) mod last_logged;
+pub(crate) mod log;
+pub(crate) mod mutex;
+pub(crate) mod retry_after;
+pub(crate) mod runtime;
+pub(crate) mod telemetry;

@@ -1,0 +1,64 @@
+//! The thread that keeps locks alive.
+//!
+//! Requests, connections, the watch and the renewals of all locks run on one Tokio runtime with one thread. So code that blocks
+//! the program's own runtime does not delay a renewal. Nothing that runs here may block.
+
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::runtime::{Builder, Runtime};
+use tracing::{
+    dispatcher::{self, Dispatch},
+    subscriber::NoSubscriber,
+};
+
+use crate::lock::{Clock, Moment, SystemClock};
+
+/// The runtime, started at first use. It lives as long as the process.
+pub(crate) fn runtime() -> &'static Runtime {
+    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
+    RUNTIME.get_or_init(|| {
+        let mut builder = Builder::new_multi_thread();
+        builder.worker_threads(1).thread_name("leasewarden").enable_all();
+        builder.on_thread_start(silence_dependencies);
+        // If the process cannot start a thread, it cannot do its work either.
+        #[allow(clippy::expect_used)]
+        let runtime = builder
+            .build()
+            .expect("the operating system refused to start a thread");
+        runtime.spawn(beat());
+        runtime
+    })
+}
+
+/// kube and its HTTP stack would log on this thread, and a subscriber may block. So they log nothing here. Our own events go
+/// through [`emit`](crate::support::log::emit).
+fn silence_dependencies() {
+    // If the program has no subscriber, `tracing` may pass events on to the `log` crate. Setting one here would end that for the
+    // whole program.
+    if !dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
+        std::mem::forget(dispatcher::set_default(&Dispatch::none()));
+    }
+}
+
+/// When the thread last ran, in seconds on [`SystemClock`].
+static LAST_BEAT: AtomicU64 = AtomicU64::new(0);
+
+async fn beat() {
+    loop {
+        LAST_BEAT.store(SystemClock.now().since_origin().as_secs(), Relaxed);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Whether the thread has run within the last ten seconds. Also true if it was never needed.
+pub(crate) fn is_alive() -> bool {
+    let last = LAST_BEAT.load(Relaxed);
+    let last = Moment::from_origin(Duration::from_secs(last));
+    last == Moment::ORIGIN || SystemClock.now().since(last) < Duration::from_secs(10)
+}
