@@ -69,6 +69,13 @@ class Campaign:
     def is_valid(self) -> bool:
         return not self.stopping.is_set() and not self._is_shut_down() and self.remaining() > 0
 
+    def ask_to_stop(self) -> None:
+        self._set(self.stopping)
+
+    def end(self) -> None:
+        """Tells the work that it no longer leads. The lock stays held until `close`."""
+        self._set(self.lost, self.stopping)
+
     def close(self) -> None:
         self._set(self._closed, self.lost, self.stopping)
         if self._socket:
@@ -129,7 +136,7 @@ class Campaign:
         self._set(self.decided)
         try:
             while True:
-                connection.settimeout(max(self.remaining(), 0.001))
+                connection.settimeout(max(self._until - time.monotonic(), 0.001))
                 _, until, stopping = next(terms)
                 with self._until_lock:
                     # This process was paused. The work may have seen the end, so the leadership must not come back.
@@ -137,7 +144,7 @@ class Campaign:
                         raise TimeoutError("the lock was not renewed in time")
                     self._until = until
                 if stopping:
-                    self._set(self.stopping)
+                    self.ask_to_stop()
         except Exception as error:
             is_released = self._closed.is_set()
             self._set(self.lost, self.stopping)

@@ -1,10 +1,12 @@
 """Leading with asyncio. To acquire, renew or release a lock yourself, use `asyncio.to_thread`."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, suppress
 
 from ._campaign import RETRY_PAUSE, Campaign, Cancelled
+from ._jobs import Jobs
 from ._leadership import BaseLeadership
 
 __all__ = ["Leadership", "lead", "lead_until_shutdown"]
@@ -26,6 +28,7 @@ async def lead(
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task.
+    If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
     """
     loop = asyncio.get_running_loop()
     decided, stopping, lost = asyncio.Event(), asyncio.Event(), asyncio.Event()
@@ -40,10 +43,14 @@ async def lead(
             loop.call_soon_threadsafe(copy_events)
 
     campaign = Campaign(shutdown, notify)
-    with closing(campaign):
+    jobs = Jobs(loop)
+    try:
         campaign.start(stream, ttl, url)
         await decided.wait()
         yield Leadership(campaign, stopping, lost)
+    finally:
+        campaign.end()
+        jobs.close(stream, then=campaign.close)
 
 
 async def lead_until_shutdown(
@@ -54,12 +61,32 @@ async def lead_until_shutdown(
     shutdown: asyncio.Event,
     url: str | None = None,
 ) -> None:
-    """Awaits `work` each time this process leads, until `shutdown` is set or `work` raises an exception."""
+    """Awaits `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
+
+    Cancelling the task sets `stopping`. The work is cancelled only after a TTL, or when the lock is lost.
+    """
     while not shutdown.is_set():
         with suppress(Cancelled):
             async with lead(stream, ttl, shutdown=shutdown, url=url) as leadership:
-                await work(leadership)
+                await _supervise(asyncio.ensure_future(work(leadership)), leadership, ttl)
                 is_early = leadership.is_valid()
             if is_early:
                 # Work that returns at once must not flood the store.
                 await asyncio.sleep(RETRY_PAUSE)
+
+
+async def _supervise(work: asyncio.Future[None], leadership: Leadership, ttl: float) -> None:
+    """Returns or raises only when the work has ended."""
+    try:
+        await asyncio.wait([work])
+    except asyncio.CancelledError:
+        leadership._campaign.ask_to_stop()
+        deadline = time.monotonic() + ttl
+        while not work.done() and leadership.remaining() and time.monotonic() < deadline:
+            # Frameworks cancel a task more than once, which must not shorten the time to finish.
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([work], timeout=0.1)
+        work.cancel()
+        await work
+        raise
+    await work
