@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # Builds, installs and lints the packages in clients/. It works on copies, so it leaves nothing in the checkout.
 #
-#   hack/clients.sh build FOLDER       builds all packages into FOLDER
-#   hack/clients.sh install LANGUAGE   installs one package beside the programs of tests/clients, and prints their folder. It is in
-#                                      ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}, and is used again until a source changes
-#   hack/clients.sh lint               lints the packages, and the other Python and JavaScript files
+#   hack/clients.sh build FOLDER                 builds all packages into FOLDER
+#   hack/clients.sh install LANGUAGE [VERSION]   installs one package beside the programs of tests/clients, and prints their folder.
+#                                                With a version, both are those of that release
+#   hack/clients.sh lint                         lints the packages, and the other Python and JavaScript files
+#
+# Installations are kept in ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}, and are used again until a source changes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -27,8 +29,15 @@ need() { # tool of hack/tools.sh, its programs...
     PATH=${file%/*}:$PATH
 }
 
+# The files of a release, or nothing for those of the checkout.
+release=
+
 copy() { # language
-    sources "clients/$1" | tar -c -T - | tar -x -C "$work" --strip-components=1
+    if [ -n "$release" ]; then
+        cp -R "$release/clients/$1" "$work"
+    else
+        sources "clients/$1" | tar -c -T - | tar -x -C "$work" --strip-components=1
+    fi
 }
 
 maven() { mvn --quiet --batch-mode --file "$work/java/pom.xml" "$@"; }
@@ -57,7 +66,7 @@ build() { # language, folder, further arguments for Maven...
 }
 
 install() { # language, folder
-    cp -R tests/clients/programs "$2"
+    cp -R "${release:-.}/tests/clients/programs" "$2"
     build "$1" "$2" dependency:copy-dependencies "-DoutputDirectory=$2/libraries"
     cd "$2"
     case $1 in
@@ -125,6 +134,10 @@ case ${1:-} in
     install)
         names=$(sources "clients/${2:?python, node, java or bash}" tests/clients/programs hack/clients.sh)
         inputs=$names$(git hash-object --stdin-paths <<<"$names")
+        if [ -n "${3:-}" ]; then
+            release=$(hack/released.sh source "$3")
+            inputs=$release$(git hash-object hack/clients.sh)
+        fi
         cached "$2" "$inputs" install "$2"
         echo "$folder"
         ;;

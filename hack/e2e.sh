@@ -143,7 +143,8 @@ echo "e2e: making the images"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 PATH=$(dirname "$(hack/tools.sh --path cargo-auditable)"):$PATH hack/static.sh "$work/bin"
 cc -Os -static -o "$work/bin/pause" tests/e2e/src/pause.c
-cp "$(hack/released.sh)" "$work/bin/released"
+# This release knows nothing of crash takeover.
+cp "$(hack/released.sh program 0.1.0)" "$work/bin/released"
 export LEASEWARDEN_E2E_PROGRAMS=$work/bin
 mkdir "$work/images"
 hack/image.sh "$work/images/leasewarden.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden"

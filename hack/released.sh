@@ -1,34 +1,45 @@
 #!/usr/bin/env bash
-# The latest release, which the checks of docs/guarantees.md compare with. It comes from the git history, and is kept in
-# ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}.
+# The releases that the checks of docs/guarantees.md compare with. They come from the git history, and are kept in
+# ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}. Without a version, this script takes the latest one.
 #
-#   hack/released.sh          prints the path of its program, and builds it if necessary
-#   hack/released.sh source   prints the path of its files
-#   hack/released.sh api      checks that its Rust programs compile with today's library
+#   hack/released.sh [program [VERSION]]   prints the path of its program, and builds it if necessary
+#   hack/released.sh follower [VERSION]    does the same for its example `follow`
+#   hack/released.sh source [VERSION]      prints the path of its files
+#   hack/released.sh versions              lists the releases, the latest first
+#   hack/released.sh api                   checks that the Rust programs of all releases compile with today's library
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=4f28e4cf6d5dd469557712abcc3e97e4792b36dd
+readonly RELEASES="\
+0.1.1 4b267a7eb74bbdafaa15c3ca328d210d7245ff61
+0.1.0 4f28e4cf6d5dd469557712abcc3e97e4792b36dd"
 
 fail() {
   echo "hack/released.sh: $*" >&2
   exit 1
 }
 
-home=${LEASEWARDEN_CACHE:-$HOME/.cache/leasewarden}/released/$commit
-mkdir -p "$home"
-home=$(cd "$home" && pwd)
+versions() { cut -d ' ' -f 1 <<< "$RELEASES"; }
+
+cache=${LEASEWARDEN_CACHE:-$HOME/.cache/leasewarden}/released
+mkdir -p "$cache"
+cache=$(cd "$cache" && pwd)
 # Results are made here and then renamed, so that an interrupted or concurrent run never leaves half of one.
-scratch=$(mktemp -d "$home/scratch.XXXXXX")
+scratch=$(mktemp -d "$cache/scratch.XXXXXX")
 trap 'rm -rf "$scratch"' EXIT
 workspace=$scratch/workspace
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
 
-unpack() {
+# Sets `home` to the folder of a release.
+unpack() { # version
+  local commit
+  commit=$(awk -v version="$1" '$1 == version { print $2 }' <<< "$RELEASES")
+  [ -n "$commit" ] || fail "there is no release $1. Choose one of: $(versions | xargs)"
+  home=$cache/$commit
   [ ! -d "$home/source" ] || return 0
   git cat-file -e "$commit" ||
     fail "the released commit $commit is not in the git history. In a shallow clone, run: git fetch --unshallow"
-  mkdir "$scratch/source"
+  mkdir -p "$home" "$scratch/source"
   git archive "$commit" | tar -x -C "$scratch/source"
   # A Cargo.lock cannot have two local packages with the same name and version.
   git show "$commit:Cargo.toml" | sed 's/^version\.workspace = true/version = "0.0.0"/' > "$scratch/source/Cargo.toml"
@@ -53,8 +64,15 @@ cargo_in_mirror() {
 
 # The release is a dependency outside the workspace. As a member, it would share its files in target/ with today's library.
 build() {
+  local program programs=(leasewarden) examples=()
+  [ ! -e "$home/source/examples/follow.rs" ] || programs+=(follow)
   mirror
   sed 's/^members = \[/&"released",/' Cargo.toml > "$workspace/Cargo.toml"
+  # This code is only run. Debug information and checks would only make it take longer to compile.
+  for program in released '"leasewarden@0.0.0"'; do
+    printf '\n[profile.dev.package.%s]\n' "$program"
+    printf '%s = false\n' debug debug-assertions overflow-checks incremental
+  done >> "$workspace/Cargo.toml"
   mkdir "$workspace/released"
   cat > "$workspace/released/Cargo.toml" << TOML
 [package]
@@ -63,33 +81,56 @@ edition.workspace = true
 
 # An example enables the features of the dev-dependencies, as the tests do.
 [[example]]
-name = "released"
+name = "released_leasewarden"
 path = '''$home/source/src/main.rs'''
+
+[[example]]
+name = "released_follow"
+path = '''$home/source/examples/follow.rs'''
 
 [dependencies]
 leasewarden = { path = '''$home/source''', features = ["cli"] }
+tokio.workspace = true
+tracing.workspace = true
+tracing-subscriber.workspace = true
 TOML
-  CARGO_INCREMENTAL=0 cargo_in_mirror build --example released
-  cp "$CARGO_TARGET_DIR/debug/examples/released" "$scratch/leasewarden"
-  mv "$scratch/leasewarden" "$home/leasewarden"
+  for program in "${programs[@]}"; do
+    examples+=(--example "released_$program")
+  done
+  cargo_in_mirror build "${examples[@]}"
+  for program in "${programs[@]}"; do
+    cp "$CARGO_TARGET_DIR/debug/examples/released_$program" "$scratch/$program"
+    mv "$scratch/$program" "$home/"
+  done
+}
+
+provide() { # program
+  # All releases are built into the same files in target/.
+  [ -x "$home/$1" ] || ! type -P flock > /dev/null || { exec 9> "$cache/.lock" && flock 9; }
+  [ -x "$home/$1" ] || build
+  [ -x "$home/$1" ] || fail "this release has no program $1"
+  echo "$home/$1"
 }
 
 check_api() {
+  local version file name
   mirror
-  for file in "$home"/source/{examples/*.rs,tests/{consumer/src/main,contract/main,telemetry}.rs}; do
-    name=${file#"$home/source/"}
-    printf "\n[[test]]\nname = 'released_%s'\npath = '''%s'''\n" "${name//[\/.]/_}" "$file"
-  done >> "$workspace/Cargo.toml"
+  for version in $(versions); do
+    unpack "$version"
+    for file in "$home"/source/{examples/*.rs,tests/{consumer/src/main,contract/main,telemetry}.rs}; do
+      name=$version/${file#"$home/source/"}
+      printf "\n[[test]]\nname = 'released_%s'\npath = '''%s'''\n" "${name//[\/.]/_}" "$file"
+    done >> "$workspace/Cargo.toml"
+  done
   cargo_in_mirror check --locked --test 'released_*'
 }
 
-unpack
+unpack "${2:-${RELEASES%% *}}"
 case ${1:-program} in
-  program)
-    [ -x "$home/leasewarden" ] || build
-    echo "$home/leasewarden"
-    ;;
+  program) provide leasewarden ;;
+  follower) provide follow ;;
   source) echo "$home/source" ;;
+  versions) versions ;;
   api) check_api ;;
-  *) fail "unknown argument $1. Use source, api, or none" ;;
+  *) fail "unknown argument $1. Use program, follower, source, versions or api" ;;
 esac

@@ -6,19 +6,27 @@
 //!
 //! At the end, it prints `done`.
 
-use std::path::PathBuf;
+use std::{
+    fs,
+    ops::{Deref, DerefMut},
+    path::PathBuf,
+    process::{Command, Stdio},
+};
 
-use tokio::process::Command;
-
-use crate::process::Process;
+use leasewarden_harness::{Process, Release, command};
+use tempfile::TempDir;
 
 /// Longer than a test waits. So a lock that becomes free was released, and did not expire.
 pub(crate) const LONG: u64 = 600_000;
 
-/// The folder with the installed package and the programs.
-pub(crate) fn installed(language: &str) -> PathBuf {
-    let mut script = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hack/clients.sh"));
-    let output = script.args(["install", language]).output().unwrap();
+/// The folder with the installed package and the programs: those of a release, or today's.
+pub(crate) fn installed(language: &str, release: Option<&Release>) -> PathBuf {
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hack/clients.sh"));
+    script.args(["install", language]);
+    let output = script
+        .args(release.map(|release| &release.version))
+        .output()
+        .unwrap();
     assert!(
         output.status.success(),
         "{}",
@@ -28,7 +36,7 @@ pub(crate) fn installed(language: &str) -> PathBuf {
 }
 
 pub(crate) fn java(class_path: &[PathBuf], class: &str) -> Command {
-    let mut command = Command::new("java");
+    let mut command = command("java");
     command.args([
         "-enableassertions",
         "-XX:+UseSerialGC",
@@ -46,17 +54,17 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(language: &'static str, program: &'static str) -> Self {
+    pub(crate) fn new(language: &'static str, program: &'static str, release: Option<&Release>) -> Self {
         Self {
             language,
             program,
-            folder: installed(language),
+            folder: installed(language, release),
         }
     }
 
     pub(crate) fn command(&self, url: &str, mode: &str, stream: &str, ttl_ms: u64) -> Command {
         let script = |interpreter| {
-            let mut command = Command::new(interpreter);
+            let mut command = command(interpreter);
             command.arg(self.folder.join(self.program));
             command
         };
@@ -77,8 +85,49 @@ impl Client {
         command
     }
 
-    pub(crate) fn start(&self, url: &str, mode: &str) -> Process {
-        Process::start(&mut self.command(url, mode, "orders", LONG))
+    pub(crate) fn start(&self, url: &str, mode: &str) -> Program {
+        Program::start(&mut self.command(url, mode, "orders", LONG))
+    }
+}
+
+/// A process in an empty folder, whose files tell its work what to do.
+pub(crate) struct Program {
+    process: Process,
+    folder: TempDir,
+}
+
+impl Program {
+    pub(crate) fn start(command: &mut Command) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let process = Process::start(command.current_dir(&folder).stdin(Stdio::piped()));
+        Self { process, folder }
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub(crate) fn touch(&self, name: &str) {
+        fs::write(self.file(name), "").unwrap();
+    }
+
+    pub(crate) async fn fails_with(&mut self, text: &str) {
+        assert_eq!(self.code().await, Some(1));
+        assert!(self.stderr().contains(text), "{text}");
+    }
+}
+
+impl Deref for Program {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl DerefMut for Program {
+    fn deref_mut(&mut self) -> &mut Process {
+        &mut self.process
     }
 }
 

@@ -1,15 +1,13 @@
-//! The faults that each client must handle in the same way.
+//! The faults that each client must handle in the same way. The clients of the latest release go through those that involve
+//! the real server.
 
 use std::fs;
 
-use kube::api::{Patch, PatchParams};
-use rustix::process::Signal;
-use serde_json::json;
+use leasewarden_harness::{Release, Signal};
 use tokio::io::AsyncReadExt;
 
 use crate::{
-    client::{Client, LONG, keeps_finishing},
-    process::Process,
+    client::{Client, LONG, Program, keeps_finishing},
     scripted::Scripted,
     server::Server,
 };
@@ -17,7 +15,7 @@ use crate::{
 macro_rules! suite {
     ($module:ident: $language:literal, $program:literal $(, $more:ident)*) => {
         mod $module {
-            suite!(@tests $language, $program,
+            suite!(@tests $language, $program, None,
                 the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
                 a_stolen_lock_is_a_loss,
                 a_crash_of_the_server_is_a_loss,
@@ -28,12 +26,23 @@ macro_rules! suite {
                 only_the_server_sees_the_bearer_token
                 $(, $more)*
             );
+
+            mod released {
+                suite!(@tests $language, $program, Some(&crate::conformance::Release::latest()),
+                    the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
+                    a_stolen_lock_is_a_loss,
+                    a_crash_of_the_server_is_a_loss,
+                    a_shutdown_ends_the_wait,
+                    failed_work_and_wrong_settings_are_errors
+                    $(, $more)*
+                );
+            }
         }
     };
-    (@tests $language:literal, $program:literal, $($case:ident),*) => {$(
+    (@tests $language:literal, $program:literal, $release:expr, $($case:ident),*) => {$(
         #[tokio::test]
         async fn $case() {
-            super::$case(super::Client::new($language, $program)).await;
+            crate::conformance::$case(crate::client::Client::new($language, $program, $release)).await;
         }
     )*};
 }
@@ -71,14 +80,10 @@ async fn the_lock_outlasts_the_work_when_the_server_or_the_program_stops(client:
 async fn a_stolen_lock_is_a_loss(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
-    let mut program = Process::start(&mut client.command(&server.url, "once", "orders", 45_000));
+    let mut program = Program::start(&mut client.command(&server.url, "once", "orders", 45_000));
     program.prints("leads").await;
-    let theft = Patch::Merge(json!({"spec": {"holderIdentity": "thief"}}));
-    server
-        .leases
-        .patch("orders", &PatchParams::default(), &theft)
-        .await
-        .unwrap();
+    let theft = serde_json::json!({"spec": {"holderIdentity": "thief"}});
+    server.namespace().patch("orders", theft).await;
     program.prints("lost").await;
     assert!(program.ends().await.success());
 }
@@ -154,9 +159,7 @@ async fn it_leads_only_for_the_time_that_counts_from_its_request(client: Client)
 async fn a_shutdown_ends_the_wait(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
-    let mut leader = server
-        .send("POST", "orders/lead", &json!({"ttl_ms": LONG}).to_string())
-        .await;
+    let mut leader = server.lead().await;
     leader.next_with("token").await;
     // The relay tells us when the client waits.
     let relay = Scripted::start().await;
@@ -178,7 +181,7 @@ async fn failed_work_and_wrong_settings_are_errors(client: Client) {
     program.fails_with("the work has failed").await;
     server.releases().await;
 
-    Process::start(&mut client.command(&server.url, "again", "orders", 0))
+    Program::start(&mut client.command(&server.url, "again", "orders", 0))
         .fails_with("more than zero")
         .await;
     client
@@ -213,7 +216,7 @@ async fn only_the_server_sees_the_bearer_token(client: Client) {
             ("NODE_USE_ENV_PROXY", "1"),
             ("JAVA_TOOL_OPTIONS", &java),
         ]);
-        Process::start(command.env("LEASEWARDEN_TOKEN_FILE", file.path()))
+        Program::start(command.env("LEASEWARDEN_TOKEN_FILE", file.path()))
     };
     fs::write(&file, "first-secret\r\n").unwrap();
     let mut program = start(&server.url);
@@ -242,7 +245,7 @@ async fn only_the_server_sees_the_bearer_token(client: Client) {
     fs::write(&file, "two-secret\nlines").unwrap();
     drop(next);
     program.fails_with("must have one line").await;
-    assert!(!program.log().contains("-secret"));
+    assert!(!program.stderr().contains("-secret"));
 
     fs::write(&file, "last-secret").unwrap();
     let _program = start(&server.url.replace("http", "https"));
@@ -263,7 +266,7 @@ async fn locks_may_have_any_name(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     for name in [r#"a/b ü+%41?#[1-2] "c\" & $(d)\n"#, ".."] {
-        let mut program = Process::start(&mut client.command(&server.url, "locks", name, LONG));
+        let mut program = Program::start(&mut client.command(&server.url, "locks", name, LONG));
         program.prints("held").await;
         assert!(program.ends().await.success());
         assert_eq!(server.holder(name).await, format!("{name}2"));

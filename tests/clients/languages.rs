@@ -2,12 +2,10 @@
 
 use std::{fs, os::unix::process::ExitStatusExt};
 
-use rustix::process::Signal;
-use tokio::process::Command;
+use leasewarden_harness::{Release, Signal, command};
 
 use crate::{
-    client::{Client, LONG, installed, java, keeps_finishing},
-    process::Process,
+    client::{Client, LONG, Program, installed, java, keeps_finishing},
     scripted::Scripted,
     server::Server,
 };
@@ -16,7 +14,7 @@ use crate::{
 async fn forked_python_workers_neither_keep_nor_release_the_lock() {
     let server = Server::new().await;
     let _sidecar = server.start().await;
-    let mut program = Client::new("python", "forks.py").start(&server.url, "once");
+    let mut program = Client::new("python", "forks.py", None).start(&server.url, "once");
     assert_eq!(program.prints("parent leads:").await, "True");
     assert_eq!(program.prints("worker leads:").await, "False");
     assert!(server.is_held().await);
@@ -24,14 +22,14 @@ async fn forked_python_workers_neither_keep_nor_release_the_lock() {
     server.releases().await;
 }
 
-fn worker_runs(script: &Process) -> bool {
+fn worker_runs(script: &Program) -> bool {
     let id = fs::read_to_string(script.file("worker")).unwrap();
     fs::read_to_string(format!("/proc/{}/stat", id.trim())).is_ok_and(|state| !state.contains(") Z "))
 }
 
 #[tokio::test]
 async fn bash_ends_the_children_of_its_command_first() {
-    let (server, client) = (Scripted::start().await, Client::new("bash", "client.sh"));
+    let (server, client) = (Scripted::start().await, Client::new("bash", "client.sh", None));
     for signal in [Some(Signal::TERM), Some(Signal::KILL), None] {
         let mut script = client.start(&server.url, "plain");
         let mut exchange = server.reply(200).await;
@@ -65,10 +63,10 @@ async fn bash_passes_on_input_output_and_the_exit_code_and_counts_milliseconds()
     "#;
     let server = Server::new().await;
     let _sidecar = server.start().await;
-    let mut bash = Command::new("bash");
+    let mut bash = command("bash");
     bash.args(["-c", SCRIPT])
-        .arg(installed("bash").join("leasewarden.sh"));
-    let mut script = Process::start(
+        .arg(installed("bash", None).join("leasewarden.sh"));
+    let mut script = Program::start(
         bash.env("LEASEWARDEN_URL", &server.url)
             .env("LEASEWARDEN_TTL_MS", LONG.to_string()),
     );
@@ -79,11 +77,20 @@ async fn bash_passes_on_input_output_and_the_exit_code_and_counts_milliseconds()
 
 #[tokio::test]
 async fn java_frameworks_get_the_locks_that_they_expect() {
-    let folder = installed("java");
+    keeps_the_contract(None).await;
+}
+
+#[tokio::test]
+async fn the_released_java_adapters_work() {
+    keeps_the_contract(Some(&Release::latest())).await;
+}
+
+async fn keeps_the_contract(release: Option<&Release>) {
+    let folder = installed("java", release);
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
-    let mut program = Process::start(java(&class_path, "Contract").env("LEASEWARDEN_URL", &server.url));
+    let mut program = Program::start(java(&class_path, "Contract").env("LEASEWARDEN_URL", &server.url));
     for _ in 0..33 {
         program.prints("kept: ").await;
     }
@@ -93,7 +100,7 @@ async fn java_frameworks_get_the_locks_that_they_expect() {
 #[test]
 fn the_java_package_has_no_stand_ins() {
     // A jar has the names of its files in plain text.
-    let jar = fs::read(installed("java").join("leasewarden.jar")).unwrap();
+    let jar = fs::read(installed("java", None).join("leasewarden.jar")).unwrap();
     let names = String::from_utf8_lossy(&jar);
     assert!(names.contains("dev/leasewarden/FlowWardenLocks.class"));
     assert!(!names.contains("io/flowwarden") && !names.contains("io/flamingock"));

@@ -3,10 +3,11 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
+mod cancellation;
 mod client;
 mod conformance;
+mod copied;
 mod languages;
-mod process;
 mod protocol;
 mod scripted;
 mod server;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasewarden_harness::LIMIT;
+use leasewarden_harness::within;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -27,9 +27,8 @@ impl Scripted {
     }
 
     pub(crate) async fn accept(&self) -> TcpStream {
-        timeout(LIMIT, self.listener.accept())
+        within("the client connects", self.listener.accept())
             .await
-            .expect("the client connects")
             .unwrap()
             .0
     }
@@ -39,9 +38,8 @@ impl Scripted {
         let (mut connection, mut request) = (self.accept().await, String::new());
         while !request.ends_with('}') {
             request.push(
-                timeout(LIMIT, connection.read_u8())
+                within("the request goes on", connection.read_u8())
                     .await
-                    .unwrap()
                     .unwrap()
                     .into(),
             );
@@ -80,7 +78,7 @@ impl Exchange {
     }
 
     pub(crate) async fn until_closed(mut self) {
-        let read = timeout(LIMIT, self.connection.read_u8()).await;
-        read.expect("the client closes the connection").unwrap_err();
+        let read = within("the client closes the connection", self.connection.read_u8());
+        read.await.unwrap_err();
     }
 }

@@ -1,56 +1,44 @@
-//! The real `leasewarden serve`, with Leases in a namespace of its own.
+//! The real `leasewarden serve`, at an address that outlasts its restarts.
 
-use k8s_openapi::api::coordination::v1::Lease;
-use kube::Api;
-use leasewarden_controlplane::{ControlPlane, TestNamespace};
-use leasewarden_harness::{LIMIT, free_port};
-use serde_json::Value;
-use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
-    net::TcpStream,
-    process::Command,
-    time::timeout,
+use leasewarden_harness::{
+    Namespace, Process, Store, eventually, free_port,
+    http::{self, Request, Streaming},
+    within,
 };
+use serde_json::{Value, json};
 
-use crate::process::{Process, eventually};
+use crate::client::LONG;
 
 pub(crate) struct Server {
     pub(crate) address: String,
     pub(crate) url: String,
-    pub(crate) leases: Api<Lease>,
-    namespace: TestNamespace,
+    store: Store,
 }
 
 impl Server {
     pub(crate) async fn new() -> Self {
-        let plane = ControlPlane::shared().await;
-        let namespace = plane.namespace("clients").await.unwrap();
+        Self::on(Store::kubernetes().await)
+    }
+
+    pub(crate) fn on(store: Store) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
-        Self {
-            url: format!("http://{address}"),
-            address,
-            leases: Api::namespaced(plane.client().unwrap(), namespace.name()),
-            namespace,
-        }
+        let url = format!("http://{address}");
+        Self { address, url, store }
     }
 
     pub(crate) async fn start(&self) -> Process {
-        self.start_with(&["--namespace", self.namespace.name()]).await
-    }
-
-    pub(crate) async fn start_with(&self, store: &[&str]) -> Process {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasewarden"));
-        command.args(["serve", "--listen", &self.address]).args(store);
-        let process =
-            Process::start(command.env("KUBECONFIG", ControlPlane::shared().await.kubeconfig_path()));
+        let process = Process::start(&mut self.store.command(&["serve", "--listen", &self.address]));
         process.logs("serving").await;
         process
     }
 
+    pub(crate) fn namespace(&self) -> &Namespace {
+        self.store.namespace().unwrap()
+    }
+
     /// Whether the Lease of `orders` has a holder.
     pub(crate) async fn is_held(&self) -> bool {
-        let lease = self.leases.get("orders").await.unwrap().spec.unwrap();
-        lease.holder_identity.is_some_and(|holder| !holder.is_empty())
+        !self.namespace().is_free("orders").await
     }
 
     pub(crate) async fn releases(&self) {
@@ -58,35 +46,38 @@ impl Server {
     }
 
     /// `path` begins with the stream.
-    pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Reply {
-        let mut connection = TcpStream::connect(&self.address).await.unwrap();
-        let length = body.len();
-        let request =
-            format!("{method} /v1/streams/{path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}");
-        connection.write_all(request.as_bytes()).await.unwrap();
-        Reply(BufReader::new(connection).lines())
+    pub(crate) async fn post(&self, path: &str, body: &str) -> Value {
+        let url = format!("{}/v1/streams/{path}", self.url);
+        http::post(&url, body).await.json()
     }
 
-    pub(crate) async fn holder(&self, stream: &str) -> Value {
+    /// Asks to lead `orders`.
+    pub(crate) async fn lead(&self) -> Lead {
+        let request = Request::new("POST", &format!("{}/v1/streams/orders/lead", self.url));
+        let request = request.body(json!({"ttl_ms": LONG}).to_string());
+        Lead(request.open().await.unwrap())
+    }
+
+    pub(crate) async fn holder(&self, stream: &str) -> String {
         let path: String = stream.bytes().map(|byte| format!("%{byte:02X}")).collect();
-        self.send("GET", &path, "").await.next_with("holder").await["holder"].take()
+        let lock = http::get(&format!("{}/v1/streams/{path}", self.url)).await;
+        lock.json()["holder"].as_str().expect(&lock.body).to_owned()
     }
 }
 
-pub(crate) struct Reply(Lines<BufReader<TcpStream>>);
+pub(crate) struct Lead(Streaming);
 
-impl Reply {
-    /// The next object that has this field.
+impl Lead {
+    /// The next line that has this field.
     pub(crate) async fn next_with(&mut self, field: &str) -> Value {
         let search = async {
             loop {
-                let line = self.0.next_line().await.unwrap().expect(field);
-                let object: Value = serde_json::from_str(&line).unwrap_or_default();
-                if object.get(field).is_some() {
-                    return object;
+                let line: Value = serde_json::from_str(&self.0.line().await.expect(field)).unwrap();
+                if line.get(field).is_some() {
+                    return line;
                 }
             }
         };
-        timeout(LIMIT, search).await.expect(field)
+        within(field, search).await
     }
 }

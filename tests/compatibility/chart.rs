@@ -2,14 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use leasewarden_harness::{Release, command, output};
 use serde_json::Value;
-use tokio::process::Command;
 
-use crate::{
-    facts::{self, Facts, assert_kept},
-    released,
-    support::stdout,
-};
+use crate::facts::{self, Facts, assert_kept};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const CHART: &str = "charts/leasewarden";
@@ -19,19 +15,13 @@ async fn oldest() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let archive = tempfile::NamedTempFile::new().unwrap();
     let tree = format!("bb5ed98e8fdf95f4c01dc0440c3889feca5f888d:{CHART}");
-    stdout(
-        Command::new("git")
-            .args(["-C", ROOT, "archive", &tree, "-o"])
-            .arg(archive.path()),
-    )
-    .await;
-    stdout(
-        Command::new("tar")
-            .arg("-xf")
-            .arg(archive.path())
-            .current_dir(&folder),
-    )
-    .await;
+    let mut git = command("git");
+    git.args(["-C", ROOT, "archive", &tree, "-o"]).arg(archive.path());
+    output(&mut git).await.success();
+    let mut tar = command("tar");
+    output(tar.arg("-xf").arg(archive.path()).current_dir(&folder))
+        .await
+        .success();
     folder
 }
 
@@ -41,10 +31,12 @@ fn today() -> PathBuf {
 
 /// The objects that `chart` creates from the values file of `older`, with the role that each binding refers to.
 async fn objects(chart: &Path, older: &Path, set: &str) -> Facts {
-    let mut helm = Command::new(leasewarden_controlplane::locate("helm").unwrap());
+    let mut helm = command(leasewarden_controlplane::locate("helm").unwrap());
     helm.args(["template", "lw", "--namespace=system", "--set", set])
         .arg(chart);
-    let yaml = stdout(helm.arg("--values").arg(older.join("values.yaml"))).await;
+    let yaml = output(helm.arg("--values").arg(older.join("values.yaml")))
+        .await
+        .success();
     let objects: Vec<Value> = serde_saphyr::from_multiple(&yaml).unwrap();
     let identity = |object: &Value| {
         [
@@ -66,22 +58,27 @@ async fn each_value_keeps_its_name_and_type() {
         let text = std::fs::read_to_string(chart.join("values.schema.json")).unwrap();
         facts::schema(&serde_json::from_str(&text).unwrap(), "")
     };
-    assert_kept(&schema(&released::path("source").join(CHART)), &schema(&today()));
+    for release in Release::all() {
+        assert_kept(&schema(&release.source().join(CHART)), &schema(&today()));
+    }
 }
 
 #[tokio::test]
 async fn the_released_values_create_the_same_objects() {
-    let released = released::path("source").join(CHART);
-    for set in [
+    let sets = [
         "",
         "scope=Namespaced,namespaces={shop},metrics.podMonitor.enabled=true,worker.leases[0].name=orders",
         "worker.serviceAccounts[0].name=shop,flowControl.enabled=true,networkPolicy.enabled=true,metrics.secure.enabled=true,\
          metrics.serviceMonitor.enabled=true,metrics.prometheusRule.enabled=true,metrics.dashboard.enabled=true",
-    ] {
-        assert_kept(
-            &objects(&released, &released, set).await,
-            &objects(&today(), &released, set).await,
-        );
+    ];
+    for release in Release::all() {
+        let released = release.source().join(CHART);
+        for set in sets {
+            assert_kept(
+                &objects(&released, &released, set).await,
+                &objects(&today(), &released, set).await,
+            );
+        }
     }
 }
 

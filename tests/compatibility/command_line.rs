@@ -1,12 +1,19 @@
 //! Commands, flags, environment variables, exit codes and JSON output.
 
-use tokio::{process::Command, time::timeout};
+use leasewarden_harness::{Release, built, command, output};
 
 use crate::{
     facts::{self, Facts},
-    released,
-    support::{LIMIT, Stage, compare, stdout},
+    support::{Stage, compare},
 };
+
+with_each_release! {
+    commands_keep_their_flags_variables_and_defaults,
+    questions_keep_their_exit_codes_and_answers,
+    the_status_of_another_store_keeps_its_json,
+    run_keeps_its_exit_codes_metrics_log_and_variables,
+    the_crd_keeps_its_names_fields_and_selectors,
+}
 
 /// Each flag in the output of `-h`, with its short form, variable, default and possible values.
 fn flags(command: &str, help: &str) -> Facts {
@@ -28,18 +35,17 @@ fn flags(command: &str, help: &str) -> Facts {
     facts
 }
 
-#[tokio::test]
-async fn commands_keep_their_flags_variables_and_defaults() {
-    let [released, today] = released::programs();
-    let help = stdout(Command::new(&released).arg("-h")).await;
+async fn commands_keep_their_flags_variables_and_defaults(release: &Release) {
+    let [released, today] = [release.program(), built("leasewarden")];
+    let help = output(command(&released).arg("-h")).await.success();
     let commands = help.split_once("Commands:\n").unwrap().1.lines();
     let commands = commands.map_while(|line| line.strip_prefix("  ")?.split(' ').next());
     let mut found = [Facts::new(), Facts::new()];
-    for command in commands.filter(|command| !["", "help"].contains(command)) {
+    for name in commands.filter(|name| !["", "help"].contains(name)) {
         for (program, found) in [&released, &today].into_iter().zip(&mut found) {
             found.extend(flags(
-                command,
-                &stdout(Command::new(program).args([command, "-h"])).await,
+                name,
+                &output(command(program).args([name, "-h"])).await.success(),
             ));
         }
     }
@@ -54,16 +60,11 @@ async fn commands_keep_their_flags_variables_and_defaults() {
 }
 
 async fn exits_with(stage: &Stage, line: &str, code: i32) {
-    let output = timeout(LIMIT, stage.command(line).output())
-        .await
-        .expect(line)
-        .unwrap();
-    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    stage.output(line).await.assert(code, "");
 }
 
-#[tokio::test]
-async fn questions_keep_their_exit_codes_and_answers() {
-    compare(async |stage| {
+async fn questions_keep_their_exit_codes_and_answers(release: &Release) {
+    compare(release, async |stage| {
         let server = stage.start("serve").await;
         let token = server.acquire("a").await;
         for (line, code) in [
@@ -82,22 +83,21 @@ async fn questions_keep_their_exit_codes_and_answers() {
         ] {
             exits_with(&stage, line, code).await;
         }
-        let mut found = facts::shape("status", &stage.json("status -o json").await);
+        let mut found = facts::shape("status", &stage.output("status -o json").await.json());
         found.extend(facts::shape(
             "status orders",
-            &stage.json("status orders -o json").await,
+            &stage.output("status orders -o json").await.json(),
         ));
         for line in ["who orders", "status -o name"] {
-            found.insert(format!("{line}: {}", stdout(&mut stage.command(line)).await));
+            found.insert(format!("{line}: {}", stage.output(line).await.success()));
         }
         found
     })
     .await;
 }
 
-#[tokio::test]
-async fn the_status_of_another_store_keeps_its_json() {
-    compare(async |stage| {
+async fn the_status_of_another_store_keeps_its_json(release: &Release) {
+    compare(release, async |stage| {
         let server = stage.start("serve --store=local").await;
         server.acquire("a").await;
         let mut found = Facts::new();
@@ -105,21 +105,22 @@ async fn the_status_of_another_store_keeps_its_json() {
             "status --store=local -o json",
             "status orders --store=local -o json",
         ] {
-            found.extend(facts::shape(line, &stage.json(line).await));
+            found.extend(facts::shape(line, &stage.output(line).await.json()));
         }
         found
     })
     .await;
 }
 
-#[cfg(target_os = "linux")]
-#[tokio::test]
-async fn run_keeps_its_exit_codes_metrics_and_variables() {
-    compare(async |stage| {
+async fn run_keeps_its_exit_codes_metrics_log_and_variables(release: &Release) {
+    compare(release, async |stage| {
         let mut leader = stage.start("run orders --ttl=1m -- sleep 600").await;
         let mut found = facts::metrics(&leader.metrics_with("stream_leader{stream=\"orders\"} 1").await);
         for probe in ["/healthz", "/readyz"] {
-            found.insert(format!("{probe}: {}", leader.request(probe, "").await.0));
+            found.insert(format!(
+                "{probe}: {}",
+                facts::status(&leader.request(probe, "").await)
+            ));
         }
         for (line, code) in [
             ("run job -- false", 1),
@@ -132,10 +133,10 @@ async fn run_keeps_its_exit_codes_metrics_and_variables() {
             exits_with(&stage, line, code).await;
         }
         stage.take_lock_away().await;
-        let lost = timeout(LIMIT, leader.process.wait()).await.unwrap().unwrap();
-        assert_eq!(lost.code(), Some(76));
+        assert_eq!(leader.process.code().await, Some(76));
+        found.extend(facts::log(&leader.process));
 
-        let variables = stdout(&mut stage.command("run job -- env")).await;
+        let variables = stage.output("run job -- env").await.success();
         let ours = variables.lines().filter(|line| line.starts_with("LEASEWARDEN_"));
         found.extend(ours.map(|line| line.split('=').next().unwrap().to_owned()));
         found
@@ -143,11 +144,9 @@ async fn run_keeps_its_exit_codes_metrics_and_variables() {
     .await;
 }
 
-#[tokio::test]
-async fn the_crd_keeps_its_names_fields_and_selectors() {
-    compare(async |stage| {
-        let crd: serde_json::Value =
-            serde_saphyr::from_str(&stdout(&mut stage.command("crd")).await).unwrap();
+async fn the_crd_keeps_its_names_fields_and_selectors(release: &Release) {
+    compare(release, async |stage| {
+        let crd: serde_json::Value = serde_saphyr::from_str(&stage.output("crd").await.success()).unwrap();
         let mut found = facts::values(&crd);
         found.retain(|fact| !fact.contains("/schema/") && !fact.contains("/description = "));
         found.extend(facts::schema(&crd, "/spec/versions"));

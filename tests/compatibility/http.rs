@@ -1,17 +1,20 @@
 //! The routes of `leasewarden serve`, and metrics.
 
-use crate::{
-    facts,
-    support::{compare, eventually},
-};
+use leasewarden_harness::{Release, eventually};
 
-#[tokio::test]
-async fn serve_keeps_its_routes_answers_and_metrics() {
+use crate::{facts, support::compare};
+
+with_each_release! {
+    serve_keeps_its_routes_answers_metrics_and_log,
+    the_operator_keeps_its_metrics_and_the_fields_of_a_status,
+}
+
+async fn serve_keeps_its_routes_answers_metrics_and_log(release: &Release) {
     const A: &str = r#"{"instance": "a", "ttl_ms": 600000}"#;
-    compare(async |stage| {
+    compare(release, async |stage| {
         let server = stage.start("serve").await;
-        let (_, openapi) = server.request("/openapi.json", "").await;
-        let mut found = facts::schema(&serde_json::from_str(&openapi).unwrap(), "/paths");
+        let openapi = server.request("/openapi.json", "").await.json();
+        let mut found = facts::schema(&openapi, "/paths");
         let requests = [
             ("/healthz", ""),
             ("/readyz", ""),
@@ -30,27 +33,27 @@ async fn serve_keeps_its_routes_answers_and_metrics() {
             ("/v1/streams/orders", ""),
         ];
         for (step, (path, body)) in requests.into_iter().enumerate() {
-            let (status, reply) = eventually(async || match server.request(path, body).await {
+            let reply = eventually(path, async || match server.request(path, body).await {
                 // For the sake of probes, this route does not wait for a busy API server.
-                (status, reply) if status.starts_with("503") && path.starts_with("/leader/") => Err(reply),
+                reply if reply.status == 503 && path.starts_with("/leader/") => Err(reply),
                 answer => Ok(answer),
             })
             .await;
-            let name = format!("{step}. {path}: {status} ");
-            found.extend(match serde_json::from_str(&reply) {
+            let name = format!("{step}. {path}: {} ", facts::status(&reply));
+            found.extend(match serde_json::from_str(&reply.body) {
                 Ok(json) => facts::shape(&name, &json),
-                Err(_) => facts::metrics(&reply),
+                Err(_) => facts::metrics(&reply.body),
             });
             found.insert(name);
         }
+        found.extend(facts::log(&server.process));
         found
     })
     .await;
 }
 
-#[tokio::test]
-async fn the_operator_keeps_its_metrics_and_the_fields_of_a_status() {
-    compare(async |stage| {
+async fn the_operator_keeps_its_metrics_and_the_fields_of_a_status(release: &Release) {
+    compare(release, async |stage| {
         let objects = stage.install_crd().await;
         let server = stage.start("serve").await;
         server.acquire("a").await;
@@ -59,7 +62,7 @@ async fn the_operator_keeps_its_metrics_and_the_fields_of_a_status() {
         server
             .request("/v1/streams/orders/release", r#"{"instance": "a"}"#)
             .await;
-        eventually(async || {
+        eventually("the history has an entry", async || {
             let object = objects.get("orders").await.unwrap().data;
             object
                 .pointer("/status/history/0")

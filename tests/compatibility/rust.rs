@@ -1,4 +1,4 @@
-//! Uses the public items of the released library, with their types. It only has to compile. After a release, add the new items. If a
+//! Uses the public items of the latest release, with their types. It only has to compile. After a release, add the new items. If a
 //! line must change, so must somebody's program.
 
 #![allow(dead_code, deprecated)]
@@ -17,11 +17,16 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{Condition, Time},
 };
 use leasewarden::{
+    change_stream::*,
     cluster::*,
     crd::*,
     election::*,
     lease::*,
     lock::{flamingock::Flamingock, *},
+    mongodb::{
+        self, ClientSession, Collection, Database, bson::Document, change_stream::event::ChangeStreamEvent,
+        options::ChangeStreamOptions,
+    },
     stores::*,
     testkit::*,
 };
@@ -34,6 +39,8 @@ fn any<T>() -> T {
 
 fn yields<T>(_: impl Future<Output = T> + Send) {}
 
+fn is_sync(_: impl Sync) {}
+
 macro_rules! implement {
     ($([$($bounds:tt)+]: $($type:ty),+;)+) => {$(
         const _: fn() = || {
@@ -45,7 +52,8 @@ macro_rules! implement {
 
 implement! {
     [Sized]: LeaderElectionCoordinator, LeaseLockServiceBuilder, Contract;
-    [Clone]: leasewarden::LeaderElector, leasewarden::Leadership, Flamingock<NoopLockService>, CaseResult;
+    [Clone]: leasewarden::LeaderElector, leasewarden::Leadership, Flamingock<NoopLockService>, CaseResult, Notes,
+        LeaseLockServiceBuilder, Follower, Follower<u8>;
     [Clone + Eq]: leasewarden::Grant, leasewarden::LockState, ElectionEvent, StreamStatus, WorkEnd, Verdict, PastLeader,
         ChangeStreamLeaderSpec;
     [Copy + Eq]: StatusPolicy, Ended;
@@ -55,7 +63,8 @@ implement! {
     [Default]: ManualClock, InMemoryLockService, TokenChecker, ChangeStreamLeaderStatus;
     [Clone + Display]: Ttl, FencingToken, Report;
     [Clone + Ord + Hash + Display + AsRef<str> + FromStr<Err = InvalidInput>]: leasewarden::StreamName, leasewarden::InstanceId;
-    [Error]: ClusterError, ConnectError;
+    [Error]: ClusterError, ConnectError, FollowError;
+    [From<LeadershipLost> + From<mongodb::error::Error>]: FollowError;
     [Error + Clone + Eq]: InvalidInput, leasewarden::LockError, NotHeld, CoordinatorError, Unfinished, StaleToken, LeadershipLost;
     [From<InvalidInput>]: LockError, CoordinatorError;
     [From<ClusterError>]: ConnectError;
@@ -92,7 +101,8 @@ fields! {
         lease_uid: Option<String>, lease_resource_version: Option<String>, history: Vec<PastLeader>, conditions: Vec<Condition>
     }
     PastLeader {
-        holder_identity: String, lease_transitions: Option<i32>, fencing_token: Option<i64>, from: Option<Time>, to: Option<Time>, ended: Ended
+        holder_identity: String, lease_transitions: Option<i32>, fencing_token: Option<i64>, from: Option<Time>, to: Option<Time>, ended: Ended,
+        crash_reason: Option<String>
     }
 }
 
@@ -120,6 +130,7 @@ fn variants(at: Option<SystemTime>) {
         WorkEnd::Returned,
         WorkEnd::Panicked(String::new()),
         WorkEnd::Stopped,
+        WorkEnd::Moved,
     ];
     let _ = [StatusPolicy::Full, StatusPolicy::TransitionsOnly];
     let _ = [
@@ -129,7 +140,9 @@ fn variants(at: Option<SystemTime>) {
         Ended::Wiped,
         Ended::Deleted,
         Ended::Unknown,
+        Ended::Reacquired,
     ];
+    const { assert!(Ended::Unknown as u8 == 5 && Ended::Reacquired as u8 == 6) };
     let _: String = match any() {
         Verdict::Passed => String::new(),
         Verdict::Failed(why) => why,
@@ -157,7 +170,7 @@ fn variants(at: Option<SystemTime>) {
 fn values(stream: &StreamName, instance: &InstanceId, ttl: Ttl, token: FencingToken) {
     let _: Result<StreamName, InvalidInput> = StreamName::new(String::new());
     let _: [Result<InstanceId, InvalidInput>; 2] = [InstanceId::new(String::new()), InstanceId::unique("")];
-    let _: [&str; 4] = [stream.as_str(), instance.as_str(), READY, HELD];
+    let _: [&str; 5] = [stream.as_str(), instance.as_str(), READY, HELD, CRASH_TAKEOVER];
     let _: [Result<Ttl, InvalidInput>; 2] = [Ttl::new(Duration::ZERO), Ttl::from_secs(1_u64)];
     let _: [Duration; 2] = [Ttl::MAX.as_duration(), Ttl::DEFAULT.holder_share()];
     let _: (u64, i64, usize) = (ttl.as_millis(), token.get(), HISTORY_MAX);
@@ -191,6 +204,9 @@ fn clocks(clock: &dyn Clock, manual: &ManualClock) {
 
 fn locks(locks: Arc<dyn LockService>, stream: &StreamName, instance: &InstanceId, ttl: Ttl) {
     yields::<Result<Grant, LockError>>(locks.try_acquire(stream, instance, ttl));
+    yields::<Result<Grant, LockError>>(locks.try_acquire_with_crash_takeover(stream, instance, ttl));
+    yields::<bool>(locks.may_hold(stream, instance));
+    let _: Option<Notes> = locks.notes();
     yields::<Result<Grant, LockError>>(locks.renew(stream, instance, ttl));
     yields::<Result<(), LockError>>(locks.release(stream, instance));
     yields::<Result<Option<LockState>, LockError>>(locks.record(stream));
@@ -237,6 +253,9 @@ fn election(leadership: Leadership, stream: &StreamName) {
     let _: (Duration, Option<FencingToken>) = (leadership.remaining(), leadership.token());
     let _: (&StreamName, &str) = (leadership.stream(), leadership.instance());
     yields::<Result<&str, LeadershipLost>>(leadership.run(async { stream.as_str() }));
+    // The guarded work may outlive the borrow of the leadership.
+    yields::<Result<u8, _>>(tokio::spawn(leadership.guard(async { 1 })));
+    is_sync((leadership.lost(), leadership.stop_requested()));
     yields::<LeadershipLost>(leadership.lost());
     yields::<()>(leadership.stop_requested());
     yields::<()>(leadership.release());
@@ -251,9 +270,65 @@ fn coordinator(elector: LeaderElector, stream: &StreamName) {
     ];
     yields::<Result<(), CoordinatorError>>(coordinator.stop(stream));
     yields::<Result<(), CoordinatorError>>(coordinator.restart(stream));
+    yields::<Result<(), CoordinatorError>>(coordinator.unregister(stream));
     yields::<Result<(), Unfinished>>(coordinator.shutdown(Duration::ZERO));
     yields::<Result<Option<LockState>, LockError>>(coordinator.leader(stream));
     let _: (Option<StreamStatus>, Vec<StreamStatus>) = (coordinator.status(stream), coordinator.statuses());
     let _: Option<tokio::sync::watch::Receiver<StreamStatus>> = coordinator.watch(stream);
     let _: [bool; 2] = [coordinator.is_alive(), coordinator.is_ready()];
+}
+
+fn placement(elector: LeaderElector, stream: &StreamName, limit: Duration) {
+    let elector: LeaderElector = elector.crash_takeover(true);
+    yields::<Result<LockState, LockError>>(elector.transfer(stream, Some(""), limit));
+    yields::<Result<(), LockError>>(elector.pause(stream, "", Some(limit), limit));
+    yields::<Result<bool, LockError>>(elector.resume(stream));
+    yields::<Result<Option<Vec<String>>, LockError>>(elector.standbys(stream));
+    let _: LeaderElectionCoordinator = LeaderElectionCoordinator::new(elector).spread();
+}
+
+fn change_streams(database: &Database, orders: &Collection<u8>, leadership: &Leadership) {
+    let _: Follower<Document> = Follower::database(database).checkpoint_database("");
+    let follower = Follower::collection(orders).pipeline([Document::new()]);
+    let follower: Follower<u8> = follower.options(any::<ChangeStreamOptions>());
+    yields::<Result<(), FollowError>>(follower.run(leadership, |_: ChangeStreamEvent<u8>| async { Ok(()) }));
+    let handler = async |_: ChangeStreamEvent<u8>, _: &mut ClientSession| Err::<(), HandlerError>("".into());
+    yields::<Result<(), FollowError>>(follower.run_in_transactions(leadership, handler));
+    let _ = [
+        FollowError::Lost(any::<LeadershipLost>()),
+        FollowError::NoToken,
+        FollowError::StaleToken,
+        FollowError::Fenced,
+        FollowError::Handler(any::<Box<dyn Error + Send + Sync>>()),
+        FollowError::HistoryLost(any::<mongodb::error::Error>()),
+        FollowError::Mongo(any::<mongodb::error::Error>()),
+    ];
+    if let FollowError::Invalidated { resume_token, .. } = any() {
+        drop::<Document>(resume_token);
+    }
+}
+
+/// Hidden from the documentation, but a program can call it.
+const _: fn() -> std::process::ExitCode = leasewarden::cli::main;
+
+/// A lock service with only the methods that have no default. `locks` fixes the signatures of the others.
+struct OwnLocks;
+
+#[async_trait::async_trait]
+impl LockService for OwnLocks {
+    async fn try_acquire(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
+        any()
+    }
+
+    async fn renew(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
+        any()
+    }
+
+    async fn release(&self, _: &StreamName, _: &InstanceId) -> Result<(), LockError> {
+        any()
+    }
+
+    async fn record(&self, _: &StreamName) -> Result<Option<LockState>, LockError> {
+        any()
+    }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     facts::{assert_kept, values},
-    support::{Stage, stdout},
+    support::Stage,
 };
 
 /// Higher than any resourceVersion, so that a higher token can only come from reading this one.
@@ -40,7 +40,8 @@ async fn create_lease(stage: &Stage, is_released: bool) -> Lease {
     });
     let lease = serde_json::from_value(lease).unwrap();
     stage
-        .leases()
+        .namespace()
+        .api()
         .create(&PostParams::default(), &lease)
         .await
         .unwrap()
@@ -56,13 +57,13 @@ async fn a_held_lease_keeps_its_leader_and_token() {
     });
     assert_kept(
         &values(&status),
-        &values(&stage.json("status orders -o json").await["status"]),
+        &values(&stage.output("status orders -o json").await.json()["status"]),
     );
     let server = stage.start("serve").await;
-    let (status, reply) = server
+    let reply = server
         .request("/v1/streams/orders/acquire", r#"{"instance": "b"}"#)
         .await;
-    assert!(status.starts_with("409"), "{reply}");
+    assert_eq!(reply.status, 409, "{reply:?}");
 }
 
 #[tokio::test]
@@ -104,10 +105,10 @@ async fn the_next_leader_gets_a_higher_token_and_the_history_stays_as_it_is() {
     objects.patch_status("orders", &params, &patch).await.unwrap();
 
     assert_eq!(
-        stage.json("status orders -o json").await["status"]["history"],
+        stage.output("status orders -o json").await.json()["status"]["history"],
         history
     );
-    let table = stdout(&mut stage.command("history orders")).await;
+    let table = stage.output("history orders").await.success();
     assert!(table.contains("Reacquired"), "{table}");
 
     let operator = stage.operator().await;

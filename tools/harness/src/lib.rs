@@ -10,6 +10,7 @@
 //! | read and edit the Leases of a test | [`Namespace`] |
 //! | compete for a stream in the process of the test | [`Replica`], and [`log`] for the library's log |
 //! | configure, stop or break a server | [`Redis`], [`Mongo`], [`Chromium`] |
+//! | compare with a released version | [`Release`] |
 //! | send an HTTP request | [`http`] |
 //! | do these things in code that is not async | [`blocking`] |
 //! | compare electors that run in processes of their own | [`electors`] |
@@ -35,6 +36,7 @@ pub mod log;
 mod machine;
 mod namespace;
 mod process;
+mod release;
 mod replica;
 mod servers;
 mod store;
@@ -47,6 +49,7 @@ pub use self::{
     machine::{free_port, is_alive, is_stopped, now, require},
     namespace::{Namespace, install_crd},
     process::Process,
+    release::Release,
     replica::{Replica, Standby},
     servers::{Chromium, Mongo, Mongod, Redis},
     store::Store,

@@ -1,0 +1,161 @@
+//! The operators of the latest release and of this version see the same changes of a Lease, and report the same.
+
+use k8s_openapi::api::events::v1::Event;
+use kube::{
+    Api,
+    api::{DynamicObject, Patch, PatchParams},
+};
+use leasewarden_harness::{Release, Store, eventually};
+use serde_json::{Value, json};
+
+use crate::{
+    facts::{self, Facts, assert_kept, same},
+    leases::{HOUR, PAUSE, Term, write},
+    reading::{answer_alike, show_alike},
+    support::{Server, Stage},
+};
+
+/// The fields of a status that differ between two Leases with the same content.
+const VARYING: [&str; 5] = [
+    "leaseUid",
+    "leaseResourceVersion",
+    "expirationTime",
+    "lastTransitionTime",
+    "to",
+];
+
+/// An operator in a namespace of its own.
+struct Operated {
+    /// The release and this version, which both read that namespace.
+    readers: [Stage; 2],
+    objects: Api<DynamicObject>,
+    operator: Server,
+}
+
+impl Operated {
+    async fn start(release: &Release, version: usize) -> Self {
+        let readers = Stage::both(release, Store::kubernetes().await);
+        let objects = readers[version].install_crd().await;
+        // Unlike a discovered object, this one outlasts its Lease.
+        let object = json!({
+            "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",
+            "metadata": {"name": "orders"}, "spec": {"streamName": "orders"},
+        });
+        let (params, patch) = (PatchParams::apply("kim"), Patch::Apply(object));
+        objects.patch("orders", &params, &patch).await.unwrap();
+        let operator = readers[version].operator().await;
+        Self {
+            readers,
+            objects,
+            operator,
+        }
+    }
+
+    /// Waits for the status in which `Held` has this reason, and which names this holder.
+    async fn status(&self, reason: &str, holder: Option<&str>) -> Value {
+        eventually((reason, holder), async || {
+            let status = self.objects.get("orders").await.unwrap().data["status"].take();
+            let mut conditions = status["conditions"].as_array().into_iter().flatten();
+            let is_shown = conditions.any(|each| each["type"] == "Held" && each["reason"] == reason)
+                && status["holderIdentity"].as_str() == holder;
+            if is_shown { Ok(status) } else { Err(status) }
+        })
+        .await
+    }
+
+    /// The samples of the stream, without the namespace and the time.
+    async fn metrics(&self) -> Facts {
+        let page = self.operator.request("/metrics", "").await.body;
+        let page = page.replace(self.readers[0].namespace().name(), "");
+        let samples = page
+            .lines()
+            .filter_map(|line| line.strip_prefix("leasewarden_stream_"));
+        let samples = samples.map(|line| match line.rsplit_once(' ') {
+            Some((series, _)) if series.contains("timestamp") => series,
+            _ => line,
+        });
+        samples.map(str::to_owned).collect()
+    }
+
+    async fn events(&self) -> Facts {
+        let events = self.readers[0].namespace().api::<Event>();
+        let events = events.list(&Default::default()).await.unwrap();
+        let fact = |event: Event| json!([event.type_, event.reason, event.note, event.reporting_controller]);
+        events.into_iter().map(|event| fact(event).to_string()).collect()
+    }
+}
+
+#[tokio::test]
+async fn each_change_gives_the_same_status_metrics_events_and_history() {
+    let release = Release::latest();
+    let both = [
+        Operated::start(&release, 0).await,
+        Operated::start(&release, 1).await,
+    ];
+    let [released, today] = &both;
+    // What the old operator writes must look the same to both versions.
+    let readers = &released.readers;
+    let dashboards = [readers[0].dashboard().await, readers[1].dashboard().await];
+    let term = |number: u64| Term(["a", "b", "c", "d", PAUSE, "e"][number as usize - 1], number);
+    let steps = [
+        (Some(term(1).held(HOUR)), "LeaseHeld"),
+        (Some(term(1).released()), "LeaseReleased"),
+        (Some(term(2).held(HOUR)), "LeaseHeld"),
+        (Some(term(3).held(48 * HOUR)), "LeaseHeld"),
+        (Some(term(3).wiped(HOUR)), "HolderWiped"),
+        (Some(term(4).held(HOUR)), "LeaseHeld"),
+        (Some(term(4).held(1)), "LeaseExpired"),
+        (Some(term(5).held(HOUR)), "Paused"),
+        (Some(term(5).released()), "LeaseReleased"),
+        (Some(term(6).held(HOUR)), "LeaseHeld"),
+        (Some(term(6).crashed()), "LeaderCrashed"),
+        (Some(Term("f", 9).held(HOUR)), "LeaseHeld"),
+        (None, "LeaseNotFound"),
+    ];
+    for side in &both {
+        side.status("LeaseNotFound", None).await;
+    }
+    for (lease, reason) in steps {
+        for side in &both {
+            let namespace = side.readers[0].namespace();
+            match &lease {
+                Some(lease) => write(namespace, "orders", lease.clone()).await,
+                None => namespace.delete("orders").await,
+            }
+        }
+        let holder = lease
+            .as_ref()
+            .and_then(|lease| lease["spec"]["holderIdentity"].as_str());
+        let holder = holder.filter(|_| reason != "LeaseExpired");
+        let statuses = [
+            released.status(reason, holder).await,
+            today.status(reason, holder).await,
+        ];
+        same(&statuses[0], &statuses[1], &VARYING).expect(reason);
+        eventually(("the metrics are the same", reason), async || {
+            let metrics = [released.metrics().await, today.metrics().await];
+            (!metrics[0].is_empty() && metrics[0] == metrics[1])
+                .then_some(())
+                .ok_or(metrics)
+        })
+        .await;
+        for line in ["history orders", "status orders -o json"] {
+            answer_alike(readers, line).await;
+        }
+        let shown = holder.map_or(r#""state":"no-leader""#.to_owned(), |holder| {
+            format!(r#""holder":"{holder}""#)
+        });
+        show_alike(&dashboards, "", &shown, &["to", "since"]).await;
+    }
+
+    eventually("the Events are the same", async || {
+        let events = [released.events().await, today.events().await];
+        let is_complete = events[0].iter().any(|event| event.contains("was deleted"));
+        (is_complete && events[0] == events[1])
+            .then_some(())
+            .ok_or(events)
+    })
+    .await;
+    let [released, today] = both.each_ref().map(|side| facts::log(&side.operator.process));
+    assert_kept(&released, &today);
+}

@@ -1,0 +1,101 @@
+//! Pauses and notes during a rolling update: each version obeys those of the other.
+
+use leasewarden_harness::{Process, Release, Signal, Store, eventually};
+use serde_json::json;
+
+use crate::support::Stage;
+
+/// `flock` fails while another command works.
+const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors; echo working; exec sleep 600";
+
+async fn each_version_moves_and_pauses_the_other(store: Store) {
+    let stages = Stage::both(&Release::latest(), store);
+    let names = ["old", "new"];
+    let start = |version: usize| {
+        let mut run = stages[version].command("run orders --spread --restart --ttl=10m -- sh -c");
+        Process::start(run.arg(WORK).env("POD_NAME", names[version]))
+    };
+    let mut first = start(0);
+    first.prints("working").await;
+    let mut replicas = [first, start(1)];
+
+    // The leader reads the note of the other version's command, and that command reads the notes of both.
+    for (leader, standby) in [(0, 1), (1, 0)] {
+        for stage in &stages {
+            eventually(("the standby is", names[standby]), async || {
+                let shown = stage.output("status orders -o json").await.json();
+                let standbys = shown.pointer("/0/standbys").or(shown.pointer("/status/standbys"));
+                (standbys == Some(&json!([names[standby]])))
+                    .then_some(())
+                    .ok_or(shown)
+            })
+            .await;
+        }
+        let transfer = format!("transfer orders --to={} --timeout=50s", names[standby]);
+        let named = stages[standby].output(&transfer).await.success();
+        assert!(named.contains(names[standby]), "from {}: {named}", names[leader]);
+        replicas[standby].prints("working").await;
+    }
+
+    // With one replica at a time, each version pauses a leader of the other.
+    replicas[1].ends_after(Signal::TERM).await;
+    for (leader, other) in [(0, 1), (1, 0)] {
+        let pause = stages[other].output("pause orders --reason=migration --timeout=50s");
+        pause.await.assert(0, "orders is paused");
+        replicas[leader].ends_after(Signal::TERM).await;
+        replicas[other] = start(other);
+        replicas[other].logs("standing by").await;
+        let who = stages[leader].output("who orders").await;
+        who.assert(1, "is paused: migration (kim)");
+        assert_eq!(replicas[other].stdout(), "");
+        stages[leader]
+            .output("resume orders")
+            .await
+            .assert(0, "is resumed");
+        replicas[other].prints("working").await;
+    }
+    replicas[0].ends_after(Signal::TERM).await;
+    assert!(
+        !stages[0].folder().join("errors").exists(),
+        "two commands ran at once"
+    );
+}
+
+async fn a_pause_holds_back(release: &Release, store: Store) {
+    let [released, today] = Stage::both(release, store);
+    let mut leader = Process::start(today.command("run orders --ttl=10m -- sh -c").arg(WORK));
+    leader.prints("working").await;
+    let pause = today.output("pause orders --reason=migration --timeout=50s");
+    pause.await.assert(0, "orders is paused");
+    let once = "run orders --no-wait --ttl=5m -- true";
+    released.output(once).await.assert(75, "");
+    today.output("resume orders").await.assert(0, "is resumed");
+    released.output(once).await.success();
+}
+
+macro_rules! on {
+    ($($module:ident: $store:expr,)+) => {$(
+        mod $module {
+            use super::*;
+
+            #[tokio::test]
+            async fn the_latest_release_and_this_version_move_and_pause_each_other() {
+                each_version_moves_and_pauses_the_other($store).await;
+            }
+
+            #[tokio::test]
+            async fn a_pause_holds_back_earlier_releases() {
+                for release in Release::earlier() {
+                    a_pause_holds_back(&release, $store).await;
+                }
+            }
+        }
+    )+};
+}
+
+on! {
+    leases: Store::kubernetes().await,
+    file: Store::file(),
+    redis: Store::redis().await,
+    mongodb: Store::mongodb().await,
+}

@@ -1,0 +1,157 @@
+//! The latest release and this version read the same locks, and show the same: in tables, as JSON, and on the dashboard.
+
+use leasewarden::{InstanceId, StreamName, Ttl};
+use leasewarden_harness::{Release, Store, eventually};
+use serde_json::{Value, json};
+
+use crate::{
+    facts::{same, table},
+    leases::{HOUR, PAUSE, Term, labels, write},
+    support::{Server, Stage},
+};
+
+/// Both versions give the same exit code and output, apart from the time that has passed.
+pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
+    // Each process knows the API server's time only to a second. So they may disagree about a lock that has just expired.
+    eventually(line, async || {
+        let (released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
+        let [first, second] = [&released, &today].map(|output| {
+            let answer = serde_json::from_str::<Value>(&output.stdout);
+            json!({"code": output.code(), "answer": answer.unwrap_or_else(|_| json!(table(&output.stdout)))})
+        });
+        same(&first, &second, &["lastTransitionTime"])
+            .map_err(|error| format!("{error}\n{released}\n{today}"))
+    })
+    .await;
+}
+
+/// Waits until the dashboard of the release has `text`, and then until that of this version shows the same.
+pub(crate) async fn show_alike(dashboards: &[Server; 2], query: &str, text: &str, varying: &[&str]) {
+    let path = format!("/view.json?{query}");
+    eventually(("both dashboards show", text), async || {
+        let released = dashboards[0].request(&path, "").await;
+        if !released.body.contains(text) {
+            return Err(released.body);
+        }
+        let today = dashboards[1].request(&path, "").await;
+        same(
+            &released.json(),
+            &today.json(),
+            &[&["now", "age"], varying].concat(),
+        )
+    })
+    .await;
+}
+
+async fn lists_alike(stages: &[Stage; 2]) {
+    for line in ["status", "status -o wide", "status -o name", "status -o json"] {
+        answer_alike(stages, line).await;
+    }
+}
+
+async fn describes_alike(stages: &[Stage; 2], stream: &str) {
+    for line in [
+        format!("status {stream} -o json"),
+        format!("history {stream}"),
+        format!("who {stream}"),
+        format!("verify {stream} 100"),
+        format!("wait {stream} --for=held --timeout=0s"),
+        format!("wait {stream} --for=free --timeout=0s"),
+    ] {
+        answer_alike(stages, &line).await;
+    }
+}
+
+#[tokio::test]
+async fn leases_in_each_state_look_the_same() {
+    let stages = Stage::both(&Release::latest(), Store::kubernetes().await);
+    let (namespace, term) = (stages[0].namespace(), Term("shop-7d4f_0123456789ab", 1));
+    stages[0].install_crd().await;
+    let mut unusable = term.released();
+    unusable["metadata"]["annotations"]["leasewarden.dev/fencing-token"] = "many".into();
+    let mut unlabelled = term.held(HOUR);
+    unlabelled["metadata"]["labels"].take();
+    let of_client_go = json!({"holderIdentity": "other", "leaseDurationSeconds": HOUR});
+    let leases = [
+        ("held", term.held(HOUR)),
+        ("released", term.released()),
+        ("crashed", term.crashed()),
+        ("wiped", term.wiped(HOUR)),
+        ("paused", Term(PAUSE, 1).held(HOUR)),
+        ("too-long", term.held(48 * HOUR)),
+        ("escaped", Term("a\u{1b}[2J\u{202e}b", 1).held(HOUR)),
+        ("unusable", unusable),
+        ("unlabelled", unlabelled),
+        ("unused", json!({"metadata": {"labels": labels()}})),
+        (
+            "foreign",
+            json!({"metadata": {"labels": labels()}, "spec": of_client_go}),
+        ),
+        ("wiped-long-ago", term.wiped(1)),
+        ("resumed", Term(PAUSE, 1).held(1)),
+        ("expired", term.held(1)),
+    ];
+    for (stream, lease) in &leases {
+        write(namespace, stream, lease.clone()).await;
+    }
+    eventually("the last Lease expires", async || {
+        let status = stages[0].output("status expired -o json").await;
+        status.success().contains("LeaseExpired")
+    })
+    .await;
+
+    lists_alike(&stages).await;
+    for stream in leases.iter().map(|(stream, _)| *stream).chain(["missing"]) {
+        describes_alike(&stages, stream).await;
+    }
+    let dashboards = [stages[0].dashboard().await, stages[1].dashboard().await];
+    let open = format!("open={}/held", namespace.name());
+    for (query, text) in [(&*open, "Crashed(OOMKilled)"), ("search=shop", r#""found":2"#)] {
+        show_alike(&dashboards, query, text, &[]).await;
+    }
+}
+
+/// These stores keep no history, so a dashboard concludes it from what it reads.
+async fn records_look_the_same(store: Store) {
+    let locks = store.locks();
+    // MongoDB gets the token with a second write. A dashboard that reads before it sees one more leader, so it must start later.
+    let acquires_in_one_write = !store.url().starts_with("mongodb");
+    let stages = Stage::both(&Release::latest(), store);
+    let (orders, hour) = (StreamName::new("orders").unwrap(), Ttl::from_secs(HOUR).unwrap());
+    for (holder, state) in [("shop_0123456789ab", "steady"), (PAUSE, "paused")] {
+        let holder = InstanceId::new(holder).unwrap();
+        locks.try_acquire(&orders, &holder, hour).await.unwrap();
+        let dashboards = [stages[0].dashboard().await, stages[1].dashboard().await];
+        let show = async |state: &str| {
+            let text = format!(r#""state":"{state}""#);
+            show_alike(&dashboards, "open=orders", &text, &["to", "since"]).await;
+        };
+        show(state).await;
+        lists_alike(&stages).await;
+        describes_alike(&stages, "orders").await;
+        locks.release(&orders, &holder).await.unwrap();
+        show("no-leader").await;
+        if acquires_in_one_write {
+            let next = InstanceId::new("next").unwrap();
+            locks.try_acquire(&orders, &next, hour).await.unwrap();
+            show("moved").await;
+            locks.release(&orders, &next).await.unwrap();
+        }
+    }
+    describes_alike(&stages, "orders").await;
+}
+
+#[tokio::test]
+async fn locks_in_a_file_look_the_same() {
+    records_look_the_same(Store::file()).await;
+}
+
+#[tokio::test]
+async fn locks_in_redis_look_the_same() {
+    records_look_the_same(Store::redis().await).await;
+}
+
+#[tokio::test]
+async fn locks_in_mongodb_look_the_same() {
+    records_look_the_same(Store::mongodb().await).await;
+}
