@@ -1,6 +1,5 @@
-# All tasks of this repository. `make demo` and `make test` need Rust, a C compiler, and micromamba or Go. `make check` also needs
-# python3 with pip, and `make e2e` needs root and containerd. Programs that are installed once per machine are kept in
-# ~/.cache/leasewarden. To choose another folder, set LEASEWARDEN_CACHE.
+# All tasks of this repository. `make demo` and `make test` need Rust, a C compiler, and micromamba or Go. CONTRIBUTING.md says what
+# the other targets need. Programs that are installed once per machine are kept in ~/.cache/leasewarden, or in LEASEWARDEN_CACHE.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -40,7 +39,7 @@ help: ## List the targets
 	  /^[a-z0-9-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@printf '%s\n' "" \
 	  "make test LEASEWARDEN_KUBERNETES=1.37   tests on the newest Kubernetes, which Go builds" \
-	  "make test ARGS='--test integration'     runs some of the tests" \
+	  "make test ARGS='--test integration'     runs some of the tests, of either tier" \
 	  "make demo STORE=local                   the demo without Kubernetes. Or STORE=redis" \
 	  "make demo CLUSTER=current               the demo on the cluster of your kubeconfig" \
 	  "make demo KEEP=1                        leaves the demo and its dashboard running until you press Ctrl-C"
@@ -50,11 +49,19 @@ build: ## Compile the program, the tools and the examples
 	cargo build $(WORKSPACE) --bins --examples
 
 .PHONY: test
-test: ## Run all tests on real servers, and install what they need
-	@WORKSPACE='$(WORKSPACE)' hack/test.sh $(ARGS)
+test: ## Run the tests that need only Rust and the servers, and install those
+	@FEATURES=$(FEATURES) hack/test.sh $(if $(ARGS),all $(ARGS),core)
+
+.PHONY: test-all
+test-all: ## Run all tests, also those that need Go, Java, Node.js, Python, a browser or an earlier release
+	@FEATURES=$(FEATURES) hack/test.sh all $(ARGS)
+
+.PHONY: test-rest
+test-rest: ## Run only the tests that `test-all` adds to `test`
+	@FEATURES=$(FEATURES) hack/test.sh rest
 
 .PHONY: test-loaded
-test-loaded: ## Look for flaky tests: run the tests five times, beside a busy loop on each processor (RUNS=1)
+test-loaded: ## Look for flaky tests: run `make test` five times, beside a busy loop on each processor (RUNS=1)
 	@hack/beside-load.sh $(or $(RUNS),5) $(MAKE) test
 
 # The empty variables keep your own programs from standing in for these versions.
@@ -81,9 +88,9 @@ image: $(TOOLS)/cargo-auditable ## Make the image without a container engine: ta
 
 # Optimizing the program takes 8 more minutes on two cores, so only `make e2e OPTIMIZED=1` does it.
 ifndef OPTIMIZED
-e2e e2e-programs bench-crash: export CARGO_PROFILE_RELEASE_OPT_LEVEL := 0
-e2e e2e-programs bench-crash: export CARGO_PROFILE_RELEASE_LTO := off
-e2e e2e-programs bench-crash: export CARGO_PROFILE_RELEASE_CODEGEN_UNITS := 16
+e2e e2e-programs bench-crash: export CARGO_PROFILE_DIST_OPT_LEVEL := 0
+e2e e2e-programs bench-crash: export CARGO_PROFILE_DIST_LTO := off
+e2e e2e-programs bench-crash: export CARGO_PROFILE_DIST_CODEGEN_UNITS := 16
 endif
 
 .PHONY: e2e
@@ -103,7 +110,7 @@ soak: ## Run many leaders under random faults, and check that there was only one
 
 .PHONY: bench-programs
 bench-programs:
-	cargo build --locked --profile bench -p leasewarden -p leasewarden-bench -p leasewarden-controlplane --features leasewarden/cli --bins
+	cargo build --locked --release -p leasewarden -p leasewarden-bench -p leasewarden-controlplane --features leasewarden/cli --bins
 
 # It has more pipes to other processes than the usual limit of 1,024 open files allows.
 .PHONY: bench-election
@@ -182,7 +189,7 @@ lint-clients: ## Lint the clients, their programs and the dashboard's page: ruff
 	hack/clients.sh lint
 
 .PHONY: released-api
-released-api: ## Check that the Rust programs of the latest release still compile
+released-api: ## Check that the Rust programs of all releases still compile
 	hack/released.sh api
 
 .PHONY: features
@@ -222,11 +229,12 @@ lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap
 
 # The excluded sources have URLs with placeholders, which lychee takes for mistakes. The chart's tests have the URLs of the alerts.
 .PHONY: links
-links: $(TOOLS)/lychee ## Check the links between pages, to files of this repository, and those that the latest release prints
+links: $(TOOLS)/lychee ## Check the links between pages, to files of this repository, and those that the releases print
 	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
 	  --exclude-path src/program/cli/print.rs --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
-	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' "$$(hack/released.sh source)"/{src,charts,tests/chart} | \
+	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' \
+	  $$(for version in $$(hack/released.sh versions); do echo "$$(hack/released.sh source $$version)"/{src,charts,tests/chart}; done) | \
 	  $(lychee) -
 
 .PHONY: shellcheck

@@ -1,104 +1,185 @@
 #!/usr/bin/env bash
-# `make test`: gets the programs that the tests need, runs the tests, and prints one summary.
+# Gets the programs that the tests of a tier need, runs the tests, and prints one summary.
 #
-# A test never skips itself. If this machine cannot install a program, this script leaves out the tests that need it, and the
-# summary names them. With CI=true, that is an error.
+#   hack/test.sh core          `make test`: the targets below, which need only Rust, a C compiler and the servers
+#   hack/test.sh rest          `make test-rest`: all other tests. So a new target is in this tier until you add it below
+#   hack/test.sh all           `make test-all`: both
+#   hack/test.sh all ARGS...   the tests that these arguments of `cargo nextest list` choose
 #
-#   hack/test.sh [arguments for `cargo nextest list` that choose tests]
+# A test never skips itself. If this machine cannot get a program, this script leaves out the target or the group that needs it, and
+# the summary names those tests. With CI=true, that is an error.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-read -ra workspace <<<"${WORKSPACE:?run it by: make test}"
+readonly CORE_TESTS=(integration stores change_streams contract telemetry compatibility dashboard chart)
+readonly CORE_EXAMPLES=(blocking_work coordinator custom_lock_service)
+
+# What some tests need: a target, or a group of tests that have a word in their paths. Then come the tool of hack/tools.sh, and the
+# programs. With `own`, the tool comes first, and otherwise the programs of the machine. `-` stands for no tool.
+readonly CORE_NEEDS="\
+group  redis   own redis-server redis-server
+group  valkey  own valkey-server valkey-server
+group  mongodb own mongod mongod
+group  helm3   own helm@3.19.0 helm3"
+readonly REST_NEEDS="\
+target interop any go go
+target interop any mvn mvn javac
+target interop own python python-with-pymongo
+target interop own gunicorn gunicorn
+target interop any - python3
+target clients any - python3 pip
+target clients any node node npm
+target clients any mvn mvn javac
+target clients any curl curl
+target browser any - chromium
+target monitoring any go go
+group  postgresql any postgres postgres"
+# These stop or configure their API server, which USE_EXISTING_CLUSTER does not allow.
+readonly OWN_CLUSTER="test(/operator::(outages|secure)|cluster::(certificates|oidc)|scenario_11_|a_dead_admission_webhook/)
+    | test(/from_before_a_compaction|a_client_library_may_not_know|a_deleted_namespace/)"
+
+tier=${1:?core, rest or all}
+shift
+features=(--locked --features "${FEATURES:?run it by: make test}")
 controlplane=${CARGO_TARGET_DIR:-target}/debug/controlplane
+core_filter="(package(=leasewarden) | package(=leasewarden-chart))
+    & (kind(lib)$(printf ' | binary(=%s)' "${CORE_TESTS[@]}" "${CORE_EXAMPLES[@]}")) & !test(earlier_releases)"
+packages=(--workspace) targets=() needs=$CORE_NEEDS$'\n'$REST_NEEDS filter='all()' doctests=()
+case $tier in
+    core)
+        packages=(-p leasewarden -p leasewarden-chart)
+        targets=(--lib "${CORE_TESTS[@]/#/--test=}" "${CORE_EXAMPLES[@]/#/--example=}")
+        needs=$CORE_NEEDS filter=$core_filter
+        ;;
+    rest) filter="!($core_filter)" doctests=(tools/ tests/ --skip tests/chart/) ;;
+    all) ;;
+    *) echo "test: there is no tier $tier" >&2 && exit 2 ;;
+esac
+
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+downloads=
+trap '[ -z "$downloads" ] || kill -- "-$downloads" 2>/dev/null || true; rm -rf "$work"' EXIT
 mkdir "$work/bin"
 touch "$work/"{reasons,doctests}
 PATH=$work/bin:$PATH
-skips=(--)
+# Debian does not put PostgreSQL's programs into PATH.
+for folder in /usr/lib/postgresql/*/bin; do
+    [ ! -d "$folder" ] || PATH=$PATH:$folder
+done
 
-skip() { # reason, parts of the names of tests...
+has() { # programs...
+    local program
+    for program; do
+        if [ "$program" = pip ]; then python3 -m pip --version; else type -P "$program"; fi >/dev/null 2>&1 || return
+    done
+}
+
+# Puts a tool into PATH. Returns 1 if this machine has no installer for it. An installation that fails ends the run.
+get() { # tool, and its name in PATH
+    local file
+    # PostgreSQL refuses to run as root, and no other user may read root's cache.
+    [ "$1:$(id -u)" != postgres:0 ] || return
+    hack/tools.sh --path "$1" >/dev/null 2>&1 || return
+    file=$(hack/tools.sh "$1") || exit
+    ln -sf "$file" "$work/bin/$2"
+    # Its neighbours come last, so that they hide no program of the machine.
+    PATH=$PATH:${file%/*}
+}
+
+provide() { # own or any, tool, programs...
+    { [ "$1" = any ] && has "${@:3}"; } || get "$2" "$3" || has "${@:3}"
+}
+
+skip() { # reason, filter
     if [ "${CI:-}" = true ]; then
         echo "test: $1, and CI skips nothing" >&2
         exit 1
     fi
     echo "skipped because $1" >>"$work/reasons"
-    for part in "${@:2}"; do
-        skips+=(--skip "$part")
-    done
+    runnable+=" & !($2)"
 }
 
-has() { type -P "$@" >/dev/null; }
-
-# Puts a tool into PATH. Returns 1 if this machine has no installer for it. An installation that fails ends the run.
-get() { # tool, and another name for it
-    local file
-    hack/tools.sh --path "$1" >/dev/null 2>&1 || return 1
-    file=$(hack/tools.sh "$1") || exit
-    ln -s "$file" "$work/bin/${2:-}"
-    # Its neighbours come last, so that they hide no program of the machine.
-    PATH=$PATH:${file%/*}
+download() {
+    get cargo-nextest cargo-nextest
+    [ $# = 0 ] || return 0
+    while read -ra need; do
+        provide "${need[@]:2}" || true
+    done <<<"$needs"
+    get helm helm || true
 }
 
-how='is missing. Install it, or micromamba'
-get cargo-nextest
-get redis-server || has redis-server || skip "Redis $how" redis
-get valkey-server || has valkey-server || skip "Valkey $how" valkey
-get mongod || has mongod || skip "MongoDB $how" mongodb
-get gunicorn || has gunicorn || skip "gunicorn $how" gunicorn
-get python python-with-pymongo || has python-with-pymongo || skip "Python with pymongo, as python-with-pymongo, $how" rust_and_python
-get helm@3.19.0 helm3 || has helm3 || skip "Helm 3, as helm3, $how" ordinary::
-has go || get go || skip "Go $how" interop::handovers interop::late_release scenarios::slow the_api_server_accepts a_monitor_with
-has node npm || get node || skip "Node.js $how" node_ _node
-has mvn javac || get mvn || skip "Maven with a JDK $how" java instances_of_flowwarden
-# Go can build these two.
-has go || get helm-docs || skip "helm-docs $how" the_readme_is_up_to_date
-has go || get promtool || skip "promtool $how" promtool_ each_alert_fires prometheus_understands
-has python3 || skip "python3 is missing" python run::transparency run::stopping
-python3 -m pip --version >/dev/null 2>&1 || skip "pip is missing" conformance::python forked_python
-has chromium || skip "Chromium is missing" page::a_first_stream page::an_outage page::names_stay page::streams_that page::the_streams_of
-has curl || get curl || skip "curl $how" bash questions_keep_ the_status_of_another_store_keeps run_keeps_its_exit_codes \
-    serve_keeps_its_routes the_operator_keeps_its_metrics a_held_lease_keeps_its_leader the_next_leader_gets_a_higher_token_and
-# PostgreSQL refuses to run as root, and no other user may read root's cache.
-compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || has postgres || { [ "$(id -u)" != 0 ] && get postgres; } ||
-    skip "PostgreSQL is missing" postgresql
-case ${USE_EXISTING_CLUSTER:-} in
-    1 | [tT][rR][uU][eE])
-        skip "some tests need a cluster of their own" operator::outages operator::secure scenario_11_ a_dead_admission_webhook \
-            from_before_a_compaction a_client_library_may_not_know a_deleted_namespace cluster::certificates cluster::oidc
-        ;;
-esac
-
-cargo build "${workspace[@]}" --lib --bins --examples --tests
+# Downloads mostly wait, so they run beside the compiler. With job control, they get a process group that the trap can end.
+set -m
+download "$@" </dev/null &
+downloads=$!
+set +m
+# Tests would build a release when they need it, but a compiler would starve the other tests. It uses only one processor for most of
+# its time, which leaves the other to the downloads.
 if [ $# = 0 ]; then
-    # Tests get these when they need them, but a compiler would starve the other tests.
-    for program in helm $(! has go || echo helm-docs promtool clientgo-elector); do
-        "$controlplane" path "$program" >/dev/null
+    for version in $(hack/released.sh versions); do
+        hack/released.sh program "$version" >/dev/null
+        [ "$tier" != core ] || break
     done
-    hack/released.sh >/dev/null
 fi
+if [ "$tier" = core ]; then
+    cargo build "${features[@]}" --workspace --bin leasewarden --bin controlplane --examples
+else
+    cargo build "${features[@]}" --workspace --bins --examples
+fi
+wait "$downloads"
+downloads=
+get cargo-nextest cargo-nextest
 
-list() { cargo-nextest nextest list --color never --cargo-quiet --message-format oneline "${workspace[@]}" "$@" | sort; }
-list "$@" --run-ignored all >"$work/all"
-list "$@" "${skips[@]}" >"$work/chosen"
+# As the default filter, ours narrows those in the arguments. With --filterset, it would add to them.
+choice=(--tool-config-file "make:$work/filter.toml" --color never "${features[@]}" "${packages[@]}" "${targets[@]}" "$@")
+list() { # filter, options...
+    printf "[profile.default]\ndefault-filter = '''%s'''\n" "$1" >"$work/filter.toml"
+    cargo-nextest nextest list --message-format oneline "${@:2}" "${choice[@]}" | sort
+}
+list "$filter" --run-ignored all >"$work/all"
+
+runnable="($filter)"
+while read -ra need; do
+    case ${need[0]} in
+        target) pattern="::${need[1]} " part="binary(=${need[1]})" ;;
+        group) pattern=" .*${need[1]}" part="test(${need[1]})" ;;
+    esac
+    ! grep -q "$pattern" "$work/all" || provide "${need[@]:2}" </dev/null ||
+        skip "the ${need[0]} ${need[1]} needs ${need[*]:4}. CONTRIBUTING.md says where to get that" "$part"
+done <<<"$needs"
+case ${USE_EXISTING_CLUSTER:-} in
+    1 | [tT][rR][uU][eE]) skip "some tests need a cluster of their own" "$OWN_CLUSTER" ;;
+esac
+list "$runnable" --cargo-quiet >"$work/chosen"
 comm -23 "$work/all" "$work/chosen" >"$work/skipped"
 
 # The Java programs are short, so their optimizing compiler only costs time.
 export JAVA_TOOL_OPTIONS="${JAVA_TOOL_OPTIONS:-} -XX:TieredStopAtLevel=1"
 # Helm, kubectl and the control planes are short-lived too, so they collect their garbage less often.
 export GOGC=${GOGC:-400}
-# Tests install these when they need them, but Maven would starve the other tests.
+# Tests get these when they need them, but Go and Maven would starve the other tests.
+prepare() { # pattern of the tests, command...
+    ! grep -qE "$1" "$work/chosen" || "${@:2}" >/dev/null
+}
+prepare '::(chart|compatibility|monitoring) ' "$controlplane" path helm
+prepare '::monitoring ' "$controlplane" path helm-docs
+prepare '::monitoring ' "$controlplane" path promtool
+prepare '::interop ' "$controlplane" path clientgo-elector
+latest=$(hack/released.sh versions | sed -n 1p)
 for language in python node java; do
-    ! grep -q "::clients .*$language" "$work/chosen" || hack/clients.sh install "$language" >/dev/null
+    prepare "::clients .*$language" hack/clients.sh install "$language"
+    prepare "::clients .*$language.*released" hack/clients.sh install "$language" "$latest"
 done
+
 code=0
 # nextest does not run the examples in the documentation.
-[ $# != 0 ] || cargo test --quiet "${workspace[@]}" --doc --no-fail-fast 2>&1 | tee "$work/doctests" || code=$?
+[ $# != 0 ] || cargo test --quiet "${features[@]}" "${packages[@]}" --doc --no-fail-fast -- "${doctests[@]}" 2>&1 |
+    tee "$work/doctests" || code=$?
 # The tests may add two runnable threads per processor to those that the machine has now.
 others=$(cut -d ' ' -f 4 /proc/loadavg 2>/dev/null || echo 0)
 runner="['hack/when-idle.sh', '$work/queue', '$((${others%/*} + 2 * $(getconf _NPROCESSORS_ONLN)))']"
-"$controlplane" run -- cargo-nextest nextest run --color never --config "target.'cfg(unix)'.runner=$runner" \
-    "${workspace[@]}" "$@" "${skips[@]}" 2>&1 | tee "$work/tests" || code=$?
+"$controlplane" run -- cargo-nextest nextest run --config "target.'cfg(unix)'.runner=$runner" \
+    "${choice[@]}" 2>&1 | tee "$work/tests" || code=$?
 
 count() { # word
     awk -v word="$1" '/^test result: |^     Summary \[/ { for (i = 2; i <= NF; i++) if ($i ~ "^" word) sum += $(i - 1) }

@@ -7,7 +7,9 @@
 #   hack/when-idle.sh QUEUE-FILE MOST-RUNNABLE-THREADS COMMAND...
 set -euo pipefail
 
-if [ -r /proc/loadavg ] && type -P flock >/dev/null; then
+# nextest also lists the tests with this script, and then sets no id. Unit tests have that of their package, without `::`. They need no
+# queue, because .config/nextest.toml runs few of them at once.
+if [[ ${NEXTEST_BINARY_ID:-} = *::* ]] && [ -r /proc/loadavg ] && type -P flock >/dev/null; then
     {
         flock 9
         # The load may not be ours, so the wait is limited.

@@ -26,6 +26,8 @@ jobs:
             command: make check
           - target: test
             command: make test
+          - target: test-rest
+            command: make test-rest
           - target: test-oldest
             command: make test-oldest
           - target: oldest-rust (1.89)
@@ -36,7 +38,7 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # the released commit is built from the history
+          fetch-depth: 0 # the released commits are built from the history
       - uses: ./.github/actions/setup
       - run: ${{ matrix.command }}
         env:

@@ -31,9 +31,9 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # the released commit is built from the history
+          fetch-depth: 0 # the released commits are built from the history
       - uses: ./.github/actions/setup
-      - run: make test LEASEWARDEN_KUBERNETES=${{ matrix.version }}
+      - run: make test-all LEASEWARDEN_KUBERNETES=${{ matrix.version }}
         env:
           CI: "true"
 

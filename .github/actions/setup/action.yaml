@@ -19,7 +19,7 @@ runs:
           ~/.cache/leasewarden
           ~/.cargo/registry/cache
           ~/.cargo/registry/index
-        key: ${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('hack/tools.sh', 'tools/controlplane/modules/**', 'tools/controlplane/src/versions.rs', 'Cargo.lock') }}
+        key: ${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('hack/tools.sh', 'hack/released.sh', 'tools/controlplane/modules/**', 'tools/controlplane/src/versions.rs', 'Cargo.lock') }}
         restore-keys: ${{ runner.os }}-${{ runner.arch }}-
     # hack/tools.sh installs the servers with it.
     - uses: mamba-org/setup-micromamba@v2.0.5
