@@ -15,6 +15,6 @@ sed -i "/<artifactId>leasewarden</{n;s/$pattern/$new/}" clients/java/pom.xml
 # Images in the pages, and in the chart's description of itself.
 git grep -lF "leasewarden:$old" -- docs README.md charts examples | xargs --no-run-if-empty sed -i "s/leasewarden:$pattern/leasewarden:$new/g"
 sed -i -E "s/^(leasewarden = \{ version = \")[^\"]*/\1${new%.*}/" docs/testkit.md
-sed -i "s/^## \[Unreleased\]\$/## [$new] - $(date +%F)/" CHANGELOG.md
+sed -i "s/^## \[Unreleased\]\$/## [$new] - $(date +%F)/; /^This will be version /,+1d" CHANGELOG.md
 cargo update --quiet --offline --workspace
 git diff --stat

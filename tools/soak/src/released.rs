@@ -1,4 +1,4 @@
-//! A replica of the latest release. The process is its `leasewarden serve`, and the clients that do the work are tasks of the driver.
+//! A replica of version 0.1.0. The process is its `leasewarden serve`, and the clients that do the work are tasks of the driver.
 //!
 //! It knows nothing of notes: it races for each free lock, and no claim stops it.
 
@@ -36,10 +36,11 @@ use crate::{
 pub(crate) async fn program() -> Result<PathBuf, Error> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hack/released.sh");
     let mut script = tokio::process::Command::new(script);
+    script.args(["program", "0.1.0"]);
     let found = script.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     let found = found.wait_with_output().await?;
     if !found.status.success() {
-        return Err("hack/released.sh cannot provide the latest release".into());
+        return Err("hack/released.sh cannot provide version 0.1.0".into());
     }
     Ok(String::from_utf8(found.stdout)?.trim_end().into())
 }

@@ -1,4 +1,4 @@
-//! Crash takeover on a real kubelet. No lock expires during the test, and the standbys are those of the latest release.
+//! Crash takeover on a real kubelet. No lock expires during the test, and the standbys are those of version 0.1.0.
 
 use std::{fs, io::Write, net::TcpStream, path::Path, process::Command};
 
