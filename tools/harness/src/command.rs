@@ -26,9 +26,8 @@ const SETTINGS: [&str; 8] = [
 ];
 
 /// The beginnings of the variables that only the tools and the tests read.
-const OF_THE_TOOLS: [&str; 6] = [
+const OF_THE_TOOLS: [&str; 5] = [
     "LEASEWARDEN_CACHE",
-    "LEASEWARDEN_CONTROLPLANE_BIN",
     "LEASEWARDEN_E2E_",
     "LEASEWARDEN_KUBERNETES",
     "LEASEWARDEN_REVISION",

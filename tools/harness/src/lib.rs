@@ -53,5 +53,5 @@ pub use self::{
     replica::{Replica, Standby},
     servers::{Chromium, Mongo, Mongod, Redis},
     store::Store,
-    wait::{LIMIT, Outcome, eventually, eventually_within, within},
+    wait::{LIMIT, Outcome, eventually, eventually_within, happens_within, within},
 };

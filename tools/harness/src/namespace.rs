@@ -80,6 +80,16 @@ impl Namespace {
         proxy
     }
 
+    /// Makes this the namespace of its [`kubeconfig`](Self::kubeconfig), for a program that gets nothing else.
+    pub fn put_into_kubeconfig(&mut self) {
+        let mut config = kube::config::Kubeconfig::read_from(&self.kubeconfig).unwrap();
+        for named in &mut config.contexts {
+            named.context.as_mut().unwrap().namespace = Some(self.name().to_owned());
+        }
+        self.kubeconfig = self.folder().join("kubeconfig");
+        std::fs::write(&self.kubeconfig, serde_json::to_string(&config).unwrap()).unwrap();
+    }
+
     /// A new proxy in front of the API server.
     pub fn proxy(&self) -> FaultProxy {
         FaultProxy::start(&self.config).unwrap()

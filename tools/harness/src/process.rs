@@ -26,6 +26,8 @@ pub struct Process {
     /// How many bytes of standard output [`line`](Self::line) has returned.
     read: usize,
     has_ended: bool,
+    /// How long each wait for it may take.
+    limit: Duration,
 }
 
 impl Process {
@@ -53,7 +55,15 @@ impl Process {
             files: None,
             read: 0,
             has_ended: false,
+            limit: LIMIT,
         }
+    }
+
+    /// Gives each wait another limit than [`LIMIT`], for a process that is slow by design.
+    #[must_use]
+    pub fn with_limit(mut self, limit: Duration) -> Self {
+        self.limit = limit;
+        self
     }
 
     /// Its process id.
@@ -118,7 +128,7 @@ impl Process {
 
     /// Waits until standard error contains `text`.
     pub async fn logs(&self, text: &str) {
-        until(LIMIT, (&self.command, "logs", text), || {
+        until(self.limit, (&self.command, "logs", text), || {
             self.stderr().contains(text)
         })
         .await;
@@ -126,7 +136,7 @@ impl Process {
 
     /// Waits until its JSON log says that it serves, and returns the first `HOST:PORT`.
     pub async fn address(&self) -> String {
-        until(LIMIT, (&self.command, "logs its address"), || {
+        until(self.limit, (&self.command, "logs its address"), || {
             let mut events = self.events().into_iter();
             events.find_map(|event| Some(event["address"].as_str()?.to_owned()))
         })
@@ -144,7 +154,7 @@ impl Process {
     }
 
     async fn next_line(&mut self, start: &str) -> String {
-        let (line, read) = until(LIMIT, (&self.command, "prints a line", start), || {
+        let (line, read) = until(self.limit, (&self.command, "prints a line", start), || {
             let (all, mut read) = (self.captured(0), self.read);
             all[read..]
                 .split_inclusive(|&byte| byte == b'\n')
@@ -173,7 +183,7 @@ impl Process {
 
     /// Waits until it has ended. Its input stays open.
     pub async fn ends(&mut self) -> ExitStatus {
-        self.ends_within(LIMIT).await
+        self.ends_within(self.limit).await
     }
 
     /// Like [`ends`](Self::ends), for a process that takes longer by design.
@@ -195,7 +205,7 @@ impl Process {
 
     /// Closes its input, waits until it has ended, and returns all that it has printed.
     pub async fn output(&mut self) -> Output {
-        self.output_within(LIMIT).await
+        self.output_within(self.limit).await
     }
 
     pub(crate) async fn output_within(&mut self, limit: Duration) -> Output {

@@ -40,10 +40,14 @@ impl Store {
         Self::at(&server.url.clone(), server)
     }
 
-    /// A new lock file.
+    /// A new lock file: `locks.db` in its [`folder`](Self::folder).
     pub fn file() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        Self::at(&format!("local:{}/locks.db", folder.path().display()), folder)
+        Self(Backend::Url {
+            url: format!("local:{}/locks.db", folder.path().display()),
+            folder,
+            _server: Box::new(()),
+        })
     }
 
     /// The store at a URL as for `--store`. It keeps `server` until it is dropped. Pass `()` if the test keeps the server.

@@ -90,6 +90,19 @@ pub(crate) async fn until<O: Outcome>(
     }
 }
 
+/// Whether `check` succeeds within `limit`. This is for a tool that reports a missed deadline, and goes on.
+pub async fn happens_within(limit: Duration, mut check: impl AsyncFnMut() -> bool) -> bool {
+    let (begun, pauses) = (Instant::now(), Wait::new(Duration::MAX));
+    while begun.elapsed() < limit {
+        let asked = Instant::now();
+        if check().await {
+            return true;
+        }
+        sleep(pauses.pause(asked, &(), "")).await;
+    }
+    false
+}
+
 /// Awaits a future. Fails after [`LIMIT`].
 pub async fn within<T>(what: impl Debug, future: impl Future<Output = T>) -> T {
     let result = timeout(LIMIT, future).await;
