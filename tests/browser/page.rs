@@ -1,9 +1,9 @@
 //! The page, as a person sees and uses it.
 
-use leasewarden_harness::Chromium;
+use leasewarden_harness::{Chromium, output};
 use serde_json::{Value, json};
 
-use crate::support::{Dashboard, Store};
+use crate::support::{Dashboard, Streams};
 
 async fn open(dashboard: &Dashboard) -> Chromium {
     let mut browser = Chromium::start().await;
@@ -33,19 +33,22 @@ fn has_no_errors(browser: &Chromium) {
 
 #[tokio::test]
 async fn a_first_stream_and_a_takeover_appear_without_a_reload() {
-    let (store, _proxy) = Store::leases().await;
-    let dashboard = store.dashboard(&[]).await;
+    let (streams, _proxy) = Streams::in_leases().await;
+    let dashboard = streams.dashboard(&[]).await;
     let mut browser = open(&dashboard).await;
-    let first = format!("leasewarden run orders {} -- sleep 600", store.options.join(" "));
+    let first = format!(
+        "leasewarden run orders {} -- sleep 600",
+        streams.store.options().join(" ")
+    );
     browser.until(&texts("#empty code"), json!([first])).await;
     browser.value("window.isFirstLoad = true").await;
 
-    store.lead("orders", "shop-a_1").await;
+    streams.lead("orders", "shop-a_1").await;
     browser.until(&column(3), json!(["shop-a_1"])).await;
-    store.release("orders", "shop-a_1").await;
+    streams.release("orders", "shop-a_1").await;
     browser.until(&column(3), json!(["Released: shop-a"])).await;
     browser.until(&column(2), json!(["✕No leader"])).await;
-    let token = store.lead("orders", "shop-b_2").await;
+    let token = streams.lead("orders", "shop-b_2").await;
     browser.until(&column(3), json!(["shop-b_2"])).await;
     browser.until(&column(6), json!([token])).await;
     browser.until(&texts("#loads li"), json!(["shop-b1"])).await;
@@ -56,17 +59,17 @@ async fn a_first_stream_and_a_takeover_appear_without_a_reload() {
 
 #[tokio::test]
 async fn an_outage_shows_and_so_does_its_end() {
-    let (store, proxy) = Store::leases().await;
-    store.lead("orders", "a").await;
-    let mut dashboard = store.dashboard(&[]).await;
+    let (streams, proxy) = Streams::in_leases().await;
+    streams.lead("orders", "a").await;
+    let mut dashboard = streams.dashboard(&[]).await;
     let mut browser = open(&dashboard).await;
     browser.until(&texts("#freshness"), json!(["● Live"])).await;
 
     proxy.cut_all();
     dashboard.view("", |view| view["problem"].is_string()).await;
     browser.until(&says("stale", "This page is stale"), true).await;
-    store.release("orders", "a").await;
-    store.lead("orders", "b").await;
+    streams.release("orders", "a").await;
+    streams.lead("orders", "b").await;
     browser.until(&column(3), json!(["a"])).await;
 
     proxy.restore();
@@ -75,7 +78,7 @@ async fn an_outage_shows_and_so_does_its_end() {
         .until(&texts("#stale p, #freshness"), json!(["● Live"]))
         .await;
 
-    dashboard.process.kill().await.unwrap();
+    dashboard.process.kill();
     browser
         .until(&says("stale", "leasewarden dashboard does not answer"), true)
         .await;
@@ -85,10 +88,10 @@ async fn an_outage_shows_and_so_does_its_end() {
 
 #[tokio::test]
 async fn names_stay_text() {
-    let store = Store::file();
+    let streams = Streams::in_a_file();
     let stream = "\"><img src=x>\u{202e}";
-    store.lead(stream, "<b>x</b>").await;
-    let dashboard = store.dashboard(&[]).await;
+    streams.lead(stream, "<b>x</b>").await;
+    let dashboard = streams.dashboard(&[]).await;
     let mut browser = open(&dashboard).await;
     browser.until(&column(1), json!([r#""><img src=x>\u202e"#])).await;
     browser.until(&column(3), json!(["<b>x</b>"])).await;
@@ -104,24 +107,24 @@ async fn names_stay_text() {
 
 #[tokio::test]
 async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
-    let store = Store::file();
+    let streams = Streams::in_a_file();
     for number in 0..60 {
-        store.lead(&format!("calm-{number:02}"), "a").await;
+        streams.lead(&format!("calm-{number:02}"), "a").await;
     }
-    store.lead("paused", "paused: migration (kim)").await;
-    store.lead("released", "b").await;
-    let dashboard = store.dashboard(&[]).await;
+    streams.lead("paused", "paused: migration (kim)").await;
+    streams.lead("released", "b").await;
+    let dashboard = streams.dashboard(&[]).await;
     for number in 0..6 {
         let holder = format!("c_{number}");
-        store.lead("flapping", &holder).await;
+        streams.lead("flapping", &holder).await;
         dashboard
             .view(&format!("search={holder}"), |view| view["found"] == 1)
             .await;
         if number < 5 {
-            store.release("flapping", &holder).await;
+            streams.release("flapping", &holder).await;
         }
     }
-    store.release("released", "b").await;
+    streams.release("released", "b").await;
     let mut browser = open(&dashboard).await;
     let top = |number| format!("{}.slice(0, 4)", column(number));
     browser
@@ -159,12 +162,12 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
 
 #[tokio::test]
 async fn the_streams_of_a_cluster_can_be_filtered_by_namespace() {
-    let ((shop, _proxy), (bank, _other)) = (Store::leases().await, Store::leases().await);
+    let ((shop, _proxy), (bank, _other)) = (Streams::in_leases().await, Streams::in_leases().await);
     let plane = leasewarden_controlplane::ControlPlane::shared().await;
     // The label leaves out the Leases of other tests.
-    let label = format!("test={}", shop.namespace);
-    for (store, holder) in [(&shop, "a"), (&bank, "b")] {
-        store.lead("orders", holder).await;
+    let label = format!("test={}", shop.namespace().name());
+    for (streams, holder) in [(&shop, "a"), (&bank, "b")] {
+        streams.lead("orders", holder).await;
         let mut kubectl = plane.kubectl();
         kubectl.args([
             "label",
@@ -172,9 +175,9 @@ async fn the_streams_of_a_cluster_can_be_filtered_by_namespace() {
             "orders",
             &label,
             "--namespace",
-            &store.namespace,
+            streams.namespace().name(),
         ]);
-        assert!(kubectl.status().unwrap().success());
+        output(&mut kubectl).await.success();
     }
     let dashboard = shop.dashboard(&["-A", "-l", &label]).await;
     let mut browser = open(&dashboard).await;
@@ -183,17 +186,20 @@ async fn the_streams_of_a_cluster_can_be_filtered_by_namespace() {
         .await;
     let choose = format!(
         "{{ const list = document.getElementById('namespace'); list.value = {:?}; list.dispatchEvent(new Event('change')) }}",
-        bank.namespace
+        bank.namespace().name()
     );
     browser.value(&choose).await;
     browser
-        .until(&column(1), json!([format!("{}/orders", bank.namespace)]))
+        .until(&column(1), json!([format!("{}/orders", bank.namespace().name())]))
         .await;
     browser
         .value("document.querySelector('#streams button').click()")
         .await;
     browser
-        .until(&says("details", &format!("--namespace={}", bank.namespace)), true)
+        .until(
+            &says("details", &format!("--namespace={}", bank.namespace().name())),
+            true,
+        )
         .await;
     has_no_errors(&browser);
 }

@@ -14,7 +14,9 @@ use mongodb::{
     options::{ChangeStreamOptions, FullDocumentType},
 };
 
-use crate::shop::{Running, STREAM, Shop, replica_set, with_open_transaction, within};
+use tokio::time::timeout;
+
+use crate::shop::{PATIENCE, Running, STREAM, Shop, replica_set, with_open_transaction};
 
 #[tokio::test]
 async fn a_follower_of_mongodb_keeps_its_promises() {
@@ -34,18 +36,22 @@ async fn a_follower_of_mongodb_keeps_its_promises() {
         the_checkpoint_wins_over_a_starting_point(shop("options").await).boxed_local(),
         a_leadership_without_a_token_is_refused(shop("noop").await).boxed_local(),
     ];
-    within("all cases end", join_all(cases)).await;
+    timeout(PATIENCE, Box::pin(join_all(cases)))
+        .await
+        .expect("all cases end");
     // These would disturb the others.
-    within(
-        "it ends",
-        an_unconfirmed_commit_is_not_repeated(shop("commit").await),
+    timeout(
+        PATIENCE,
+        Box::pin(an_unconfirmed_commit_is_not_repeated(shop("commit").await)),
     )
-    .await;
-    within(
-        "it ends",
-        a_loss_within_a_batch_ends_the_delivery(shop("batch").await),
+    .await
+    .expect("it ends");
+    timeout(
+        PATIENCE,
+        Box::pin(a_loss_within_a_batch_ends_the_delivery(shop("batch").await)),
     )
-    .await;
+    .await
+    .expect("it ends");
 }
 
 async fn a_crash_before_the_first_event_loses_nothing(shop: Shop) {

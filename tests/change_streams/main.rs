@@ -4,9 +4,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
 mod delivery;
+mod faults;
 mod moves;
 mod proof;
 mod recovery;
+#[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
 mod shop;
 

@@ -8,13 +8,14 @@ use leasewarden::{
     change_stream::Follower,
     election::{DeploymentMode, LeaderElectionCoordinator},
 };
+use leasewarden_harness::eventually_within;
 use mongodb::{
     Database,
     bson::{Document, doc},
 };
 use tokio::time::sleep;
 
-use crate::shop::{STREAM, Shop, audited_id, eventually, replica_set};
+use crate::shop::{PATIENCE, STREAM, Shop, audited_id, replica_set};
 
 const STREAMS: [&str; 2] = [STREAM, "archive"];
 /// The time between two inserts. A handler takes as long, so a move almost always finds one that has written, but not yet returned.
@@ -30,7 +31,7 @@ async fn a_move_neither_loses_nor_repeats_an_event_of_mongodb() {
 async fn prove(shop: &Shop, in_transactions: bool) {
     let first = start_replica(shop, "first", in_transactions);
     let checkpoints = shop.collection("_leasewarden_checkpoints");
-    eventually("both streams have a position", async || {
+    eventually_within(PATIENCE, "both streams have a position", async || {
         let positions = checkpoints.count_documents(doc! { "resumeToken": { "$exists": true } });
         (positions.await.ok()? == 2).then_some(())
     })
@@ -38,7 +39,7 @@ async fn prove(shop: &Shop, in_transactions: bool) {
 
     let audit = shop.collection("audit");
     let handles = async |filter: Document| {
-        eventually(&format!("the audit has {filter}"), async || {
+        eventually_within(PATIENCE, &format!("the audit has {filter}"), async || {
             audit.find_one(filter.clone()).await.ok()?
         })
         .await
@@ -58,7 +59,7 @@ async fn prove(shop: &Shop, in_transactions: bool) {
                 .await
                 .ok()
         };
-        eventually("the stream is transferred", transfer).await;
+        eventually_within(PATIENCE, "the stream is transferred", transfer).await;
         // With two streams at the first replica, one soon moves again. So the token may be that of a later leader.
         handles(doc! { "stream": stream, "token": { "$gt": share.get_i64("token").unwrap() } }).await;
         second

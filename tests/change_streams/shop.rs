@@ -12,7 +12,7 @@ use leasewarden::{
     change_stream::{FollowError, Follower},
     lock::InMemoryLockService,
 };
-use leasewarden_harness::Mongo;
+use leasewarden_harness::{Mongo, eventually_within, within};
 use mongodb::{
     Client, Collection, Database,
     bson::{Document, doc},
@@ -21,29 +21,15 @@ use mongodb::{
 use tokio::{
     sync::{Notify, mpsc},
     task::JoinHandle,
-    time::{sleep, timeout},
 };
 
 /// The stream of the examples.
 pub(crate) const STREAM: &str = "audit";
 /// A replica whose claim has failed tries again only after a minute or two.
-const LIMIT: Duration = Duration::from_secs(300);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
 
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    timeout(LIMIT, Box::pin(future)).await.expect(what)
-}
-
-pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    within(what, async {
-        loop {
-            if let Some(found) = look().await {
-                return found;
-            }
-            sleep(Duration::from_millis(300)).await;
-        }
-    })
-    .await
-}
+/// Arguments for a server that soon trims its oplog. It does that only after it has synced its data.
+pub(crate) const SMALL_OPLOG: &[&str] = &["--oplogSize=1", "--syncdelay=1"];
 
 /// A replica set of one. Only a follower can end an open transaction before the test does.
 pub(crate) async fn replica_set(arguments: &[&str]) -> Mongo {
@@ -112,7 +98,7 @@ impl Shop {
                 .find_one(filter.clone())
                 .read_concern(ReadConcern::majority())
         };
-        eventually(&what, async || find().await.ok()?).await
+        eventually_within(PATIENCE, &what, async || find().await.ok()?).await
     }
 
     pub(crate) async fn edit_checkpoint(&self, update: Document) {
@@ -142,6 +128,31 @@ impl Shop {
     pub(crate) async fn backlog(&self, ids: impl IntoIterator<Item = i32>) {
         self.follow(self.orders()).await.stop().await;
         self.insert(ids).await;
+    }
+
+    /// Leaves a checkpoint whose position has left the oplog. The server needs [`SMALL_OPLOG`].
+    pub(crate) async fn lose_history(&self) {
+        self.backlog([0]).await;
+        let oplog = self
+            .database
+            .client()
+            .database("local")
+            .collection::<Document>("oplog.rs");
+        let order = doc! { "ns": self.collection("orders").namespace().to_string() };
+        eventually_within(PATIENCE, "the oplog is trimmed", async || {
+            let filler = doc! { "text": "x".repeat(500_000) };
+            self.collection("filler").insert_one(filler).await.unwrap();
+            oplog.find_one(order.clone()).await.ok()?.is_none().then_some(())
+        })
+        .await;
+        // Keep what comes from here on.
+        let resize = doc! { "replSetResizeOplog": 1, "size": 990.0 };
+        self.database
+            .client()
+            .database("admin")
+            .run_command(resize)
+            .await
+            .unwrap();
     }
 }
 

@@ -1,17 +1,37 @@
 //! Who can read the dashboard, and what it says about bad input.
 
-use leasewarden::stores::RedisLockService;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
-use leasewarden_harness::Redis;
-use tokio::time::timeout;
+use leasewarden_harness::{Redis, Store, output_within, within};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
 
-use crate::support::{LIMIT, Store};
+use crate::support::{Dashboard, PATIENCE, Streams};
+
+impl Dashboard {
+    fn host(&self) -> &str {
+        self.url.trim_start_matches("http://").trim_end_matches('/')
+    }
+
+    /// Sends a request, such as `GET /`, and returns the whole reply. Unlike an HTTP client, this adds no `Host`.
+    async fn send(&self, request: &str, headers: &str) -> String {
+        let mut connection = TcpStream::connect(self.host()).await.unwrap();
+        let request = format!("{request} HTTP/1.1\r\nConnection: close\r\n{headers}\r\n\r\n");
+        connection.write_all(request.as_bytes()).await.unwrap();
+        let mut reply = String::new();
+        within("it replies", connection.read_to_string(&mut reply))
+            .await
+            .unwrap();
+        reply
+    }
+}
 
 #[tokio::test]
 async fn other_web_pages_cannot_read_it() {
-    let store = Store::file();
-    store.lead("orders", "a").await;
-    let dashboard = store.dashboard(&[]).await;
+    let streams = Streams::in_a_file();
+    streams.lead("orders", "a").await;
+    let dashboard = streams.dashboard(&[]).await;
     dashboard.view("", |view| view["total"] == 1).await;
     for (headers, code) in [
         ("Host: 127.0.0.1:1", 200),
@@ -44,8 +64,8 @@ async fn other_web_pages_cannot_read_it() {
 
 #[tokio::test]
 async fn a_wrong_request_is_refused() {
-    let store = Store::file();
-    let dashboard = store.dashboard(&[]).await;
+    let streams = Streams::in_a_file();
+    let dashboard = streams.dashboard(&[]).await;
     for (request, text) in [
         ("POST /view.json", "405"),
         ("GET /view.json?page=-1", "page must be a number"),
@@ -60,47 +80,45 @@ async fn a_wrong_request_is_refused() {
     }
 }
 
-async fn fails(store: &Store, options: &[&str], text: &str) {
-    let output = timeout(LIMIT, store.command(&["dashboard"]).args(options).output()).await;
-    let output = output.expect("it ends").unwrap();
-    let error = String::from_utf8(output.stderr).unwrap();
+async fn fails(streams: &Streams, options: &[&str], text: &str) {
+    let output = output_within(PATIENCE, streams.command(&["dashboard"]).args(options)).await;
     assert!(
-        output.status.code() == Some(1) && error.contains(text),
-        "{options:?}: {error}"
+        output.code() == Some(1) && output.stderr.contains(text),
+        "{output}"
     );
 }
 
 #[tokio::test]
 async fn wrong_options_are_explained() {
-    let store = Store::file();
-    let running = store.dashboard(&[]).await;
+    let streams = Streams::in_a_file();
+    let running = streams.dashboard(&[]).await;
     fails(
-        &store,
+        &streams,
         &["--listen", running.host()],
         "Choose another address with --listen",
     )
     .await;
-    fails(&store, &["--listen=:0"], "could read your streams").await;
-    fails(&store, &["-A"], "only for kubernetes").await;
+    fails(&streams, &["--listen=:0"], "could read your streams").await;
+    fails(&streams, &["-A"], "only for kubernetes").await;
 }
 
 #[tokio::test]
 async fn without_the_permission_to_list_it_does_not_start() {
-    let (store, proxy) = Store::leases().await;
+    let (streams, proxy) = Streams::in_leases().await;
     proxy.rule(
         Match::any(),
         Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
     );
-    fails(&store, &["--listen=127.0.0.1:0"], "missing permission").await;
+    fails(&streams, &["--listen=127.0.0.1:0"], "missing permission").await;
 }
 
 #[tokio::test]
 async fn the_password_of_redis_is_not_on_the_page() {
     let redis = Redis::start("user shop on >hunter2 ~* &* +@all").await;
     let url = format!("redis://shop:hunter2@127.0.0.1:{}", redis.port);
-    let store = Store::new(RedisLockService::new(&url).unwrap(), &url, redis);
-    store.lead("orders", "a").await;
-    let dashboard = store.dashboard(&[]).await;
+    let streams = Streams::new(Store::at(&url, redis));
+    streams.lead("orders", "a").await;
+    let dashboard = streams.dashboard(&[]).await;
     let view = dashboard.view("open=orders", |view| view["total"] == 1).await;
     assert!(!view.to_string().contains("hunter2"), "{view}");
     let status = view["open"]["commands"][0]["line"].as_str().unwrap();

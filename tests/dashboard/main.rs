@@ -5,5 +5,4 @@
 
 mod guards;
 mod reading;
-#[allow(dead_code, reason = "`tests/browser` uses the rest")]
 mod support;

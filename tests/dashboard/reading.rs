@@ -1,40 +1,30 @@
 //! What the dashboard learns from each store. These tests read the page's data, and need no browser.
 
-use std::path::Path;
-
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::{
-    Api,
-    api::{Patch, PatchParams},
-};
-use leasewarden::{
-    crd::{self, ChangeStreamLeader},
-    stores::{MongoLockService, RedisLockService},
-};
-use leasewarden_controlplane::ControlPlane;
+use leasewarden::crd::ChangeStreamLeader;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
-use leasewarden_harness::{Mongo, Redis};
+use leasewarden_harness::{
+    Mongo, Process, Store, built, command, eventually_within, install_crd, output_within,
+};
 use serde_json::{Value, json};
-use tokio::process::Command;
 
-use crate::support::{PROGRAM, Store, eventually};
+use crate::support::{PATIENCE, Streams};
 
 fn term(view: &Value, nth: usize) -> &Value {
     &view["streams"][0]["terms"][nth]
 }
 
-async fn follows_renewals_and_takeovers(store: Store) {
-    store.lead_for("orders", "a_1", 1000).await;
-    let dashboard = store.dashboard(&[]).await;
+async fn follows_renewals_and_takeovers(streams: Streams) {
+    streams.lead_for("orders", "a_1", 1000).await;
+    let dashboard = streams.dashboard(&[]).await;
     let expiry = |view: &Value| view["streams"][0]["expiresAt"].as_i64();
     let first = dashboard.view("", |view| term(view, 0)["holder"] == "a_1").await;
-    store.lead_for("orders", "a_1", 2000).await;
+    streams.lead_for("orders", "a_1", 2000).await;
     dashboard.view("", |view| expiry(view) > expiry(&first)).await;
 
-    store.release("orders", "a_1").await;
+    streams.release("orders", "a_1").await;
     let view = dashboard.view("", |view| view["counts"]["no-leader"] == 1).await;
     assert!(term(&view, 0)["ended"].is_string(), "{view}");
-    let token = store.lead("orders", "b_2").await;
+    let token = streams.lead("orders", "b_2").await;
     let view = dashboard.view("", |view| term(view, 0)["token"] == *token).await;
     assert_eq!(view["counts"], json!({"moved": 1}));
     assert_eq!(term(&view, 1)["holder"], "a_1");
@@ -43,75 +33,63 @@ async fn follows_renewals_and_takeovers(store: Store) {
 
 #[tokio::test]
 async fn it_follows_leases_and_only_reads() {
-    let (store, proxy) = Store::leases().await;
-    follows_renewals_and_takeovers(store).await;
+    let (streams, proxy) = Streams::in_leases().await;
+    follows_renewals_and_takeovers(streams).await;
     assert_eq!(proxy.count(|request| request.method != "GET"), 0);
 }
 
 #[tokio::test]
 async fn it_follows_a_file() {
-    follows_renewals_and_takeovers(Store::file()).await;
+    follows_renewals_and_takeovers(Streams::in_a_file()).await;
 }
 
 #[tokio::test]
 async fn it_follows_redis() {
-    let redis = Redis::start("").await;
-    let url = redis.url();
-    follows_renewals_and_takeovers(Store::new(RedisLockService::new(&url).unwrap(), &url, redis)).await;
+    follows_renewals_and_takeovers(Streams::new(Store::redis().await)).await;
 }
 
 #[tokio::test]
 async fn it_follows_mongodb() {
     let mongo = Mongo::replica_set().await;
     let url = mongo.url.clone();
-    follows_renewals_and_takeovers(Store::new(MongoLockService::new(&url).unwrap(), &url, mongo)).await;
+    follows_renewals_and_takeovers(Streams::new(Store::at(&url, mongo))).await;
 }
 
 #[tokio::test]
 async fn the_time_line_begins_with_the_history_of_the_operator() {
-    let plane = ControlPlane::shared().await;
-    let (client, definition) = (plane.client().unwrap(), crd::definition());
-    let name = definition.metadata.name.clone().unwrap();
-    let params = PatchParams::apply("leasewarden-tests").force();
-    let definitions = Api::<CustomResourceDefinition>::all(client.clone());
-    definitions
-        .patch(&name, &params, &Patch::Apply(&definition))
-        .await
-        .unwrap();
-    let (store, _proxy) = Store::leases().await;
+    let (streams, _proxy) = Streams::in_leases().await;
+    install_crd(&streams.namespace().client).await;
     let options = [
         "--leader-election=false",
         "--metrics-bind-address=",
         "--health-probe-bind-address=",
     ];
-    let objects = Api::<ChangeStreamLeader>::namespaced(client, &store.namespace);
-    eventually(async || objects.list(&Default::default()).await).await;
-    let _operator = store.command(&["operator"]).args(options).spawn().unwrap();
+    let objects = streams.namespace().api::<ChangeStreamLeader>();
+    let _operator = Process::start(streams.command(&["operator"]).args(options));
     let shows = async |holder: Option<&str>| {
-        eventually(async || {
+        eventually_within(PATIENCE, ("the operator shows", holder), async || {
             let status = objects.get("orders").await.ok().and_then(|object| object.status);
-            let is_shown = status.is_some_and(|status| status.holder_identity.as_deref() == holder);
-            is_shown.then_some(()).ok_or("not shown by the operator")
+            status.is_some_and(|status| status.holder_identity.as_deref() == holder)
         })
         .await;
     };
-    store.lead("orders", "a").await;
+    streams.lead("orders", "a").await;
     shows(Some("a")).await;
-    store.release("orders", "a").await;
+    streams.release("orders", "a").await;
     shows(None).await;
-    store.lead("orders", "b").await;
+    streams.lead("orders", "b").await;
     shows(Some("b")).await;
 
-    let dashboard = store.dashboard(&[]).await;
+    let dashboard = streams.dashboard(&[]).await;
     let view = dashboard.view("", |view| term(view, 1)["holder"] == "a").await;
     assert_eq!(term(&view, 1)["ended"], "Released");
 }
 
 #[tokio::test]
 async fn a_silent_api_server_makes_it_stale() {
-    let (store, proxy) = Store::leases().await;
-    store.lead("orders", "a").await;
-    let dashboard = store.dashboard(&[]).await;
+    let (streams, proxy) = Streams::in_leases().await;
+    streams.lead("orders", "a").await;
+    let dashboard = streams.dashboard(&[]).await;
     dashboard.view("", |view| view["total"] == 1).await;
     proxy.rule(Match::any(), Fault::Hold);
     let view = dashboard.view("", |view| view["problem"].is_string()).await;
@@ -122,10 +100,10 @@ async fn a_silent_api_server_makes_it_stale() {
 
 #[tokio::test]
 async fn without_the_permission_to_watch_it_says_so() {
-    let (store, proxy) = Store::leases().await;
+    let (streams, proxy) = Streams::in_leases().await;
     let refusal = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
     proxy.rule(Match::watch("/leases"), Fault::Respond(refusal));
-    let dashboard = store.dashboard(&[]).await;
+    let dashboard = streams.dashboard(&[]).await;
     dashboard
         .view("", |view| {
             view["problem"]
@@ -137,33 +115,28 @@ async fn without_the_permission_to_watch_it_says_so() {
 
 /// Runs a line in bash, and returns its output. On a busy machine, a request of the command may run out of time.
 async fn paste(line: &str) -> String {
-    eventually(async || {
-        let mut bash = Command::new("bash");
-        bash.env_remove("LEASEWARDEN_NAMESPACE")
-            .args(["-c", &format!("PATH=$0; {line}")]);
-        let output = bash
-            .arg(Path::new(PROGRAM).parent().unwrap())
-            .output()
-            .await
-            .unwrap();
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        output
-            .status
-            .success()
-            .then_some(text)
-            .ok_or(format!("{line}: {output:?}"))
+    eventually_within(PATIENCE, line, async || {
+        let mut bash = command("bash");
+        bash.args(["-c", &format!("PATH=$0; {line}")])
+            .arg(built("leasewarden").parent().unwrap());
+        let output = output_within(PATIENCE, &mut bash).await;
+        if output.status.success() {
+            Ok(output.stdout)
+        } else {
+            Err(output)
+        }
     })
     .await
 }
 
 #[tokio::test]
 async fn a_copied_command_works_with_any_name() {
-    let store = Store::file();
+    let streams = Streams::in_a_file();
     let names = ["it's $(echo no) `echo no`", "--help", "right\u{202e}left"];
     for (number, name) in names.into_iter().enumerate() {
-        store.lead(name, &format!("holder-{number}")).await;
+        streams.lead(name, &format!("holder-{number}")).await;
     }
-    let dashboard = store.dashboard(&[]).await;
+    let dashboard = streams.dashboard(&[]).await;
     for (number, name) in names.into_iter().enumerate() {
         let query = form_urlencoded::Serializer::new(String::new())
             .append_pair("open", name)
@@ -179,15 +152,12 @@ async fn a_copied_command_works_with_any_name() {
 }
 
 /// Two replicas that spread, and the commands that the page offers for their stream.
-async fn shows_standbys_and_offers_commands(store: Store) {
+async fn shows_standbys_and_offers_commands(streams: Streams) {
     let _replicas = ["a", "b"].map(|name| {
-        let mut run = store.command(&["run", "orders", "--spread", "--restart", "--ttl=10m"]);
-        run.args(["--", "/bin/sleep", "3600"])
-            .env("POD_NAME", name)
-            .spawn()
-            .unwrap()
+        let mut run = streams.command(&["run", "orders", "--spread", "--restart", "--ttl=10m"]);
+        Process::start(run.args(["--", "/bin/sleep", "3600"]).env("POD_NAME", name))
     });
-    let dashboard = store.dashboard(&[]).await;
+    let dashboard = streams.dashboard(&[]).await;
     let has_standby = |view: &Value| {
         let pair = json!([term(view, 0)["replica"], view["streams"][0]["standbys"]]);
         pair == json!(["a", ["b"]]) || pair == json!(["b", ["a"]])
@@ -223,11 +193,11 @@ async fn shows_standbys_and_offers_commands(store: Store) {
 
 #[tokio::test]
 async fn it_shows_standbys_and_pauses_on_leases() {
-    let (store, _proxy) = Store::leases().await;
-    shows_standbys_and_offers_commands(store).await;
+    let (streams, _proxy) = Streams::in_leases().await;
+    shows_standbys_and_offers_commands(streams).await;
 }
 
 #[tokio::test]
 async fn it_shows_standbys_and_pauses_in_a_file() {
-    shows_standbys_and_offers_commands(Store::file()).await;
+    shows_standbys_and_offers_commands(Streams::in_a_file()).await;
 }

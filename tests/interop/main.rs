@@ -8,3 +8,8 @@
     clippy::pedantic,
     missing_docs
 )]
+
+#[cfg(feature = "cli")]
+mod flowwarden;
+#[cfg(feature = "cli")]
+mod follower;

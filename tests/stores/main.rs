@@ -6,8 +6,6 @@
 mod certificates;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod commands;
-#[cfg(all(feature = "mongodb", feature = "redis"))]
-mod flowwarden;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(all(feature = "cli", target_os = "linux"))]
@@ -30,7 +28,7 @@ mod sqlite;
 mod versions;
 
 use leasewarden::{InstanceId, StreamName};
-use leasewarden_harness::{LIMIT, Mongo, Redis, free_port, require};
+use leasewarden_harness::{LIMIT, Mongo, Redis, eventually, free_port};
 
 fn orders() -> StreamName {
     StreamName::new("orders").unwrap()
@@ -40,24 +38,31 @@ fn instance(name: &str) -> InstanceId {
     InstanceId::new(name).unwrap()
 }
 
+/// Calls again while there is no usable answer, as the elector does.
+#[cfg(all(feature = "cli", target_os = "linux"))]
+async fn answer<T>(
+    call: impl AsyncFn() -> Result<T, leasewarden::LockError>,
+) -> Result<T, leasewarden::LockError> {
+    eventually("the store answers", async || match call().await {
+        Err(leasewarden::LockError::Unknown(why)) => Err(why),
+        answer => Ok(answer),
+    })
+    .await
+}
+
 /// The leader renews its lock after a failover, and keeps its token.
 #[cfg(feature = "mongodb")]
 async fn stays_the_leader(locks: &impl leasewarden::LockService, leadership: leasewarden::Leadership) {
     use std::time::{Duration, Instant};
 
-    let renewed = async {
-        // In this order, a stall between two readings never looks like a renewal.
-        let remaining = leadership.remaining();
-        let end = Instant::now() + remaining + Duration::from_millis(1);
-        while Instant::now() + leadership.remaining() <= end || !leadership.is_valid() {
-            if !leadership.is_valid() {
-                panic!("{}", leadership.lost().await);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let renewed = tokio::time::timeout(LIMIT, renewed).await;
-    renewed.expect("it renews its lock after the failover");
+    // In this order, a stall between two readings never looks like a renewal.
+    let remaining = leadership.remaining();
+    let end = Instant::now() + remaining + Duration::from_millis(1);
+    eventually("it renews its lock after the failover", async || {
+        assert!(leadership.is_valid(), "{}", leadership.lost().await);
+        Instant::now() + leadership.remaining() > end && leadership.is_valid()
+    })
+    .await;
     let state = locks.lock_state(&orders()).await.unwrap().unwrap();
     assert_eq!(
         (state.holder.as_str(), state.token),

@@ -1,6 +1,6 @@
 //! Locks in MongoDB. These tests use the server of `LEASEWARDEN_TEST_MONGODB`, or start `mongod`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use leasewarden::{
@@ -10,7 +10,7 @@ use mongodb::{Client, bson::doc};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    LIMIT, Mongo, free_port, instance,
+    LIMIT, Mongo, eventually, free_port, instance,
     network::{Network, keeps_its_lock_after_a_late_release},
     orders, stays_the_leader,
 };
@@ -49,13 +49,13 @@ async fn a_replica_set_tells_a_standby_of_a_release() {
     };
     assert!(!is_told());
     // The standby opens its change stream in the background, and misses the releases before that.
-    let begun = Instant::now();
-    while !is_told() {
-        assert!(begun.elapsed() < LIMIT, "the standby gets no message");
+    eventually("the standby gets a message", async || {
         locks.try_acquire(&stream, &a, Ttl::DEFAULT).await.unwrap();
         standby.try_acquire(&stream, &b, Ttl::DEFAULT).await.unwrap_err();
         locks.release(&stream, &a).await.unwrap();
-    }
+        is_told()
+    })
+    .await;
     drop(told);
     frozen.shutdown_background();
 }

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use kube::config::Kubeconfig;
 use leasewarden_controlplane::ControlPlane;
-use tokio::{process::Command, time::timeout};
+use leasewarden_harness::{Namespace, built, command, output_within};
 
 use crate::{LIMIT, Mongo, Redis};
 
@@ -15,23 +14,15 @@ async fn tokens_rise_in_each_move_between_leases_mongodb_redis_and_a_file() {
         .unwrap();
     let script = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
 
-    let (plane, folder) = (ControlPlane::shared().await, tempfile::tempdir().unwrap());
-    let namespace = plane.namespace("moving").await.unwrap();
-    let mut config = Kubeconfig::read_from(plane.kubeconfig_path()).unwrap();
-    for named in &mut config.contexts {
-        named.context.as_mut().unwrap().namespace = Some(namespace.name().to_owned());
-    }
-    let kubeconfig = folder.path().join("kubeconfig");
-    std::fs::write(&kubeconfig, serde_json::to_string(&config).unwrap()).unwrap();
-    let kubectl = plane.kubectl();
-    let programs = [
-        Path::new(env!("CARGO_BIN_EXE_leasewarden")),
-        Path::new(kubectl.get_program()),
-    ];
+    let mut namespace = Namespace::new("moving").await;
+    namespace.put_into_kubeconfig();
+    let kubectl = ControlPlane::shared().await.kubectl();
+    let programs = [&built("leasewarden"), Path::new(kubectl.get_program())];
     let [ours, kubectl] = programs.map(|program| program.parent().unwrap().display());
     let path = format!("{ours}:{kubectl}:{}", std::env::var("PATH").unwrap());
     let shell = async |script: &str, old: &str, new: &str| {
-        let output = Command::new("sh")
+        let mut shell = command("sh");
+        shell
             .args(["-c", script])
             .envs([
                 ("STREAM", "Shop/orders"),
@@ -39,13 +30,11 @@ async fn tokens_rise_in_each_move_between_leases_mongodb_redis_and_a_file() {
                 ("NEW", new),
                 ("PATH", &path),
             ])
-            .env("KUBECONFIG", &kubeconfig)
-            .env("LEASEWARDEN_TTL", "30s")
-            .kill_on_drop(true)
-            .output();
-        let output = timeout(LIMIT * 2, output).await.unwrap().unwrap();
-        assert!(output.status.success(), "from {old} to {new}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+            .env("KUBECONFIG", &namespace.kubeconfig)
+            .env("LEASEWARDEN_TTL", "30s");
+        let output = output_within(LIMIT * 2, &mut shell).await;
+        assert!(output.status.success(), "from {old} to {new}: {output}");
+        output.stdout
     };
     let token_in = async |store: &str| {
         let lead = "leasewarden run $STREAM --store \"$NEW\" -- printenv LEASEWARDEN_TOKEN";
@@ -53,7 +42,7 @@ async fn tokens_rise_in_each_move_between_leases_mongodb_redis_and_a_file() {
     };
 
     let (mongo, redis) = (Mongo::start_with(&[]).await, Redis::start("").await);
-    let file = format!("local:{}/locks.db", folder.path().display());
+    let file = format!("local:{}/locks.db", namespace.folder().display());
     let stores = [&mongo.url, "kubernetes", &redis.url(), &file];
     let mut last = token_in(stores[0]).await;
     // This tour has each of the twelve moves once.

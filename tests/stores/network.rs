@@ -10,10 +10,9 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::watch,
-    time::timeout,
 };
 
-use crate::{LIMIT, instance, orders};
+use crate::{eventually, instance, orders};
 
 /// Forwards connections to a server on this machine.
 pub(crate) struct Network {
@@ -72,14 +71,8 @@ pub(crate) async fn keeps_its_lock_after_a_late_release(locks: &impl LockService
     let late = network.delay();
     let released = locks.release(&orders(), &a).await;
     assert!(matches!(released, Err(LockError::Unknown(_))), "{released:?}");
-    let acquired = async {
-        loop {
-            if let Ok(grant) = locks.try_acquire(&orders(), &a, ttl).await {
-                return grant;
-            }
-        }
-    };
-    let acquired = timeout(LIMIT, acquired).await.expect("a new connection works");
+    let acquire = async || locks.try_acquire(&orders(), &a, ttl).await;
+    let acquired = eventually("a new connection works", acquire).await;
     late.send_replace(true);
     for _ in 0..20 {
         let renewed = locks.renew(&orders(), &a, ttl).await;

@@ -1,16 +1,11 @@
 //! Spreading, transfers and pauses of real programs, on all four stores. Redis gives them only the rights that locks need.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Stdio, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
-use leasewarden_controlplane::ControlPlane;
-use rustix::process::{Pid, Signal, kill_process};
+use leasewarden_harness::{Output, Process, Signal, Store, command, eventually_within, output_within};
 use serde_json::Value;
-use tokio::{
-    process::{Child, Command},
-    time::{Instant, sleep, timeout},
-};
 
-use crate::{Mongo, Redis, versions::released};
+use crate::{Redis, versions::released};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasewarden");
 /// On a busy machine, a claim may fail. Its replica then waits for a minute or two.
@@ -21,48 +16,42 @@ const WORK: &str = r#"exec 9> "$LEASEWARDEN_STREAM.lock"; flock --nonblock 9 || 
     trap 'touch draining; while [ -e slow ]; do sleep 0.1; done; rm "$LEASEWARDEN_STREAM.worker"; exit' TERM
     echo "$POD_NAME" > "$LEASEWARDEN_STREAM.worker"; sleep 3600 9>&- & wait"#;
 
+/// Commands that share a folder for the files of [`WORK`].
 struct Site {
     options: Vec<String>,
     folder: tempfile::TempDir,
 }
 
 impl Site {
-    fn new(options: &[&str]) -> Self {
+    fn new(options: &[String]) -> Self {
         Self {
-            options: options.iter().map(ToString::to_string).collect(),
+            options: options.to_vec(),
             folder: tempfile::tempdir().unwrap(),
         }
     }
 
+    fn with_a_file() -> Self {
+        Self::new(&["--store=local:locks.db".to_owned()])
+    }
+
     fn command(&self, program: impl AsRef<Path>, line: &str) -> Command {
-        let mut command = Command::new(program.as_ref());
-        command
-            .args(line.split(' '))
-            .args(&self.options)
-            .current_dir(&self.folder);
-        command.env("USER", "kim").stdin(Stdio::null()).kill_on_drop(true);
+        let mut command = command(program.as_ref());
+        command.args(line.split(' ')).args(&self.options);
+        command.current_dir(&self.folder).env("USER", "kim");
         command
     }
 
-    fn run(&self, program: impl AsRef<Path>, pod: &str, line: &str) -> Child {
-        let mut command = self.command(program, &format!("run {line} --ttl=10m"));
-        command
-            .args(["--", "sh", "-c", WORK])
-            .env("POD_NAME", pod)
-            .spawn()
-            .unwrap()
+    fn run(&self, pod: &str, line: &str) -> Process {
+        let mut command = self.command(PROGRAM, &format!("run {line} --ttl=10m"));
+        Process::start(command.args(["--", "sh", "-c", WORK]).env("POD_NAME", pod))
     }
 
-    /// Checks the exit code, and that one of the outputs has the text. Returns standard output.
+    async fn output(&self, line: &str) -> Output {
+        output_within(PATIENCE, &mut self.command(PROGRAM, line)).await
+    }
+
     async fn says(&self, line: &str, code: i32, text: &str) -> String {
-        let mut command = self.command(PROGRAM, line);
-        let output = timeout(PATIENCE, command.output()).await.expect(line).unwrap();
-        let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-        assert!(
-            output.status.code() == Some(code) && (out.contains(text) || err.contains(text)),
-            "{line}: {text}: {output:?}"
-        );
-        out.into_owned()
+        self.output(line).await.assert(code, text)
     }
 
     fn worker(&self, stream: &str) -> Option<String> {
@@ -71,41 +60,21 @@ impl Site {
     }
 
     async fn standbys(&self, stream: &str) -> Value {
-        let output = self
-            .command(PROGRAM, &format!("status {stream} -ojson"))
-            .output()
-            .await
-            .unwrap();
-        let shown: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let output = self.output(&format!("status {stream} -ojson")).await;
+        let shown: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
         let standbys = shown.pointer("/0/standbys").or(shown.pointer("/status/standbys"));
         standbys.cloned().unwrap_or_default()
     }
 }
 
-async fn until(what: &str, is_true: impl AsyncFn() -> bool) {
-    let begun = Instant::now();
-    while !is_true().await {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        sleep(Duration::from_millis(500)).await;
-    }
-}
-
-fn signal(process: &Child, signal: Signal) {
-    kill_process(
-        Pid::from_raw(process.id().unwrap().cast_signed()).unwrap(),
-        signal,
-    )
-    .unwrap();
-}
-
-async fn end(processes: Vec<Child>) {
+async fn end(processes: Vec<Process>) {
     for mut process in processes {
-        signal(&process, Signal::TERM);
-        timeout(PATIENCE, process.wait()).await.unwrap().unwrap();
+        process.signal(Signal::TERM);
+        process.ends_within(PATIENCE).await;
     }
 }
 
-async fn all_cases(options: &[&str]) {
+async fn all_cases(options: &[String]) {
     let sites = [(); 2].map(|()| Site::new(options));
     tokio::join!(
         a_pod_that_joins_gets_its_share(&sites[0]),
@@ -121,9 +90,7 @@ async fn all_cases(options: &[&str]) {
 
 async fn a_pod_that_joins_gets_its_share(site: &Site) {
     const STREAMS: [&str; 3] = ["a", "b", "c"];
-    let start = |pod| {
-        Vec::from(STREAMS.map(|stream| site.run(PROGRAM, pod, &format!("{stream} --spread --restart"))))
-    };
+    let start = |pod| Vec::from(STREAMS.map(|stream| site.run(pod, &format!("{stream} --spread --restart"))));
     let loads_are = async |expected: &[usize]| {
         let is_reached = async || {
             let mut loads = BTreeMap::<_, usize>::new();
@@ -133,7 +100,7 @@ async fn a_pod_that_joins_gets_its_share(site: &Site) {
                 .for_each(|pod| *loads.entry(pod).or_default() += 1);
             loads.into_values().eq(expected.iter().copied())
         };
-        until(&format!("the loads are {expected:?}"), is_reached).await;
+        eventually_within(PATIENCE, &format!("the loads are {expected:?}"), is_reached).await;
     };
     let mut processes = start("one");
     loads_are(&[3]).await;
@@ -145,7 +112,7 @@ async fn a_pod_that_joins_gets_its_share(site: &Site) {
         .into_iter()
         .find(|stream| site.worker(stream).unwrap() == "one")
         .unwrap();
-    until("two stands by", async || {
+    eventually_within(PATIENCE, "two stands by", async || {
         site.standbys(stream).await == serde_json::json!(["two"])
     })
     .await;
@@ -154,14 +121,8 @@ async fn a_pod_that_joins_gets_its_share(site: &Site) {
     site.says(&format!("transfer {stream} --to=two --timeout=5m"), 0, "two_")
         .await;
     loads_are(&[1, 2]).await;
-    until("the table names the standby", async || {
-        let table = site
-            .command(PROGRAM, &format!("status {stream} -owide"))
-            .output()
-            .await
-            .unwrap()
-            .stdout;
-        let table = String::from_utf8(table).unwrap();
+    eventually_within(PATIENCE, "the table names the standby", async || {
+        let table = site.output(&format!("status {stream} -owide")).await.stdout;
         table.contains("STANDBYS") && table.split_whitespace().any(|cell| cell == "one")
     })
     .await;
@@ -173,27 +134,21 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
     for line in ["pause typo --reason=x", "resume typo", "transfer typo"] {
         site.says(line, 1, "there is no stream").await;
     }
-    let mut first = site.run(PROGRAM, "first", "orders");
-    until("first works", async || site.worker("orders").is_some()).await;
-    let second = site.run(PROGRAM, "second", "orders --restart");
+    let mut first = site.run("first", "orders");
+    eventually_within(PATIENCE, "first works", async || site.worker("orders").is_some()).await;
+    let second = site.run("second", "orders --restart");
     site.says("resume orders", 0, "was not paused").await;
 
     // Ctrl-C while the leader drains.
     fs::write(file("slow"), "").unwrap();
-    let mut pause = site
-        .command(PROGRAM, "pause orders --reason=x --timeout=1h")
-        .spawn()
-        .unwrap();
-    until("first drains", async || file("draining").exists()).await;
-    signal(&pause, Signal::INT);
-    assert_eq!(pause.wait().await.unwrap().code(), Some(1));
+    let mut pause = Process::start(&mut site.command(PROGRAM, "pause orders --reason=x --timeout=1h"));
+    eventually_within(PATIENCE, "first drains", async || file("draining").exists()).await;
+    pause.signal(Signal::INT);
+    assert_eq!(pause.ends_within(PATIENCE).await.code(), Some(1));
     site.says("who orders", 0, "first_").await;
     fs::remove_file(file("slow")).unwrap();
-    assert_eq!(
-        timeout(PATIENCE, first.wait()).await.unwrap().unwrap().code(),
-        Some(76)
-    );
-    until("second works", async || {
+    assert_eq!(first.ends_within(PATIENCE).await.code(), Some(76));
+    eventually_within(PATIENCE, "second works", async || {
         site.worker("orders").is_some_and(|pod| pod == "second")
     })
     .await;
@@ -217,13 +172,7 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
     ] {
         site.says(line, 1, "is paused: migration (kim)").await;
     }
-    let doctor = site
-        .command(PROGRAM, "doctor orders")
-        .output()
-        .await
-        .unwrap()
-        .stdout;
-    let doctor = String::from_utf8(doctor).unwrap();
+    let doctor = site.output("doctor orders").await.stdout;
     let about_it: Vec<_> = doctor.lines().filter(|line| line.contains("migration")).collect();
     assert!(
         matches!(about_it[..], [line] if line.starts_with("hint")),
@@ -231,10 +180,15 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
     );
     for program in released::programs() {
         let mut once = site.command(program, "run orders --no-wait --ttl=5m");
-        assert_eq!(once.args(["--", "true"]).status().await.unwrap().code(), Some(75));
+        output_within(PATIENCE, once.args(["--", "true"]))
+            .await
+            .assert(75, "");
     }
     site.says("resume orders", 0, "is resumed").await;
-    until("second works again", async || site.worker("orders").is_some()).await;
+    eventually_within(PATIENCE, "second works again", async || {
+        site.worker("orders").is_some()
+    })
+    .await;
 
     site.says(
         "pause orders --reason=backup --for=10s --timeout=5m",
@@ -242,7 +196,7 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
         "paused for 10s",
     )
     .await;
-    until("the pause ends by itself", async || {
+    eventually_within(PATIENCE, "the pause ends by itself", async || {
         site.worker("orders").is_some()
     })
     .await;
@@ -251,27 +205,14 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
 
 #[tokio::test]
 async fn on_leases() {
-    let plane = ControlPlane::shared().await;
-    let namespace = plane.namespace("placement").await.unwrap();
-    let kubeconfig = plane.kubeconfig_path().to_str().unwrap();
-    all_cases(&[
-        "--kubeconfig",
-        kubeconfig,
-        "-n",
-        namespace.name(),
-        "--name-prefix=shop",
-    ])
-    .await;
+    let store = Store::kubernetes().await;
+    all_cases(&[store.options(), vec!["--name-prefix=shop".to_owned()]].concat()).await;
 }
 
 #[tokio::test]
 async fn on_a_file() {
-    let folder = tempfile::tempdir().unwrap();
-    all_cases(&[&format!(
-        "--store=local:{}",
-        folder.path().join("locks.db").display()
-    )])
-    .await;
+    let store = Store::file();
+    all_cases(&store.options()).await;
 }
 
 #[tokio::test]
@@ -280,7 +221,7 @@ async fn on_redis() {
     let page = include_str!("../../docs/stores.md");
     let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
     server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
-    all_cases(&[&format!(
+    all_cases(&[format!(
         "--store=redis://locks:PASSWORD@127.0.0.1:{}",
         server.port
     )])
@@ -293,29 +234,25 @@ mod mongodb {
 
     #[tokio::test]
     async fn on_one_server() {
-        let server = Mongo::start().await;
-        all_cases(&["--store", &server.url]).await;
+        let store = Store::mongodb().await;
+        all_cases(&store.options()).await;
     }
 }
 
 #[tokio::test]
 async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restart() {
-    let site = Site::new(&["--store=local:locks.db"]);
+    let site = Site::with_a_file();
     site.says("status", 0, "").await;
     let open = |name| rusqlite::Connection::open(site.folder.path().join(name)).unwrap();
     let create = "CREATE TABLE notes (slot INTEGER PRIMARY KEY, writer TEXT, written INTEGER, note TEXT);
         INSERT INTO notes VALUES (7, 'x', unixepoch() * 1000, '{'), (8, 'y', unixepoch() * 1000, hex(zeroblob(200000)))";
     open("locks.db-notes").execute_batch(create).unwrap();
-    let mut run = site.command(PROGRAM, "run orders --ttl=10m");
-    let leader = run
-        .args(["--", "sh", "-c", WORK])
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    until("it works", async || site.worker("orders").is_some()).await;
+    let mut leader = site.run("first", "orders");
+    eventually_within(PATIENCE, "it works", async || site.worker("orders").is_some()).await;
     site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
         .await;
-    let log = String::from_utf8(leader.wait_with_output().await.unwrap().stderr).unwrap();
+    leader.ends_within(PATIENCE).await;
+    let log = leader.stderr();
     assert_eq!(log.matches("ignoring the note").count(), 1, "{log}");
 
     // The clock of the machine starts again from zero, so it says nothing about the pause.
@@ -331,30 +268,19 @@ async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restar
 
 #[tokio::test]
 async fn a_former_leader_that_gives_up_waiting_says_that_the_lock_is_held() {
-    let site = Site::new(&["--store=local:locks.db"]);
-    let mut leader = site.run(PROGRAM, "first", "orders --restart --wait=20s -E42");
-    until("it works", async || site.worker("orders").is_some()).await;
+    let site = Site::with_a_file();
+    let mut leader = site.run("first", "orders --restart --wait=20s -E42");
+    eventually_within(PATIENCE, "it works", async || site.worker("orders").is_some()).await;
     site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
         .await;
-    assert_eq!(
-        timeout(PATIENCE, leader.wait()).await.unwrap().unwrap().code(),
-        Some(42)
-    );
+    assert_eq!(leader.ends_within(PATIENCE).await.code(), Some(42));
 }
 
 #[tokio::test]
 async fn spreading_needs_restart() {
-    let site = Site::new(&["--store=local:locks.db"]);
-    let output = site
-        .command(PROGRAM, "run orders --spread")
-        .args(["--", "true"])
-        .output()
-        .await
-        .unwrap();
-    assert_eq!(output.status.code(), Some(64));
-    assert!(
-        String::from_utf8(output.stderr)
-            .unwrap()
-            .contains("needs --restart")
-    );
+    let site = Site::with_a_file();
+    let mut run = site.command(PROGRAM, "run orders --spread");
+    let output = output_within(PATIENCE, run.args(["--", "true"])).await;
+    assert!(output.stderr.contains("needs --restart"), "{output}");
+    output.assert(64, "");
 }

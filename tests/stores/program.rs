@@ -1,84 +1,43 @@
 //! The program with `--store`, as a user starts it.
 
-use std::{
-    collections::BTreeSet,
-    path::Path,
-    process::{Output, Stdio},
-};
+use std::{collections::BTreeSet, path::Path, process::Command};
 
 use leasewarden::{LockService, StreamName, Ttl, stores::RedisLockService};
-use tokio::{
-    io::{AsyncBufReadExt, BufReader, Lines},
-    process::{Child, ChildStdout, Command},
-    time::timeout,
-};
+use leasewarden_harness::{Process, output};
 
-use crate::{LIMIT, instance};
+use crate::instance;
 
 /// The program, in a home folder of its own.
 fn leasewarden(home: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasewarden"));
+    let mut command = leasewarden_harness::leasewarden(arguments);
+    command.env("HOME", home);
     command
-        .args(arguments)
-        .env("HOME", home)
-        .env_remove("XDG_STATE_HOME");
-    command.stdin(Stdio::null()).kill_on_drop(true);
-    command
-}
-
-/// A command that runs while it leads, and prints its token.
-struct Leader {
-    process: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-}
-
-impl Leader {
-    fn start(home: &Path, store: &str) -> Self {
-        let run = ["run", "orders", "--ttl", "9s", "--store", store, "--"];
-        let command = ["sh", "-c", "echo $LEASEWARDEN_TOKEN; exec sleep 1000"];
-        let mut run = leasewarden(home, &[&run[..], &command].concat());
-        let mut process = run.stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        Self { process, lines }
-    }
-
-    async fn token(&mut self) -> i64 {
-        let line = timeout(LIMIT, self.lines.next_line()).await.expect("it leads");
-        line.unwrap().expect("it prints its token").parse().unwrap()
-    }
-}
-
-async fn output(command: &mut Command) -> Output {
-    timeout(LIMIT, command.output()).await.expect("it ends").unwrap()
 }
 
 /// One leads, is killed, and another one takes over. `status` shows both.
 async fn replaces_a_killed_leader(store: &str) {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
-    let mut first = Leader::start(home, store);
-    let token = first.token().await;
-    let mut second = Leader::start(home, store);
+    let start = || {
+        let mut run = leasewarden(home, &["run", "orders", "--ttl", "9s", "--store", store, "--"]);
+        Process::start(run.args(["sh", "-c", "echo $LEASEWARDEN_TOKEN; exec sleep 1000"]))
+    };
+    let mut first = start();
+    let token: i64 = first.line().await.parse().unwrap();
+    let mut second = start();
     let shown = async || {
-        let output = output(&mut leasewarden(
-            home,
-            &["status", "--store", store, "-o", "json"],
-        ))
-        .await;
-        let shown: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!(shown[0]["stream"], "orders", "{output:?}");
+        let mut status = leasewarden(home, &["status", "--store", store, "-o", "json"]);
+        let shown = output(&mut status).await.json();
+        assert_eq!(shown[0]["stream"], "orders", "{shown}");
         shown[0]["token"].as_i64()
     };
     assert_eq!(shown().await, Some(token));
 
     let refused = ["run", "orders", "--no-wait", "--store", store, "--", "true"];
-    assert_eq!(
-        output(&mut leasewarden(home, &refused)).await.status.code(),
-        Some(75)
-    );
+    output(&mut leasewarden(home, &refused)).await.assert(75, "");
 
-    first.process.kill().await.unwrap();
-    let next = second.token().await;
+    first.kill();
+    let next: i64 = second.line().await.parse().unwrap();
     assert!(next > token, "{next} {token}");
     assert_eq!(shown().await, Some(next));
 }
@@ -115,8 +74,7 @@ async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
         &["status", "--store", &store, "-o", "name"],
     ))
     .await;
-    let listed = String::from_utf8(output.stdout).unwrap();
-    let listed: BTreeSet<_> = listed.lines().map(str::to_owned).collect();
+    let listed: BTreeSet<_> = output.stdout.lines().map(str::to_owned).collect();
     assert_eq!(listed, names);
 }
 
@@ -158,17 +116,14 @@ async fn what_a_store_does_not_have_is_refused_and_not_ignored() {
         ),
     ] {
         let output = output(&mut leasewarden(home.path(), arguments)).await;
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.code(), Some(code), "{output:?}");
+        let error = output.stderr;
         assert!(error.contains(says), "{error}");
     }
     let mut selftest = leasewarden(home.path(), &["selftest"]);
     let output = output(selftest.env("LEASEWARDEN_STORE", "local")).await;
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains("only with Leases"),
-        "{output:?}"
-    );
+    assert_eq!(output.code(), Some(1), "{output:?}");
+    assert!(output.stderr.contains("only with Leases"), "{output:?}");
 }
 
 #[tokio::test]
@@ -191,9 +146,6 @@ async fn the_url_can_come_from_a_file() {
 async fn an_unknown_store_is_explained() {
     let home = tempfile::tempdir().unwrap();
     let output = output(&mut leasewarden(home.path(), &["status", "--store", "etcd"])).await;
-    assert_eq!(output.status.code(), Some(1));
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains("--store must be"),
-        "{output:?}"
-    );
+    assert_eq!(output.code(), Some(1));
+    assert!(output.stderr.contains("--store must be"), "{output:?}");
 }

@@ -9,16 +9,16 @@ mod failover;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod keys;
 #[cfg(all(feature = "cli", target_os = "linux"))]
-pub(crate) mod support;
+mod support;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasewarden::{LockError, LockService, StreamName, Ttl, stores::RedisLockService, testkit::Contract};
 use rustix::process::Signal;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::{
-    LIMIT, Redis, instance,
+    LIMIT, Redis, eventually, instance,
     network::{Network, keeps_its_lock_after_a_late_release},
     orders,
 };
@@ -95,16 +95,14 @@ async fn cluster_of<const MASTERS: usize>(program: &str) -> [Redis; MASTERS] {
             .await;
         masters.push(master);
     }
-    let begun = Instant::now();
     for master in &masters {
-        while !master
-            .ask::<String>(&["CLUSTER", "INFO"])
-            .await
-            .contains("cluster_state:ok")
-        {
-            assert!(begun.elapsed() < LIMIT, "the cluster does not start");
-            sleep(Duration::from_millis(20)).await;
-        }
+        eventually("the cluster starts", async || {
+            master
+                .ask::<String>(&["CLUSTER", "INFO"])
+                .await
+                .contains("cluster_state:ok")
+        })
+        .await;
     }
     masters.try_into().ok().unwrap()
 }
@@ -179,7 +177,10 @@ async fn an_instance_of_flowwarden_may_have_the_id_of_a_former_holder() {
         .try_acquire(&orders(), &a, Ttl::new(Duration::from_millis(1)).unwrap())
         .await
         .unwrap();
-    while server.ask::<bool>(&["EXISTS", "fw:lock:orders"]).await {}
+    eventually("it expires", async || {
+        !server.ask::<bool>(&["EXISTS", "fw:lock:orders"]).await
+    })
+    .await;
     let written: i64 = server
         .ask(&[
             "HSET",
@@ -215,8 +216,10 @@ async fn a_late_acquisition_does_not_lock_what_was_released() {
     let late = network.delay();
     let acquired = locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT).await;
     assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
-    let released = async { while locks.release(&orders(), &instance("a")).await.is_err() {} };
-    timeout(LIMIT, released).await.expect("a new connection works");
+    eventually("a new connection works", async || {
+        locks.release(&orders(), &instance("a")).await
+    })
+    .await;
     late.send_replace(true);
     for _ in 0..20 {
         assert_eq!(locks.lock_state(&orders()).await, Ok(None));

@@ -1,9 +1,9 @@
 //! `leasewarden run` on a store that refuses writes.
 
 use leasewarden::{LockService, Ttl, stores::RedisLockService};
-use tokio::{process::Command, time::timeout};
+use leasewarden_harness::{leasewarden, output};
 
-use crate::{LIMIT, Redis, instance, orders};
+use crate::{Redis, instance, orders};
 
 #[tokio::test]
 async fn a_full_redis_with_an_expired_holder_does_not_skip_the_job_silently() {
@@ -18,16 +18,9 @@ async fn a_full_redis_with_an_expired_holder_does_not_skip_the_job_silently() {
         .exec(&mut connection)
         .unwrap();
     for option in ["--no-wait", "--wait=0s"] {
-        let output = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-            .args(["run", "orders", option, "-E0", "--ttl=2s", "--log=off"])
-            .args(["--store", &url, "--", "true"])
-            .kill_on_drop(true)
-            .output();
-        let output = timeout(LIMIT, output).await.unwrap().unwrap();
-        assert_eq!(output.status.code(), Some(69), "{output:?}");
-        assert!(
-            String::from_utf8_lossy(&output.stderr).contains("maxmemory"),
-            "{output:?}"
-        );
+        let mut run = leasewarden(&["run", "orders", option, "-E0", "--ttl=2s", "--log=off"]);
+        let output = output(run.args(["--store", &url, "--", "true"])).await;
+        assert!(output.stderr.contains("maxmemory"), "{output}");
+        output.assert(69, "");
     }
 }

@@ -3,16 +3,7 @@
 #[path = "../compatibility/released.rs"]
 pub(crate) mod released;
 
-use std::{fs::File, path::Path, process::Stdio, time::Duration};
-
-use leasewarden_controlplane::ControlPlane;
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::{
-    process::{Child, Command},
-    time::{Instant, sleep, timeout},
-};
-
-use crate::{LIMIT, Mongo, Redis};
+use leasewarden_harness::{Process, Signal, Store, command, eventually, output};
 
 /// `flock` fails while another command has the lock on the file. The kernel frees it when that command has ended.
 const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors
@@ -31,64 +22,39 @@ const ENDS: [(Signal, &str); 7] = [
     (Signal::TERM, "1h"),
 ];
 
-async fn logs_one_of(log: &Path, texts: &[&str]) {
-    let begun = Instant::now();
-    loop {
-        let said = std::fs::read_to_string(log).unwrap();
-        if texts.iter().any(|text| said.contains(text)) {
-            return;
-        }
-        assert!(begun.elapsed() < LIMIT, "{log:?} lacks {texts:?}:\n{said}");
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
-fn signal(replica: &Child, signal: Signal) {
-    kill_process(
-        Pid::from_raw(replica.id().unwrap().cast_signed()).unwrap(),
-        signal,
-    )
-    .unwrap();
-}
-
-async fn lead_in_turn_and_never_at_once(store: &[&str]) {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+async fn lead_in_turn_and_never_at_once(store: Store) {
+    let folder = store.folder();
     let programs = released::programs();
     // The name is no valid name of a Lease, so both versions must also encode it alike.
     let run = |turn: usize| {
-        let mut command = Command::new(&programs[turn % 2]);
+        let mut command = command(&programs[turn % 2]);
         command
             .args(["run", "Shop/orders"])
-            .args(store)
+            .args(store.options())
             .current_dir(folder);
         command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .kill_on_drop(true);
-        command
     };
-    let mut replicas = Vec::new();
+    let mut replicas: Vec<Process> = Vec::new();
     for (turn, (_, ttl)) in ENDS.into_iter().enumerate() {
-        let log = folder.join(format!("turn-{turn}.log"));
-        let mut command = run(turn);
-        command.args(["--ttl", ttl, "--", "sh", "-c", WORK]);
-        replicas.push(command.stderr(File::create(&log).unwrap()).spawn().unwrap());
+        let replica = Process::start(run(turn).args(["--ttl", ttl, "--", "sh", "-c", WORK]));
         if turn > 0 {
             // On a busy machine, a leader with a short TTL may already have lost its lock.
-            logs_one_of(&log, &["standing by", "working\n"]).await;
-            signal(&replicas[turn - 1], ENDS[turn - 1].0);
+            eventually("it stands by or works", async || {
+                ["standing by", "working\n"]
+                    .iter()
+                    .any(|text| replica.stderr().contains(text))
+            })
+            .await;
+            replicas[turn - 1].signal(ENDS[turn - 1].0);
         }
-        logs_one_of(&log, &["working\n"]).await;
+        replica.logs("working\n").await;
+        replicas.push(replica);
     }
     let last = replicas.last_mut().unwrap();
-    signal(last, Signal::TERM);
-    assert_eq!(
-        timeout(LIMIT, last.wait()).await.unwrap().unwrap().code(),
-        Some(143)
-    );
-    let is_free = run(ENDS.len()).args(["--no-wait", "--", "true"]).status();
-    assert!(timeout(LIMIT, is_free).await.unwrap().unwrap().success());
+    assert_eq!(last.ends_after(Signal::TERM).await.code(), Some(143));
+    output(run(ENDS.len()).args(["--no-wait", "--", "true"]))
+        .await
+        .success();
 
     assert!(!folder.join("errors").exists(), "two commands ran at once");
     let tokens = std::fs::read_to_string(folder.join("tokens")).unwrap();
@@ -98,27 +64,20 @@ async fn lead_in_turn_and_never_at_once(store: &[&str]) {
 
 #[tokio::test]
 async fn two_versions_take_turns_in_kubernetes() {
-    let plane = ControlPlane::shared().await;
-    let namespace = plane.namespace("versions").await.unwrap();
-    let kubeconfig = plane.kubeconfig_path().to_str().unwrap();
-    lead_in_turn_and_never_at_once(&["--kubeconfig", kubeconfig, "--namespace", namespace.name()]).await;
+    lead_in_turn_and_never_at_once(Store::kubernetes().await).await;
 }
 
 #[tokio::test]
 async fn two_versions_take_turns_in_redis() {
-    let server = Redis::start("").await;
-    lead_in_turn_and_never_at_once(&["--store", &server.url()]).await;
+    lead_in_turn_and_never_at_once(Store::redis().await).await;
 }
 
 #[tokio::test]
 async fn two_versions_take_turns_in_mongodb() {
-    let server = Mongo::start().await;
-    lead_in_turn_and_never_at_once(&["--store", &server.url]).await;
+    lead_in_turn_and_never_at_once(Store::mongodb().await).await;
 }
 
 #[tokio::test]
 async fn two_versions_take_turns_in_a_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = format!("local:{}/locks.db", folder.path().display());
-    lead_in_turn_and_never_at_once(&["--store", &store]).await;
+    lead_in_turn_and_never_at_once(Store::file()).await;
 }

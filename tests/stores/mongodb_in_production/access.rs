@@ -7,8 +7,8 @@ use mongodb::{
     bson::{DateTime, Document, doc},
 };
 
-use super::support::{long, prints, succeeds, until};
-use crate::{Mongo, certificates::certificates, instance, orders};
+use super::support::{long, prints, succeeds};
+use crate::{Mongo, certificates::certificates, eventually, instance, orders};
 
 const RUN: &str = "run job --no-wait -- echo it-leads";
 
@@ -148,12 +148,12 @@ async fn a_user_without_tokens_blocks_nobody(server: &Server) {
             .try_acquire(&orders(), &instance("a"), long())
             .await
             .unwrap_err();
-        (error, locks.record(&orders()).await)
+        match (error, locks.record(&orders()).await) {
+            (error @ LockError::ActionRequired(_), Ok(None)) => Ok(error),
+            other => Err(other),
+        }
     };
-    let (error, _) = until(acquire, |answer| {
-        matches!(answer, (LockError::ActionRequired(_), Ok(None)))
-    })
-    .await;
+    let error = eventually("it is refused, and leaves no record", acquire).await;
     assert!(
         error
             .to_string()
@@ -183,8 +183,11 @@ async fn old_documents_expire_or_can_be_deleted_and_tokens_still_rise() {
         .update_one(doc! { "_id": "orders" }, week_passes)
         .await
         .unwrap();
-    let kept = async || tokens.distinct("_id", doc! {}).await.unwrap();
-    until(kept, |names| *names == ["held".into()]).await;
+    eventually("only the token of the held lock is kept", async || {
+        let names = tokens.distinct("_id", doc! {}).await.unwrap();
+        (names == ["held".into()]).then_some(()).ok_or(names)
+    })
+    .await;
 
     let old = DateTime::from_millis(DateTime::now().timestamp_millis() - 2 * week);
     tokens

@@ -6,8 +6,8 @@ use leasewarden::{
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::support::{long, prints, succeeds, until};
-use crate::{LIMIT, Mongo, instance, orders};
+use super::support::{long, prints, succeeds};
+use crate::{LIMIT, Mongo, eventually, instance, orders};
 
 /// Two replicas that keep their connections through all faults.
 struct Replicas {
@@ -92,11 +92,12 @@ async fn any_member_may_die_or_be_silent_and_a_missing_majority_is_named() {
     let (locks, stream) = (replicas.leader.clone(), StreamName::new("invoices").unwrap());
     let no_majority = async {
         mongo.members[secondary].signal(Signal::STOP);
-        let acquire = async || locks.try_acquire(&stream, &instance("a"), long()).await;
-        let _ = until(
-            acquire,
-            |answer| matches!(answer, Err(LockError::Unknown(text)) if text.contains("majority")),
-        )
+        eventually("it names the missing majority", async || {
+            match locks.try_acquire(&stream, &instance("a"), long()).await {
+                Err(LockError::Unknown(text)) if text.contains("majority") => Ok(()),
+                other => Err(other),
+            }
+        })
         .await;
         let another_set = format!(
             "mongodb://{}/shop?replicaSet=other",

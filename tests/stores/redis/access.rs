@@ -4,9 +4,9 @@ use leasewarden::{LockError, LockService, stores::RedisLockService};
 
 use super::{
     cluster,
-    support::{Program, acquire, address, documented, open, release, send, sentinel, until},
+    support::{acquire, address, documented, finish, open, release, send, sentinel},
 };
-use crate::{Redis, certificates::certificates, orders};
+use crate::{Redis, certificates::certificates, eventually, orders};
 
 async fn works(url: &str) {
     let locks = open(url);
@@ -85,7 +85,7 @@ async fn all_spellings_of_a_database_lead_to_one_lock() {
         assert!(matches!(answer, Err(LockError::Held { .. })), "{url}: {answer:?}");
     }
     for arguments in [&["status"][..], &["run", "other", "--ttl=1m", "--", "true"]] {
-        let (succeeded, output) = Program::finish(&format!("valkey://{host}/3?pool_size=5"), arguments).await;
+        let (succeeded, output) = finish(&format!("valkey://{host}/3?pool_size=5"), arguments).await;
         assert!(succeeded && output.matches("pool_size").count() == 1, "{output}");
     }
     is_refused(&format!("redis://{host}/99"), "number of the database").await;
@@ -117,7 +117,7 @@ async fn the_documented_users_suffice_and_no_password_is_logged() {
             &["run", "orders", "--ttl=1m", "--log=trace", "--", "true"][..],
             &["status"],
         ] {
-            let (succeeded, output) = Program::finish(&url, arguments).await;
+            let (succeeded, output) = finish(&url, arguments).await;
             assert!(succeeded && !output.contains("secret"), "{output}");
         }
     }
@@ -182,7 +182,7 @@ async fn doctor_checks_rights_persistence_and_eviction() {
         ),
     ] {
         send(&server, change).await;
-        let (succeeded, output) = Program::finish(&url, &["doctor"]).await;
+        let (succeeded, output) = finish(&url, &["doctor"]).await;
         assert!(output.contains(says), "{change}: {output}");
         // On a busy machine, the check of the latency may fail too.
         assert!(is_healthy || !succeeded, "{change}: {output}");
@@ -200,7 +200,7 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
     let sentinel = sentinel("redis-server", &server, &config).await;
     let node = Redis::start(&format!("{config}\ncluster-enabled yes\ntls-cluster yes")).await;
     send(&node, "CLUSTER ADDSLOTSRANGE 0 16383").await;
-    until("the cluster is up", async || {
+    eventually("the cluster is up", async || {
         node.try_ask::<()>(&["GET", "key"]).await.is_ok()
     })
     .await;
@@ -227,7 +227,7 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
         ] {
             let locks = open(&url);
             // On a busy machine, a time-out may come first.
-            until(cause, async || {
+            eventually(cause, async || {
                 let error = locks.record(&orders()).await.unwrap_err().to_string();
                 println!("{error}");
                 error.contains(cause)

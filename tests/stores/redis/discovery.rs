@@ -6,9 +6,9 @@ use rustix::process::Signal;
 
 use super::{
     cluster, cluster_node,
-    support::{acquire, address, open, send, sentinel, until},
+    support::{acquire, address, open, send, sentinel},
 };
-use crate::{Redis, orders};
+use crate::{Redis, eventually, orders};
 
 /// After a dropped call, the next one asks for the master again.
 fn drop_a_call(locks: &RedisLockService, master: &Redis) {
@@ -58,7 +58,7 @@ async fn a_replica_that_sentinel_names_is_not_asked() {
     let replica = Redis::start(&format!("replicaof 127.0.0.1 {}", master.port)).await;
     let sentinel = sentinel("redis-server", &replica, "").await;
     let locks = open(&format!("redis+sentinel://{}/shop", address(&sentinel)));
-    until("it names the cause", async || {
+    eventually("it names the cause", async || {
         locks
             .record(&orders())
             .await
@@ -74,11 +74,11 @@ async fn a_known_address_that_joins_another_cluster_gets_no_locks() {
     let masters = cluster::<1>().await;
     let (master, other) = (&masters[0], cluster_node("redis-server", &masters).await);
     let id: String = master.ask(&["CLUSTER", "MYID"]).await;
-    until("it knows its master", async || {
+    eventually("it knows its master", async || {
         other.try_ask::<()>(&["CLUSTER", "REPLICATE", &id]).await.is_ok()
     })
     .await;
-    until("the master lists its replica", async || {
+    eventually("the master lists its replica", async || {
         send(master, "INCR offset").await;
         master.ask::<Vec<Vec<redis::Value>>>(&["CLUSTER", "SLOTS"]).await[0].len() == 4
     })

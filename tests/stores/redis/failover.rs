@@ -5,7 +5,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use leasewarden::{FencingToken, LeaderElector, LockError, LockService, Ttl, stores::RedisLockService};
-use rustix::process::Signal;
+use leasewarden_harness::{Process, Signal};
 use tokio::{
     io::AsyncWriteExt,
     net::UnixStream,
@@ -14,9 +14,9 @@ use tokio::{
 
 use super::{
     cluster_node, cluster_of,
-    support::{Program, acquire, address, answer, long, open, release, send, sentinel, until},
+    support::{acquire, address, long, open, release, send, sentinel, start},
 };
-use crate::{LIMIT, Redis, instance, orders};
+use crate::{LIMIT, Redis, answer, eventually, instance, orders};
 
 fn fail(server: &mut Redis, signal: Signal) {
     match signal {
@@ -33,7 +33,7 @@ async fn replica_of(program: &str, master: &Redis, config: &str) -> Redis {
 }
 
 async fn has_the_lock(replica: &Redis) {
-    until("both keys are replicated", async || {
+    eventually("both keys are replicated", async || {
         replica.ask::<usize>(&["DBSIZE"]).await == 2
     })
     .await;
@@ -50,7 +50,7 @@ async fn sentinels(program: &str, master: &Redis, replicas: usize) -> Vec<Redis>
         sentinels.push(sentinel(program, master, "").await);
     }
     for sentinel in &sentinels {
-        until("the Sentinel knows all servers", async || {
+        eventually("the Sentinel knows all servers", async || {
             let view = view_of(sentinel).await;
             view["num-other-sentinels"] == "2" && view["num-slaves"] == replicas.to_string()
         })
@@ -63,7 +63,7 @@ async fn sentinels(program: &str, master: &Redis, replicas: usize) -> Vec<Redis>
 struct Contenders {
     holder: RedisLockService,
     token: Option<FencingToken>,
-    standby: Program,
+    standby: Process,
     url_of_all: String,
 }
 
@@ -82,8 +82,8 @@ impl Contenders {
             "-c",
             "echo works with $LEASEWARDEN_TOKEN",
         ];
-        let mut standby = Program::start(&url, &run);
-        standby.says("standing by").await;
+        let standby = start(&url, &run);
+        standby.logs("standing by").await;
         let url_of_all = format!("{scheme}://{}{path}", addresses.join(","));
         Self {
             holder,
@@ -101,14 +101,14 @@ impl Contenders {
             matches!(&newcomer, Err(LockError::Held { holder, .. }) if holder == "a"),
             "{newcomer:?}"
         );
-        assert!(!self.standby.output().contains("works with"));
+        assert!(!self.standby.stdout().contains("works with"));
     }
 
     async fn change_roles_when_the_lock_expires(mut self) {
         let short = Ttl::from_secs(1).unwrap();
         // If a reply is lost, the lock may have expired at the second try.
         let _ = answer(async || self.holder.renew(&orders(), &instance("a"), short).await).await;
-        let token: i64 = self.standby.says("works with ").await.parse().unwrap();
+        let token: i64 = self.standby.prints("works with ").await.parse().unwrap();
         assert!(token > self.token.unwrap().get());
     }
 }
@@ -158,7 +158,7 @@ async fn each_role_fails_in_a_cluster(product: &str, signal: Signal) {
     let master: String = nodes[0].ask(&["CLUSTER", "MYID"]).await;
     for _ in 0..2 {
         let replica = cluster_node(program, &nodes).await;
-        until("it knows its master", async || {
+        eventually("it knows its master", async || {
             replica
                 .try_ask::<()>(&["CLUSTER", "REPLICATE", &master])
                 .await
@@ -214,8 +214,8 @@ async fn when_sentinel_replaces_the_master_only_leaders_with_replicated_locks_st
     let kept = elector.lead("orders").await.unwrap();
     let forgotten = elector.lead("mail").await.unwrap();
     send(&master, "SET replicated 1").await;
-    until("all is replicated", async || {
-        replica.ask(&["EXISTS", "replicated"]).await
+    eventually("all is replicated", async || {
+        replica.ask::<bool>(&["EXISTS", "replicated"]).await
     })
     .await;
     send(&replica, "DEL fw:lock:mail {fw:lock:mail}:token").await;
@@ -228,7 +228,7 @@ async fn when_sentinel_replaces_the_master_only_leaders_with_replicated_locks_st
     };
     let before = state().await;
 
-    until("Sentinel names the new master", async || {
+    eventually("Sentinel names the new master", async || {
         let view = view_of(&sentinels[1]).await;
         // It aborts a failover if the replica has stalled. But a second one after a success would go back to the first master.
         if view["port"] == master.port.to_string() && !view["flags"].contains("failover_in_progress") {
@@ -242,7 +242,7 @@ async fn when_sentinel_replaces_the_master_only_leaders_with_replicated_locks_st
     timeout(LIMIT, forgotten.lost())
         .await
         .expect("it stops long before its next renewal");
-    until("the leader renews at the new master", async || {
+    eventually("the leader renews at the new master", async || {
         state().await.expires_at > before.expires_at
     })
     .await;
@@ -257,36 +257,36 @@ async fn standbys_wait_while_the_master_is_down_for_longer_than_the_ttl() {
     let url = format!("redis+sentinel://{}/shop", address(&sentinel));
     let holder = open(&url);
     acquire(&holder, "orders", "a").await.unwrap();
-    let run = |stream| Program::start(&url, &["run", stream, "--ttl=1s", "--", "true"]);
-    let mut early = run("orders");
-    early.says("standing by").await;
+    let run = |stream| start(&url, &["run", stream, "--ttl=1s", "--", "true"]);
+    let early = run("orders");
+    early.logs("standing by").await;
 
     master.signal(Signal::STOP);
     send(&sentinel, "SENTINEL SET shop down-after-milliseconds 1000").await;
-    until("the master is down", async || {
+    eventually("the master is down", async || {
         view_of(&sentinel).await["flags"].contains("s_down")
     })
     .await;
-    let mut late = run("late");
+    let late = run("late");
     let elector = LeaderElector::new(open(&url)).ttl(Ttl::from_secs(1).unwrap());
     let library = tokio::spawn(async move { elector.lead("library").await });
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("socket");
-    let mut serve = Program::start(&url, &["serve", &format!("--listen=unix:{}", socket.display())]);
-    until("it listens", async || UnixStream::connect(&socket).await.is_ok()).await;
+    let serve = start(&url, &["serve", &format!("--listen=unix:{}", socket.display())]);
+    eventually("it listens", async || UnixStream::connect(&socket).await.is_ok()).await;
     let mut client = UnixStream::connect(&socket).await.unwrap();
     let request = "POST /v1/streams/served/lead HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
                    Content-Length: 15\r\n\r\n{\"ttl_ms\":1000}";
     client.write_all(request.as_bytes()).await.unwrap();
-    for program in [&mut early, &mut late, &mut serve] {
-        program.says("cannot lead yet").await;
+    for program in [&early, &late, &serve] {
+        program.logs("cannot lead yet").await;
     }
     sleep(Duration::from_secs(5)).await; // five TTLs
 
     master.signal(Signal::CONT);
     release(&holder, "orders", "a").await;
-    for program in [&mut early, &mut late, &mut serve] {
-        program.says("this process leads").await;
+    for program in [&early, &late, &serve] {
+        program.logs("this process leads").await;
     }
     drop(timeout(LIMIT, library).await.unwrap().unwrap().unwrap());
 }

@@ -1,10 +1,10 @@
 //! What stays in Redis after a lock, and what the command line makes of it.
 
+use leasewarden_harness::{command, output};
 use redis::InfoDict;
-use tokio::process::Command;
 
-use super::support::{Program, acquire, documented, open, release, send, until};
-use crate::Redis;
+use super::support::{acquire, documented, finish, open, release, send, start};
+use crate::{Redis, eventually};
 
 const DAY: i64 = 86_400;
 
@@ -26,17 +26,17 @@ async fn status_shows_a_lock_without_its_first_key_and_forgets_released_ones() {
         acquire(&locks, name, "a").await.unwrap();
         send(&server, &format!("DEL fw:lock:{name}")).await;
     }
-    let listed = Program::finish(&url, &["status", "-o", "name"]).await;
+    let listed = finish(&url, &["status", "-o", "name"]).await;
     assert_eq!(listed, (true, "orders\n{shop}mail\n".to_owned()));
 
-    let mut watch = Program::start(&url, &["status", "--watch"]);
-    watch.says("orders").await;
+    let mut watch = start(&url, &["status", "--watch"]);
+    watch.prints("orders").await;
     for name in names {
         release(&locks, name, "a").await;
     }
-    until("it reads no released lock", async || {
+    eventually("it reads no released lock", async || {
         let (reads, scans) = (calls(&server, "hgetall").await, calls(&server, "scan").await);
-        until("it lists again", async || {
+        eventually("it lists again", async || {
             calls(&server, "scan").await >= scans + 2
         })
         .await;
@@ -44,7 +44,10 @@ async fn status_shows_a_lock_without_its_first_key_and_forgets_released_ones() {
     })
     .await;
     acquire(&locks, "orders", "successor").await.unwrap();
-    watch.says("successor").await;
+    eventually("it shows the successor", async || {
+        watch.stdout().contains("successor")
+    })
+    .await;
 }
 
 async fn forgets_a_stream_after_a_day(server: Redis) {
@@ -67,7 +70,7 @@ async fn forgets_a_stream_after_a_day(server: Redis) {
     release(&locks, "orders", "a").await;
     expires_in(DAY).await;
     send(&server, &format!("HPEXPIRE {key} 10 FIELDS 3 token caller sent")).await;
-    until("no key is left", async || {
+    eventually("no key is left", async || {
         server.ask::<usize>(&["DBSIZE"]).await == 0
     })
     .await;
@@ -114,7 +117,7 @@ async fn the_documented_cleanup_deletes_only_old_and_free_keys() {
     }
     let script =
         documented("redis-cli --scan").replace("redis-cli", &format!("redis-cli -p {}", server.port));
-    let output = Command::new("sh").args(["-c", &script]).output().await.unwrap();
+    let output = output(command("sh").args(["-c", &script])).await;
     let mut keys: Vec<String> = server.ask(&["KEYS", "*:token"]).await;
     keys.sort();
     assert_eq!(

@@ -1,17 +1,9 @@
 //! Sentinels, the program, and calls that may time out on a busy machine.
 
-use std::{process::Stdio, time::Duration};
-
 use leasewarden::{LockError, LockService, StreamName, Ttl, lock::Grant, stores::RedisLockService};
-use tempfile::NamedTempFile;
-use tokio::{
-    process::{Child, Command},
-    time::{Instant, sleep, timeout},
-};
+use leasewarden_harness::{Process, eventually, leasewarden};
 
-use crate::{LIMIT, Redis, instance};
-
-const PAUSE: Duration = Duration::from_millis(100);
+use crate::{Redis, answer, instance};
 
 /// No test lasts until its first renewal.
 pub(super) fn long() -> Ttl {
@@ -24,25 +16,6 @@ pub(super) fn open(url: &str) -> RedisLockService {
 
 pub(super) fn address(server: &Redis) -> String {
     format!("127.0.0.1:{}", server.port)
-}
-
-pub(super) async fn until(what: &str, mut is_true: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_true().await {
-        assert!(begun.elapsed() < LIMIT, "never true: {what}");
-        sleep(PAUSE).await;
-    }
-}
-
-/// Calls again while there is no usable answer, as the elector does.
-pub(crate) async fn answer<T>(call: impl AsyncFn() -> Result<T, LockError>) -> Result<T, LockError> {
-    let begun = Instant::now();
-    loop {
-        match call().await {
-            Err(LockError::Unknown(_)) if begun.elapsed() < LIMIT => sleep(PAUSE).await,
-            answer => return answer,
-        }
-    }
 }
 
 pub(super) async fn acquire(locks: &RedisLockService, stream: &str, id: &str) -> Result<Grant, LockError> {
@@ -82,61 +55,18 @@ pub(super) async fn sentinel(program: &str, master: &Redis, config: &str) -> Red
     sentinel
 }
 
-/// The program, with all its output in one file.
-pub(super) struct Program {
-    process: Child,
-    output: NamedTempFile,
+pub(super) fn start(store: &str, arguments: &[&str]) -> Process {
+    Process::start(leasewarden(arguments).env("LEASEWARDEN_STORE", store))
 }
 
-impl Program {
-    pub(super) fn start(store: &str, arguments: &[&str]) -> Self {
-        let output = NamedTempFile::new().unwrap();
-        let process = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-            .args(arguments)
-            .env("LEASEWARDEN_STORE", store)
-            .stdin(Stdio::null())
-            .stdout(output.as_file().try_clone().unwrap())
-            .stderr(output.as_file().try_clone().unwrap())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        Self { process, output }
-    }
-
-    /// Runs a subcommand until it gets an answer from Redis. Returns whether it has succeeded, and its output.
-    pub(super) async fn finish(store: &str, arguments: &[&str]) -> (bool, String) {
-        let finished = answer(async || {
-            let mut program = Self::start(store, arguments);
-            let status = timeout(LIMIT, program.process.wait()).await.unwrap().unwrap();
-            match program.output() {
-                output if output.contains("no usable answer") => Err(LockError::Unknown(output)),
-                output => Ok((status.success(), output)),
-            }
-        });
-        finished.await.unwrap()
-    }
-
-    pub(super) fn output(&self) -> String {
-        std::fs::read_to_string(self.output.path()).unwrap()
-    }
-
-    /// Waits for `text`, and returns the rest of its line.
-    pub(super) async fn says(&mut self, text: &str) -> String {
-        let begun = Instant::now();
-        loop {
-            let runs = self.process.try_wait().unwrap().is_none();
-            let output = self.output();
-            if let Some((rest, _)) = output
-                .split_once(text)
-                .and_then(|(_, rest)| rest.split_once('\n'))
-            {
-                return rest.to_owned();
-            }
-            assert!(
-                runs && begun.elapsed() < LIMIT,
-                "it never says {text:?}:\n{output}"
-            );
-            sleep(PAUSE).await;
+/// Runs a subcommand until it gets an answer from Redis. Returns whether it has succeeded, and both its outputs.
+pub(super) async fn finish(store: &str, arguments: &[&str]) -> (bool, String) {
+    eventually("Redis answers", async || {
+        let output = start(store, arguments).output().await;
+        match output.stdout + &output.stderr {
+            printed if printed.contains("no usable answer") => Err(printed),
+            printed => Ok((output.status.success(), printed)),
         }
-    }
+    })
+    .await
 }

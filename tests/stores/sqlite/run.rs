@@ -2,21 +2,15 @@
 
 use std::{
     fs::{self, File},
+    io::PipeWriter,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::Stdio,
-    time::{Duration, Instant},
+    process::Command,
 };
 
-use rustix::process::{Pid, Signal, kill_process};
-use tempfile::{NamedTempFile, tempdir};
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    process::{Child, ChildStdin, Command},
-    time::{sleep, timeout},
-};
-
-use crate::LIMIT;
+use leasewarden_harness::{Pid, Process, Signal, eventually, output};
+use rustix::process::kill_process;
+use tempfile::tempdir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasewarden");
 
@@ -25,33 +19,20 @@ const WORK: &str = "trap '' TERM; echo $LEASEWARDEN_TOKEN $PPID $$; read -r line
 
 /// No lock expires during a test.
 fn command(program: &str, folder: &Path) -> Command {
-    let mut command = Command::new(program);
+    let mut command = leasewarden_harness::command(program);
     command.env(
         "LEASEWARDEN_STORE",
         format!("local:{}/locks.db", folder.display()),
     );
-    command
-        .env("LEASEWARDEN_TTL", "1h")
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
+    command.env("LEASEWARDEN_TTL", "1h");
     command
 }
 
 async fn is_free(folder: &Path, stream: &str) -> bool {
-    let output = command(PROGRAM, folder)
-        .args(["run", stream, "--crash-takeover", "--no-wait", "--", "true"])
-        .output();
-    let output = timeout(LIMIT, output).await.unwrap().unwrap();
-    assert!(matches!(output.status.code(), Some(0 | 75)), "{output:?}");
+    let mut run = command(PROGRAM, folder);
+    let output = output(run.args(["run", stream, "--crash-takeover", "--no-wait", "--", "true"])).await;
+    assert!(matches!(output.code(), Some(0 | 75)), "{output}");
     output.status.success()
-}
-
-async fn until(what: &str, is_true: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_true() {
-        assert!(began.elapsed() < LIMIT, "never true: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
 }
 
 async fn kill(pid: i64) {
@@ -62,7 +43,7 @@ async fn kill(pid: i64) {
 /// A zombie has closed its files once its other threads are gone.
 async fn ended(pid: i64) {
     let status = || fs::read_to_string(format!("/proc/{pid}/status")).ok();
-    until("it ends", || {
+    eventually("it ends", async || {
         status().is_none_or(|status| status.contains("(zombie)") && status.contains("Threads:\t1\n"))
     })
     .await;
@@ -76,55 +57,40 @@ fn process_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 struct Replica {
-    run: Child,
-    input: Option<ChildStdin>,
-    log: NamedTempFile,
+    run: Process,
+    /// Stays open when `run` is killed.
+    input: Option<PipeWriter>,
 }
 
 impl Replica {
     fn start(folder: &Path, options: &[&str], script: &str) -> Self {
-        let log = NamedTempFile::new().unwrap();
+        let (reader, writer) = std::io::pipe().unwrap();
         let mut run = command(PROGRAM, folder);
         run.args(["run", "orders"])
             .args(options)
             .args(["--", "bash", "-c", script]);
-        let mut run = run
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log.reopen().unwrap())
-            .spawn()
-            .unwrap();
         Self {
-            input: run.stdin.take(),
-            run,
-            log,
+            run: Process::start(run.stdin(reader)),
+            input: Some(writer),
         }
     }
 
     async fn standby(folder: &Path) -> Self {
         let standby = Self::start(folder, &[], WORK);
-        until("it stands by", || {
-            fs::read_to_string(&standby.log).unwrap().contains("standing by")
-        })
-        .await;
+        standby.run.logs("standing by").await;
         standby
     }
 
     /// Returns the token, and the ids of the supervisor and the command.
     async fn leads(&mut self) -> [i64; 3] {
-        let mut lines = BufReader::new(self.run.stdout.as_mut().unwrap()).lines();
-        let line = timeout(LIMIT, lines.next_line())
-            .await
-            .expect("it leads")
-            .unwrap()
-            .unwrap();
+        let line = self.run.line().await;
         let numbers: Vec<_> = line.split(' ').map(|number| number.parse().unwrap()).collect();
         numbers.try_into().unwrap()
     }
 
     async fn leads_and_crashes(mut self) {
         let [_, supervisor, work] = self.leads().await;
-        self.run.kill().await.unwrap();
+        self.run.kill();
         kill(supervisor).await;
         kill(work).await;
     }
@@ -138,7 +104,7 @@ async fn a_crashed_leader_is_replaced_only_when_its_command_has_ended() {
     let mut leader = Replica::start(folder, &["--crash-takeover"], &script);
     let [token, supervisor, work] = leader.leads().await;
     assert!(!is_free(folder, "orders").await);
-    leader.run.kill().await.unwrap();
+    leader.run.kill();
     assert!(!is_free(folder, "orders").await);
     kill(supervisor).await;
     assert!(!is_free(folder, "orders").await);
@@ -158,7 +124,7 @@ async fn the_supervisor_keeps_the_lock_for_a_command_that_closes_its_files() {
     let script = format!("for fd in {{3..99}}; do exec {{fd}}>&-; done; {WORK}");
     let mut leader = Replica::start(folder, &["--crash-takeover"], &script);
     let [_, supervisor, _] = leader.leads().await;
-    leader.run.kill().await.unwrap();
+    leader.run.kill();
     assert!(!is_free(folder, "orders").await);
     leader.input = None;
     ended(supervisor).await;
@@ -216,7 +182,7 @@ async fn a_standby_keeps_waiting_when_the_file_is_deleted_under_its_leader() {
         rusqlite::Connection::open(&file)?
             .query_row("SELECT token FROM locks", [], |row| row.get::<_, i64>(0))
     };
-    until("the leader's lock is back", || stored() == Ok(token)).await;
+    eventually("the leader's lock is back", async || stored() == Ok(token)).await;
     assert!(!is_free(folder, "orders").await);
     leader.input = None;
     assert!(standby.leads().await[0] > token);
@@ -226,15 +192,10 @@ async fn a_standby_keeps_waiting_when_the_file_is_deleted_under_its_leader() {
 async fn a_new_file_follows_the_umask() {
     for (umask, mode) in [("002", 0o664), ("022", 0o644), ("077", 0o600)] {
         let folder = tempdir().unwrap();
-        let status = command("sh", folder.path())
-            .args([
-                "-c",
-                "umask $1; exec \"$0\" run orders --log=off -- true",
-                PROGRAM,
-                umask,
-            ])
-            .status();
-        assert!(timeout(LIMIT, status).await.unwrap().unwrap().success());
+        let script = "umask $1; exec \"$0\" run orders --log=off -- true";
+        output(command("sh", folder.path()).args(["-c", script, PROGRAM, umask]))
+            .await
+            .success();
         let file = fs::metadata(folder.path().join("locks.db")).unwrap();
         assert_eq!(file.permissions().mode() & 0o777, mode, "{umask}");
     }

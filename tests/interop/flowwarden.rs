@@ -3,88 +3,54 @@
 use std::{path::Path, process::Stdio, time::Duration};
 
 use leasewarden::{
-    LockError, LockService, StreamName, Ttl,
+    InstanceId, LockError, LockService, StreamName, Ttl,
     stores::{MongoLockService, RedisLockService},
 };
-use tokio::{
-    io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
-    process::{Child, ChildStdin, ChildStdout, Command},
-    sync::OnceCell,
-    time::{sleep, timeout},
-};
-
-use crate::{LIMIT, Mongo, Redis, instance, orders, require};
+use leasewarden_harness::{Mongo, Process, Redis, command, eventually, output_within, require};
 
 /// The default of FlowWarden.
 const MINUTE: u64 = 60_000;
 
 /// A process with a clock that may be wrong.
-struct Java {
-    _process: Child,
-    requests: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
-}
+struct Java(Process);
 
-/// The drivers.
-async fn class_path() -> &'static str {
-    static FOUND: OnceCell<String> = OnceCell::const_new();
-    let find = || async {
-        require("mvn");
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let mut maven = Command::new("mvn");
-        maven
-            .args(["--quiet", "--batch-mode", "--file"])
-            .arg(folder().join("pom.xml"));
-        maven
-            .arg("dependency:build-classpath")
-            .arg(format!("-Dmdep.outputFile={}", file.path().display()));
-        let output = maven.output().await.unwrap();
-        assert!(
-            output.status.success(),
-            "{}",
-            String::from_utf8_lossy(&output.stdout)
-        );
-        std::fs::read_to_string(file.path()).unwrap()
-    };
-    FOUND.get_or_init(find).await
+/// The drivers. Maven may have to download them.
+async fn class_path() -> String {
+    require("mvn");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut maven = command("mvn");
+    maven
+        .args(["--quiet", "--batch-mode", "--file"])
+        .arg(folder().join("pom.xml"));
+    maven
+        .arg("dependency:build-classpath")
+        .arg(format!("-Dmdep.outputFile={}", file.path().display()));
+    output_within(Duration::from_secs(600), &mut maven)
+        .await
+        .success();
+    std::fs::read_to_string(file.path()).unwrap()
 }
 
 fn folder() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stores/java"))
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interop/java"))
 }
 
 impl Java {
     /// `fast` is how much its clock is fast, in milliseconds.
-    async fn start(class_path: &str, url: &str, fast: i64) -> Self {
-        let mut java = Command::new("java");
+    fn start(class_path: &str, url: &str, fast: i64) -> Self {
+        let mut java = command("java");
         java.arg("-cp")
             .arg(class_path)
             .arg(folder().join("Locks.java"))
             .arg(url)
             .arg(fast.to_string());
-        let mut process = java
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        Self {
-            requests: process.stdin.take().unwrap(),
-            answers: BufReader::new(process.stdout.take().unwrap()).lines(),
-            _process: process,
-        }
+        Self(Process::start(java.stdin(Stdio::piped())))
     }
 
     /// Sends a request, and returns whether it succeeded.
     async fn does(&mut self, request: impl AsRef<str>) -> bool {
-        self.requests
-            .write_all(format!("{}\n", request.as_ref()).as_bytes())
-            .await
-            .unwrap();
-        let answer = timeout(LIMIT, self.answers.next_line())
-            .await
-            .expect("it answers");
-        answer.unwrap().expect("it still runs").parse().unwrap()
+        self.0.write(format!("{}\n", request.as_ref()));
+        self.0.line().await.parse().unwrap()
     }
 
     async fn acquire(&mut self, stream: &str, ttl: u64) -> bool {
@@ -92,14 +58,22 @@ impl Java {
     }
 }
 
+fn orders() -> StreamName {
+    StreamName::new("orders").unwrap()
+}
+
+fn instance(name: &str) -> InstanceId {
+    InstanceId::new(name).unwrap()
+}
+
 fn millis(millis: u64) -> Ttl {
     Ttl::new(Duration::from_millis(millis)).unwrap()
 }
 
 async fn share_their_locks(url: &str, locks: impl LockService + Clone + 'static) {
-    let class_path = class_path().await;
+    let class_path = &class_path().await;
     let (ours, ttl) = (instance("ours"), millis(MINUTE));
-    let mut java = Java::start(class_path, url, 0).await;
+    let mut java = Java::start(class_path, url, 0);
     let is_held_by_java = |answer| matches!(answer, Err(LockError::Held { holder, .. }) if holder == "java");
 
     // Java holds the lock.
@@ -129,22 +103,14 @@ async fn share_their_locks(url: &str, locks: impl LockService + Clone + 'static)
 
     // Each gets the lock when that of the other expires. Our tokens rise, although Java has removed the record.
     assert!(java.acquire("orders", 1000).await);
-    let second = timeout(LIMIT, async {
-        loop {
-            match locks.try_acquire(&orders(), &ours, millis(1000)).await {
-                Ok(grant) => return grant,
-                Err(_) => sleep(Duration::from_millis(50)).await,
-            }
-        }
-    });
-    assert!(second.await.expect("the lock of Java expires").token > first.token);
-    let third = async { while !java.acquire("orders", MINUTE).await {} };
-    timeout(LIMIT, third).await.expect("our lock expires");
+    let acquire = async || locks.try_acquire(&orders(), &ours, millis(1000)).await;
+    assert!(eventually("the lock of Java expires", acquire).await.token > first.token);
+    eventually("our lock expires", async || java.acquire("orders", MINUTE).await).await;
 
     // Clocks that are wrong by 30 s do no harm while the TTL is a minute.
     for (fast, stream) in [(30_000, "fast"), (-30_000, "slow")] {
         let (mut java, name) = (
-            Java::start(class_path, url, fast).await,
+            Java::start(class_path, url, fast),
             StreamName::new(stream).unwrap(),
         );
         // Java may need longer to start than the TTL leaves it, so wait for its first answer.

@@ -1,0 +1,90 @@
+//! `examples/follow.py`: the follower of a change stream in Python, also on a checkpoint of the library.
+
+#[path = "../../change_streams/faults.rs"]
+mod faults;
+#[path = "../../change_streams/replicas.rs"]
+#[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
+mod replicas;
+#[path = "../../change_streams/shop.rs"]
+#[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
+mod shop;
+
+use leasewarden_harness::eventually_within;
+use mongodb::bson::doc;
+
+use self::{
+    faults::miss_no_event,
+    replicas::{Deployment, Program},
+    shop::{PATIENCE, SMALL_OPLOG, Shop, replica_set, with_open_transaction},
+};
+
+#[tokio::test]
+async fn python_misses_no_event_of_mongodb_under_faults() {
+    miss_no_event(&[("python", Program::Python)]).await;
+}
+
+#[tokio::test]
+async fn python_never_skips_events_of_mongodb_in_silence() {
+    let mongo = replica_set(SMALL_OPLOG).await;
+    let shop = async |name| Shop::new(&mongo, name).await;
+    python_takes_over_from_rust(shop("mixed").await).await;
+    python_loses_no_event_and_handles_none_late(shop("python").await).await;
+    a_position_outside_the_oplog_is_an_error(shop("old").await).await;
+}
+
+async fn audits(shop: &Shop, count: i32) {
+    eventually_within(PATIENCE, "it audits", async || {
+        shop.audited().await.contains(&(count - 1)).then_some(())
+    })
+    .await;
+    assert_eq!(shop.audited().await, Vec::from_iter(0..count));
+}
+
+async fn python_takes_over_from_rust(shop: Shop) {
+    shop.backlog(0..3).await;
+    let deployment = Deployment::new(&shop, Program::Python).await;
+    with_open_transaction(&shop, async {
+        let replica = deployment.start("next");
+        audits(&shop, 3).await;
+        replica.terminate().await;
+    })
+    .await;
+    shop.edit_checkpoint(doc! { "$set": { "token": 0 } }).await;
+    shop.insert([3]).await;
+    shop.follow(shop.orders()).await.handles([3]).await;
+}
+
+async fn python_loses_no_event_and_handles_none_late(shop: Shop) {
+    let deployment = Deployment::new(&shop, Program::Python).await;
+    let mut killed = deployment.start("killed");
+    shop.checkpoint(doc! {}).await;
+    killed.program.kill();
+    shop.insert(0..10).await;
+    let mut former = deployment.start("former");
+    audits(&shop, 10).await;
+
+    // Nobody else claims the checkpoint, so only the program's own check can stop it.
+    former.clear_log();
+    former.sidecar.take().unwrap().kill();
+    former.logs("no longer leading").await;
+    shop.insert([10]).await;
+    former.logs("Trying again").await;
+    former.terminate().await;
+    audits(&shop, 10).await;
+
+    let checkpoint = shop.checkpoint(doc! {}).await;
+    shop.database.drop().await.unwrap();
+    shop.collection("_leasewarden_checkpoints")
+        .insert_one(checkpoint)
+        .await
+        .unwrap();
+    let deployment = Deployment::new(&shop, Program::Python).await;
+    deployment.start("last").logs("dropped or renamed").await;
+    assert_eq!(shop.audited().await, [10]);
+}
+
+async fn a_position_outside_the_oplog_is_an_error(shop: Shop) {
+    shop.lose_history().await;
+    let deployment = Deployment::new(&shop, Program::Python).await;
+    deployment.start("late").logs("has left the oplog").await;
+}
