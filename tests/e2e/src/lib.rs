@@ -14,4 +14,4 @@ mod wait;
 pub use handovers::handovers;
 pub use node::{Error, Node};
 pub use policies::Policies;
-pub use wait::{LIMIT, eventually, eventually_within};
+pub use wait::eventually;

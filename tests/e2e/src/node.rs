@@ -4,16 +4,15 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::Mutex,
-    thread::sleep,
-    time::{Duration, Instant},
 };
 
 use leasewarden_controlplane::{ControlPlane, locate};
+use leasewarden_harness::{Process, command};
 use serde_json::{Value, json};
 
-use crate::wait::LIMIT;
+use crate::wait::eventually;
 
 /// The address of the node, which is also that of the bridge to its Pods.
 const ADDRESS: &str = "10.88.0.1";
@@ -45,14 +44,6 @@ pub enum Error {
     /// The tests were not started by `hack/e2e.sh`.
     #[error("{0} is not set. Run `make e2e`, which creates the namespaces that this needs")]
     NotInside(&'static str),
-    /// Something is not ready.
-    #[error("{what} was not ready within {LIMIT:?}; its log ends with\n{tail}")]
-    Late {
-        /// The program.
-        what: &'static str,
-        /// The end of its log.
-        tail: String,
-    },
 }
 
 fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
@@ -65,9 +56,9 @@ fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
 pub struct Node {
     plane: ControlPlane,
     folder: PathBuf,
-    containerd: Mutex<Child>,
-    kubelet: Mutex<Child>,
-    _scheduler: Child,
+    containerd: Mutex<Process>,
+    kubelet: Mutex<Process>,
+    _scheduler: Process,
 }
 
 impl Node {
@@ -77,7 +68,7 @@ impl Node {
     /// Starts everything, and waits until the node is ready.
     ///
     /// # Errors
-    /// If something is missing, or a program did not start. The error has the end of its log.
+    /// If something is missing.
     pub fn start() -> Result<Self, Error> {
         let folder = variable("LEASEWARDEN_E2E_FOLDER")?;
         let images = variable("LEASEWARDEN_E2E_IMAGES")?;
@@ -126,7 +117,7 @@ impl Node {
                 "jsonpath={.status.conditions[?(@.type=='Ready')].status}",
             ];
             node.kubectl(&args).is_ok_and(|status| status == "True")
-        })?;
+        });
         Ok(node)
     }
 
@@ -168,7 +159,7 @@ impl Node {
     /// # Errors
     /// If the command fails.
     pub fn helm(&self, args: &[&str]) -> Result<String, Error> {
-        let mut helm = Command::new(locate("helm")?);
+        let mut helm = command(locate("helm")?);
         helm.env("KUBECONFIG", self.plane.kubeconfig_path());
         for variable in ["HELM_CACHE_HOME", "HELM_CONFIG_HOME", "HELM_DATA_HOME"] {
             helm.env(variable, self.folder.join(variable));
@@ -185,8 +176,7 @@ impl Node {
             .containerd
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        containerd.kill().map_err(io_error("killing containerd"))?;
-        containerd.wait().map_err(io_error("containerd"))?;
+        containerd.kill();
         *containerd = start_containerd(&self.folder)?;
         Ok(())
     }
@@ -200,8 +190,7 @@ impl Node {
             .kubelet
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        kubelet.kill().map_err(io_error("killing the kubelet"))?;
-        kubelet.wait().map_err(io_error("kubelet"))?;
+        kubelet.kill();
         meanwhile();
         *kubelet = start_kubelet(&self.folder, &self.plane)?;
         Ok(())
@@ -260,7 +249,7 @@ fn network() -> Result<(), Error> {
     fs::write("/proc/sys/net/ipv4/ip_forward", "1").map_err(io_error("net.ipv4.ip_forward"))
 }
 
-pub(crate) fn start(name: &'static str, folder: &Path, command: &mut Command) -> Result<Child, Error> {
+pub(crate) fn start(name: &'static str, folder: &Path, command: &mut Command) -> Result<Process, Error> {
     let log = folder.join(format!("{name}.log"));
     let file = File::options()
         .create(true)
@@ -269,21 +258,18 @@ pub(crate) fn start(name: &'static str, folder: &Path, command: &mut Command) ->
         .map_err(io_error(log.display().to_string()))?;
     let also = file.try_clone().map_err(io_error("a log"))?;
     command.stdin(Stdio::null()).stdout(file).stderr(also);
-    command.spawn().map_err(io_error(name))
+    Ok(Process::start_uncaptured(command))
 }
 
-fn ready(what: &'static str, log: &Path, is_ready: impl Fn() -> bool) -> Result<(), Error> {
-    let begun = Instant::now();
-    while !is_ready() {
-        if begun.elapsed() > LIMIT {
+/// Waits for a program. If it never gets ready, this fails with the end of its log.
+fn ready(what: &str, log: &Path, is_ready: impl Fn() -> bool) {
+    eventually((what, "is ready"), || {
+        is_ready().then_some(()).ok_or_else(|| {
             let text = fs::read_to_string(log).unwrap_or_default();
             let lines: Vec<_> = text.lines().collect();
-            let tail = lines[lines.len().saturating_sub(20)..].join("\n");
-            return Err(Error::Late { what, tail });
-        }
-        sleep(Duration::from_millis(100));
-    }
-    Ok(())
+            lines[lines.len().saturating_sub(20)..].join("\n")
+        })
+    });
 }
 
 fn ctr(folder: &Path) -> Command {
@@ -294,7 +280,7 @@ fn ctr(folder: &Path) -> Command {
     ctr
 }
 
-fn start_containerd(folder: &Path) -> Result<Child, Error> {
+fn start_containerd(folder: &Path) -> Result<Process, Error> {
     let path = |name: &str| folder.join(name).display().to_string();
     let cni = folder.join("cni");
     fs::create_dir_all(&cni).map_err(io_error("cni"))?;
@@ -329,17 +315,17 @@ fn start_containerd(folder: &Path) -> Result<Child, Error> {
     )?;
     ready("containerd", &folder.join("containerd.log"), || {
         run(ctr(folder).arg("version")).is_ok()
-    })?;
+    });
     Ok(child)
 }
 
-fn start_scheduler(folder: &Path, plane: &ControlPlane) -> Result<Child, Error> {
+fn start_scheduler(folder: &Path, plane: &ControlPlane) -> Result<Process, Error> {
     let mut scheduler = Command::new(locate("kube-scheduler")?);
     scheduler.args(["--leader-elect=false", "--secure-port=0", "--kubeconfig"]);
     start("kube-scheduler", folder, scheduler.arg(plane.kubeconfig_path()))
 }
 
-fn start_kubelet(folder: &Path, plane: &ControlPlane) -> Result<Child, Error> {
+fn start_kubelet(folder: &Path, plane: &ControlPlane) -> Result<Process, Error> {
     let path = |name: &str| folder.join(name).display().to_string();
     let kubeconfig = folder.join("kubelet.kubeconfig");
     plane.write_kubeconfig_for_user(

@@ -1,14 +1,15 @@
 //! Enforces network policies. The node's network plugin does not do that, so this runs kube-router, with its other functions switched off.
 
-use std::process::{Child, Command};
+use std::process::Command;
 
 use leasewarden_controlplane::locate;
+use leasewarden_harness::Process;
 
 use crate::node::{Error, Node, run, start};
 
 /// Network policies are enforced until this is dropped.
 #[derive(Debug)]
-pub struct Policies(Child);
+pub struct Policies(Process);
 
 impl Policies {
     /// Starts to enforce them. This returns before they take effect.
@@ -34,8 +35,7 @@ impl Policies {
 impl Drop for Policies {
     /// Deletes all rules of the table, because only kube-router has some there.
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        self.0.kill();
         for what in ["--flush", "--delete-chain"] {
             let _ = run(Command::new("iptables").arg(what));
         }

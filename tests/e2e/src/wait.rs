@@ -1,36 +1,13 @@
-//! Waits for a condition.
+//! The limit of the waits on a node.
 
-use std::{
-    fmt::Display,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{fmt::Debug, time::Duration};
 
-/// How long to wait. This is generous on purpose, because a busy machine is slow.
-pub const LIMIT: Duration = Duration::from_secs(180);
+use leasewarden_harness::{Outcome, blocking::eventually_within};
 
-/// Calls `look` until it returns a value, and returns that.
-///
-/// # Panics
-/// If there is no value within [`LIMIT`].
-pub fn eventually<T>(what: impl Display, look: impl Fn() -> Option<T>) -> T {
-    eventually_within(LIMIT, what, look)
-}
+/// A Pod may need minutes to start on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Like [`eventually`], for a condition that may take longer.
-///
-/// # Panics
-/// If there is no value within `limit`.
-pub fn eventually_within<T>(limit: Duration, what: impl Display, look: impl Fn() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(
-            begun.elapsed() < limit,
-            "gave up after {limit:?}, waiting for this: {what}"
-        );
-        sleep(Duration::from_millis(100));
-    }
+/// The wait of the harness, with a limit that is enough for Pods.
+pub fn eventually<O: Outcome>(what: impl Debug, check: impl FnMut() -> O) -> O::Value {
+    eventually_within(PATIENCE, what, check)
 }

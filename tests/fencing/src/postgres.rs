@@ -4,17 +4,20 @@ use std::{
     fs,
     os::unix::fs::{MetadataExt, chown},
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::Command,
     thread,
-    time::{Duration, Instant},
 };
 
+use leasewarden_harness::{
+    Process,
+    blocking::{eventually, output},
+    command,
+};
 use postgres::{Client, Config, NoTls, types::ToSql};
 use tempfile::TempDir;
 
 use crate::sql::{Database, Parameter, refuses_an_older_token, statement};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
 
 /// A server that ends when this is dropped, and when the thread that started it ends.
@@ -22,7 +25,7 @@ struct Server {
     programs: PathBuf,
     is_root: bool,
     folder: TempDir,
-    postgres: Option<Child>,
+    postgres: Option<Process>,
 }
 
 /// The folder with its programs: Debian's, or one in `PATH`.
@@ -58,18 +61,17 @@ impl Server {
             "--no-locale",
             "--no-sync",
         ];
-        let made = server.command("initdb").args(initdb).status().unwrap();
-        assert!(made.success());
+        output(server.command("initdb").args(initdb)).success();
         let mut postgres = server.command("postgres");
         postgres.args(["-c", "listen_addresses=", "-c", "fsync=off", "-k"]);
-        postgres.arg(server.folder.path()).stderr(Stdio::null());
-        server.postgres = Some(postgres.spawn().unwrap());
+        postgres.arg(server.folder.path());
+        server.postgres = Some(Process::start(&mut postgres));
         server
     }
 
     /// One of its programs. They refuse to run as root.
     fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("setpriv");
+        let mut command = command("setpriv");
         command.arg("--pdeathsig=QUIT");
         if self.is_root {
             command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]);
@@ -78,8 +80,7 @@ impl Server {
         command
             .arg(self.programs.join(program))
             .env("PGDATA", self.folder.path().join("data"))
-            .current_dir(self.folder.path())
-            .stdout(Stdio::null());
+            .current_dir(self.folder.path());
         command
     }
 
@@ -89,27 +90,15 @@ impl Server {
             .host_path(self.folder.path())
             .user("test")
             .dbname("postgres");
-        let begun = Instant::now();
-        loop {
-            match config.connect(NoTls) {
-                Ok(client) => return client,
-                Err(error) => assert!(begun.elapsed() < LIMIT, "it does not start: {error}"),
-            }
-            thread::sleep(Duration::from_millis(20));
-        }
+        eventually("it starts", || config.connect(NoTls))
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
         // Killing it would leave shared memory behind.
-        let stopped = self.command("pg_ctl").args(["stop", "--mode=immediate"]).status();
-        if let Some(mut postgres) = self.postgres.take() {
-            if !stopped.is_ok_and(|status| status.success()) {
-                let _ = postgres.kill();
-            }
-            let _ = postgres.wait();
-        }
+        let _ = self.command("pg_ctl").args(["stop", "--mode=immediate"]).output();
+        self.postgres = None;
     }
 }
 
@@ -136,12 +125,10 @@ fn postgresql_refuses_an_older_token() {
     let late =
         thread::spawn(move || Database::execute(&mut old, set_balance, &[&"savings", &250_i64, &9_i64]));
     let mut watcher = server.connect();
-    let begun = Instant::now();
     let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-    while watcher.query_one(waits, &[]).unwrap().get::<_, i64>(0) == 0 {
-        assert!(begun.elapsed() < LIMIT, "it does not wait");
-        thread::sleep(Duration::from_millis(5));
-    }
+    eventually("the late write waits", || {
+        watcher.query_one(waits, &[]).unwrap().get::<_, i64>(0) > 0
+    });
     transaction.commit().unwrap();
     assert_eq!(late.join().unwrap(), 0);
 }

@@ -2,13 +2,13 @@
 
 use std::{
     collections::HashMap,
-    process::Stdio,
     thread::{scope, sleep},
     time::{Duration, Instant},
 };
 
 use leasewarden_bench::stats::Summary;
 use leasewarden_harness::{
+    Process,
     electors::{Elector, Event, What},
     now,
 };
@@ -86,7 +86,7 @@ fn measure(stage: &Stage, streams: usize, replicas: usize) -> Result<Spread, Err
     let join = deployment.change(streams / replicas, Deployment::join)?;
 
     let begun = now();
-    let writes = deployment.note_writes()?;
+    let writes = deployment.note_writes();
     let moves_at_rest = deployment.gaps(begun).len();
     let update = deployment.change(streams, Deployment::roll)?;
     #[allow(clippy::cast_precision_loss)]
@@ -210,7 +210,7 @@ impl Deployment<'_> {
     }
 
     /// Counts the writes of notes for [`REST`], as a watch reports them.
-    fn note_writes(&self) -> Result<usize, Error> {
+    fn note_writes(&self) -> usize {
         let mut kubectl = self.stage.plane.kubectl();
         kubectl.args([
             "get",
@@ -220,14 +220,8 @@ impl Deployment<'_> {
             "--namespace",
             &self.namespace,
         ]);
-        let mut watch = kubectl
-            .arg("--selector=app.kubernetes.io/component=replica")
-            .stdout(Stdio::piped())
-            .spawn()?;
+        let watch = Process::start(kubectl.arg("--selector=app.kubernetes.io/component=replica"));
         sleep(REST);
-        watch.kill()?;
-        Ok(String::from_utf8_lossy(&watch.wait_with_output()?.stdout)
-            .lines()
-            .count())
+        watch.stdout().lines().count()
     }
 }

@@ -5,10 +5,12 @@ mod common;
 
 use std::time::Duration;
 
+use common::PATIENCE;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{ListParams, PostParams};
 use kube::{Api, Client};
 use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::eventually_within;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
@@ -117,7 +119,7 @@ async fn stop_fails_if_a_program_had_crashed() {
         })
     };
     kill_process(apiserver().unwrap(), Signal::KILL).unwrap();
-    common::wait_until("it is dead", || apiserver().is_none());
+    eventually_within(PATIENCE, "it is dead", async || apiserver().is_none()).await;
     let error = format!("{:?}", control_plane.stop().unwrap_err());
     assert!(error.contains("kube-apiserver ended unexpectedly"), "{error}");
     assert!(folder.join("logs/kube-apiserver.log").exists());

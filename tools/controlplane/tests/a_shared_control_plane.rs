@@ -3,14 +3,13 @@
 
 mod common;
 
-use std::time::Duration;
-
-use common::{LIMIT, Place, Running, is_inside};
+use common::{PATIENCE, Place, is_inside, start};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::eventually_within;
 
 #[tokio::test]
 async fn gives_every_test_a_namespace_of_its_own() {
@@ -32,8 +31,8 @@ async fn gives_every_test_a_namespace_of_its_own() {
 }
 
 // Each thread has its own runtime, which ends with it. The control plane must outlive the runtime that started it.
-#[test]
-fn all_runtimes_share_it() {
+#[tokio::test]
+async fn all_runtimes_share_it() {
     let address = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -90,9 +89,10 @@ async fn new_users_have_no_permissions_until_they_get_some() {
         namespace.name(),
     ]);
     // The API server learns of a new RoleBinding after a moment.
-    common::wait_until("jane may", || {
+    eventually_within(PATIENCE, "jane may", async || {
         kubectl.output().unwrap().stdout.starts_with(b"yes")
-    });
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn controllers_delete_namespaces_and_collect_garbage() {
     ]);
     maps.create(&PostParams::default(), &dependent).await.unwrap();
     maps.delete("owner", &DeleteParams::background()).await.unwrap();
-    until("what it owned is gone", async || {
+    eventually_within(PATIENCE, "what it owned is gone", async || {
         maps.get_opt("dependent").await.unwrap().is_none()
     })
     .await;
@@ -137,7 +137,7 @@ async fn controllers_delete_namespaces_and_collect_garbage() {
         .delete(namespace.name(), &DeleteParams::background())
         .await
         .unwrap();
-    until("the namespace is gone", async || {
+    eventually_within(PATIENCE, "the namespace is gone", async || {
         namespaces.get_opt(namespace.name()).await.unwrap().is_none()
     })
     .await;
@@ -152,12 +152,11 @@ async fn an_existing_cluster_is_used_and_its_namespaces_are_deleted() {
     let place = Place::new();
     let mut run = place.inside("an_existing_cluster_is_used_and_its_namespaces_are_deleted");
     run.env("USE_EXISTING_CLUSTER", "true")
-        .env("KUBECONFIG", control_plane.kubeconfig_path())
-        .stderr(std::process::Stdio::null());
-    let mut run = Running::start(&mut run);
-    let name = run.until("NAMESPACE ");
-    run.until("STARTED NOTHING");
-    assert!(!run.child.wait().unwrap().success());
+        .env("KUBECONFIG", control_plane.kubeconfig_path());
+    let mut run = start(&mut run);
+    let name = run.prints("NAMESPACE ").await;
+    run.prints("STARTED NOTHING").await;
+    assert!(!run.ends().await.success());
     let namespaces = Api::<Namespace>::all(control_plane.client().unwrap());
     let left = namespaces.get_opt(&name).await.unwrap();
     assert!(left.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_some()));
@@ -186,13 +185,4 @@ async fn on_an_existing_cluster() -> ! {
     assert_eq!(std::fs::read_dir(std::env::temp_dir()).unwrap().count(), 0);
     println!("STARTED NOTHING");
     panic!("namespaces are deleted by a panic too");
-}
-
-async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let poll = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    assert!(tokio::time::timeout(LIMIT, poll).await.is_ok(), "never: {what}");
 }

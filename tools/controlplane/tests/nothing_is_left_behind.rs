@@ -5,8 +5,9 @@ mod common;
 
 use std::process::{Command, Stdio};
 
-use common::{Place, Running, is_inside, wait_until};
+use common::{PATIENCE, Place, is_inside, start};
 use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::eventually_within;
 use rustix::process::{Signal, kill_process, kill_process_group};
 
 /// A test run that lasts until Ctrl-C, or until its input is closed.
@@ -22,39 +23,38 @@ fn test_run(place: &Place) -> Command {
     run
 }
 
-#[test]
-fn when_the_run_is_killed() {
+#[tokio::test]
+async fn when_the_run_is_killed() {
     let place = Place::new();
-    let mut run = Running::start(&mut test_run(&place));
-    run.until("ready");
+    let mut run = start(&mut test_run(&place));
+    run.prints("ready").await;
     assert!(place.running().len() >= 4, "{:?}", place.running());
-    run.child.kill().unwrap();
-    run.child.wait().unwrap();
-    wait_until("nothing is left", || place.is_clean());
+    run.kill();
+    eventually_within(PATIENCE, "nothing is left", async || place.is_clean()).await;
 }
 
-#[test]
-fn when_the_run_is_killed_while_it_starts() {
+#[tokio::test]
+async fn when_the_run_is_killed_while_it_starts() {
     let place = Place::new();
-    let mut run = Running::start(&mut test_run(&place));
-    wait_until("a program runs", || {
+    let mut run = start(&mut test_run(&place));
+    eventually_within(PATIENCE, "a program runs", async || {
         place.running().iter().any(|line| line.contains("--data-dir"))
-    });
-    run.child.kill().unwrap();
-    run.child.wait().unwrap();
-    wait_until("nothing is left", || place.is_clean());
+    })
+    .await;
+    run.kill();
+    eventually_within(PATIENCE, "nothing is left", async || place.is_clean()).await;
 }
 
-#[test]
-fn when_somebody_presses_ctrl_c() {
+#[tokio::test]
+async fn when_somebody_presses_ctrl_c() {
     use std::os::unix::process::CommandExt as _;
     let place = Place::new();
     // A terminal sends Ctrl-C to the whole process group. The supervisor is not in it.
-    let mut run = Running::start(test_run(&place).process_group(0));
-    run.until("ready");
+    let mut run = start(test_run(&place).process_group(0));
+    run.prints("ready").await;
     kill_process_group(run.pid(), Signal::INT).unwrap();
     // When the prompt comes back, nothing may be left. The exit code says that all programs ended in order.
-    assert!(run.child.wait().unwrap().success());
+    assert!(run.ends().await.success());
     assert!(place.is_clean(), "{:?} {:?}", place.running(), place.folders());
 }
 
@@ -67,22 +67,21 @@ async fn when_a_test_panics() {
         panic!("as tests do");
     }
     let place = Place::new();
-    let mut run = Running::start(place.inside("when_a_test_panics").stderr(Stdio::null()));
-    assert!(run.until("VERSION ").starts_with('v'));
-    assert!(!run.child.wait().unwrap().success());
-    wait_until("nothing is left", || place.is_clean());
+    let mut run = start(&mut place.inside("when_a_test_panics"));
+    assert!(run.prints("VERSION ").await.starts_with('v'));
+    assert!(!run.ends().await.success());
+    eventually_within(PATIENCE, "nothing is left", async || place.is_clean()).await;
 }
 
-#[test]
-fn when_a_program_was_paused() {
+#[tokio::test]
+async fn when_a_program_was_paused() {
     let place = Place::new();
-    let mut run = Running::start(&mut test_run(&place));
-    run.until("ready");
+    let mut run = start(&mut test_run(&place));
+    run.prints("ready").await;
     let etcd = pid_of(&place, "--data-dir");
     kill_process(etcd, Signal::STOP).unwrap();
-    run.child.kill().unwrap();
-    run.child.wait().unwrap();
-    wait_until("nothing is left", || place.is_clean());
+    run.kill();
+    eventually_within(PATIENCE, "nothing is left", async || place.is_clean()).await;
 }
 
 fn pid_of(place: &Place, flag: &str) -> rustix::process::Pid {

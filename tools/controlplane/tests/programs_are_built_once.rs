@@ -3,14 +3,14 @@
 
 mod common;
 
-use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use common::{Place, Running, wait_until};
-use rustix::process::{Pid, Signal, kill_process_group};
+use common::{PATIENCE, Place, start};
+use leasewarden_harness::eventually_within;
+use rustix::process::{Signal, kill_process_group};
 
 /// Records the name of the program, writes half of the file, waits until the test lets it continue, and writes the whole file.
 const GO: &str = r#"#!/bin/sh
@@ -115,23 +115,18 @@ fn without_assets(command: &mut Command) {
     }
 }
 
-#[test]
-fn two_builds_at_once_take_turns() {
+#[tokio::test]
+async fn two_builds_at_once_take_turns() {
     let builds = Builds::new();
-    let mut first = Running::start(builds.command(&["build"]).stderr(Stdio::null()));
-    wait_until("the first builds", || builds.calls().len() == 1);
-    let mut second = Running::start(builds.command(&["build"]).stderr(Stdio::piped()));
-    let mut said = String::new();
-    BufReader::new(second.child.stderr.as_mut().unwrap())
-        .read_line(&mut said)
-        .unwrap();
-    assert_eq!(
-        said.trim(),
-        format!("waiting for another build (pid {})", first.child.id())
-    );
+    let mut first = start(&mut builds.command(&["build"]));
+    eventually_within(PATIENCE, "the first builds", async || builds.calls().len() == 1).await;
+    let mut second = start(&mut builds.command(&["build"]));
+    second.logs("\n").await;
+    let waiting = format!("waiting for another build (pid {})", first.id());
+    assert_eq!(second.stderr().lines().next().map(str::trim), Some(&*waiting));
     builds.touch("go-on");
-    assert!(first.child.wait().unwrap().success());
-    assert!(second.child.wait().unwrap().success());
+    assert!(first.ends().await.success());
+    assert!(second.ends().await.success());
     assert_eq!(builds.calls(), DEFAULT);
     assert!(
         DEFAULT
@@ -140,31 +135,28 @@ fn two_builds_at_once_take_turns() {
     );
 }
 
-#[test]
-fn an_interrupted_build_leaves_only_complete_programs() {
+#[tokio::test]
+async fn an_interrupted_build_leaves_only_complete_programs() {
     let builds = Builds::new();
-    let mut build = Running::start(builds.command(&["build"]).stderr(Stdio::null()));
+    let mut build = start(&mut builds.command(&["build"]));
     builds.touch("go-on-etcd");
-    wait_until("the second program is half built", || builds.calls().len() == 2);
-    build.child.kill().unwrap();
-    build.child.wait().unwrap();
+    eventually_within(PATIENCE, "the second program is half built", async || {
+        builds.calls().len() == 2
+    })
+    .await;
+    build.kill();
     assert_eq!(builds.built("etcd").as_deref(), Some("whole"));
     assert_eq!(builds.built("kube-apiserver"), None);
 
     // The compiler is still running, although its builder was killed. It must do no harm.
     builds.touch("go-on");
-    wait_until("the compiler has ended", || builds.0.running().is_empty());
+    eventually_within(PATIENCE, "the compiler has ended", async || {
+        builds.0.running().is_empty()
+    })
+    .await;
     assert_eq!(builds.built("kube-apiserver"), None);
 
-    assert!(
-        builds
-            .command(&["build"])
-            .stderr(Stdio::null())
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    assert!(builds.command(&["build"]).output().unwrap().status.success());
     // The finished program is not built again.
     assert_eq!(
         builds.calls(),
@@ -324,30 +316,34 @@ fn each_kind_of_conda_installs_pinned_versions_once() {
     }
 }
 
-#[test]
-fn two_installations_at_once_take_turns() {
+#[tokio::test]
+async fn two_installations_at_once_take_turns() {
     let builds = Builds::new().with("micromamba", CONDA);
-    let mut first = Running::start(builds.command(&["build"]).stderr(Stdio::null()));
-    wait_until("the first installs", || builds.calls().len() == 1);
-    let mut second = Running::start(builds.command(&["build"]).stderr(Stdio::piped()));
-    let said = BufReader::new(second.child.stderr.as_mut().unwrap())
-        .lines()
-        .next();
-    assert_eq!(said.unwrap().unwrap(), "tools: waiting for another installation");
+    let mut first = start(&mut builds.command(&["build"]));
+    eventually_within(PATIENCE, "the first installs", async || builds.calls().len() == 1).await;
+    let mut second = start(&mut builds.command(&["build"]));
+    second.logs("\n").await;
+    assert_eq!(
+        second.stderr().lines().next(),
+        Some("tools: waiting for another installation")
+    );
     builds.touch("go-on");
-    assert!(first.child.wait().unwrap().success());
-    assert!(second.child.wait().unwrap().success());
+    assert!(first.ends().await.success());
+    assert!(second.ends().await.success());
     assert_eq!(builds.located("etcd"), "whole");
     assert_eq!(builds.calls().len(), 1);
 }
 
-#[test]
-fn a_killed_or_failed_installation_is_done_again() {
+#[tokio::test]
+async fn a_killed_or_failed_installation_is_done_again() {
     let builds = Builds::new().with("micromamba", CONDA);
-    let mut killed = Running::start(builds.command(&["build"]).process_group(0));
-    wait_until("it is half installed", || builds.calls().len() == 1);
-    kill_process_group(Pid::from_child(&killed.child), Signal::KILL).unwrap();
-    killed.child.wait().unwrap();
+    let mut killed = start(builds.command(&["build"]).process_group(0));
+    eventually_within(PATIENCE, "it is half installed", async || {
+        builds.calls().len() == 1
+    })
+    .await;
+    kill_process_group(killed.pid(), Signal::KILL).unwrap();
+    killed.ends().await;
 
     builds.touch("go-on");
     builds.touch("fail");

@@ -1,10 +1,6 @@
 //! The dashboard of `make demo KEEP=1`.
 
-use std::time::{Duration, Instant};
-
-use tokio::time::sleep;
-
-use crate::{LIMIT, Result, place::Place, programs::Programs};
+use crate::{Result, place::Place, programs::Programs};
 
 /// Starts the dashboard on a free port, and returns its address.
 pub(crate) async fn start(place: &Place<'_>, programs: &mut Programs) -> Result<String> {
@@ -17,14 +13,14 @@ pub(crate) async fn start(place: &Place<'_>, programs: &mut Programs) -> Result<
         "leasewarden",
         &["dashboard", "--listen=127.0.0.1:0", &option],
     )?;
-    let began = Instant::now();
-    while began.elapsed() < LIMIT {
-        programs.check()?;
-        let log = std::fs::read_to_string(programs.log("dashboard"))?;
-        if let Some(address) = log.lines().find(|line| line.starts_with("http://")) {
-            return Ok(address.to_owned());
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
-    Err("the dashboard has not printed its address".into())
+    let log = programs.log("dashboard");
+    let address = || {
+        let log = std::fs::read_to_string(&log).ok()?;
+        log.lines()
+            .find(|line| line.starts_with("http://"))
+            .map(str::to_owned)
+    };
+    programs
+        .wait_until("the dashboard prints its address", address)
+        .await
 }

@@ -1,13 +1,13 @@
 //! Where the locks are: on a Kubernetes API server, in a file, or in Redis.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::{Path, PathBuf};
 
-use tokio::{process::Command, time::sleep};
+use tokio::process::Command;
 
 use crate::{
     Result,
     cluster::{Cluster, Leaders},
-    programs::Programs,
+    programs::{Programs, command},
 };
 
 /// A place outside Kubernetes.
@@ -59,10 +59,9 @@ impl<'a> Place<'a> {
             let socket = format!("{folder}/redis.sock");
             let options = ["--port", "0", "--save", "", "--unixsocket", &socket];
             programs.start("redis", "redis-server", &options)?;
-            while !std::fs::exists(&socket)? {
-                programs.check()?;
-                sleep(Duration::from_millis(10)).await;
-            }
+            programs
+                .wait_until("Redis listens", || Path::new(&socket).exists().then_some(()))
+                .await?;
             return Ok(Self::Store(leasewarden, format!("redis+unix://{socket}")));
         }
         Ok(Self::Store(leasewarden, format!("local:{folder}/locks.db")))
@@ -88,7 +87,7 @@ impl<'a> Place<'a> {
         match self {
             Self::Cluster(cluster) => cluster.leaders().await,
             Self::Store(leasewarden, store) => {
-                let output = Command::new(leasewarden)
+                let output = Command::from(command(leasewarden))
                     .args(["status", "--store", store])
                     .output()
                     .await?;

@@ -7,11 +7,12 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
+    time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, kill_process};
 
-use crate::Result;
+use crate::{LIMIT, Result};
 
 /// Dropping this kills the programs. If the demo itself is killed, the guard kills them.
 pub(crate) struct Programs {
@@ -23,6 +24,17 @@ pub(crate) struct Programs {
 
 /// Reads process ids until the demo has ended in any way, and kills them.
 const GUARD: &str = r#"while read -r pid; do pids="$pids $pid"; done; kill -9 $pids; rm -rf "$0""#;
+
+/// A command without your own settings, such as `LEASEWARDEN_STORE`. They would send it to another store than the demo's.
+pub(crate) fn command(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("LEASEWARDEN_") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
 
 /// How a program is ended.
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +82,7 @@ impl Programs {
         let own = std::env::current_exe()?.with_file_name(program);
         let program = if own.exists() { own } else { program.into() };
         let log = File::create(self.log(name))?;
-        let mut command = Command::new(&program);
+        let mut command = command(&program);
         command.args(arguments).env("POD_NAME", name).process_group(0);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         if let Some(kubeconfig) = &self.kubeconfig {
@@ -116,6 +128,19 @@ impl Programs {
             }
         }
         Ok(())
+    }
+
+    /// Repeats `check` until it has a value. Fails as soon as a program has failed.
+    pub(crate) async fn wait_until<T>(&mut self, what: &str, check: impl Fn() -> Option<T>) -> Result<T> {
+        let began = Instant::now();
+        while began.elapsed() < LIMIT {
+            self.check()?;
+            if let Some(value) = check() {
+                return Ok(value);
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Err(format!("gave up after waiting {} s until {what}", LIMIT.as_secs()).into())
     }
 
     /// Prints the end of each log.

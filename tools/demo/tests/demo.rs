@@ -5,8 +5,8 @@
 use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
-    time::{Duration, Instant},
+    process::Command,
+    time::Duration,
 };
 
 use kube::{
@@ -15,41 +15,34 @@ use kube::{
     core::{ApiResource, DynamicObject, GroupVersionKind},
 };
 use leasewarden_controlplane::ControlPlane;
-use rustix::process::{Pid, Signal, kill_process};
+use leasewarden_harness::{Process, Signal, blocking, command, eventually_within, output_within};
 
 const DEMO: &str = env!("CARGO_BIN_EXE_leasewarden-demo");
 
+/// The demo itself waits this long for one step.
+const PATIENCE: Duration = Duration::from_secs(300);
+
 /// With a folder of its own for everything that it makes, so that the test sees what is left.
 fn demo(program: &Path, temporary: &Path) -> Command {
-    let mut demo = Command::new(program);
+    let mut demo = command(program);
     demo.env("TMPDIR", temporary).env_remove("USE_EXISTING_CLUSTER");
     demo
 }
 
-fn text(output: &Output) -> String {
-    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+/// Runs the demo to its end. Returns its exit code, and all that it has printed.
+fn finish(demo: &mut Command) -> (Option<i32>, String) {
+    let output = blocking::run(output_within(PATIENCE * 2, demo));
+    (output.code(), output.stdout + &output.stderr)
 }
 
 /// Starts the demo, and waits until it prints `text`.
-fn start(demo: &mut Command, log: &Path, text: &str) -> Child {
-    let mut child = demo.stdout(std::fs::File::create(log).unwrap()).spawn().unwrap();
-    eventually(text, || {
-        assert!(
-            child.try_wait().unwrap().is_none(),
-            "{}",
-            std::fs::read_to_string(log).unwrap()
-        );
-        std::fs::read_to_string(log).unwrap().contains(text)
+fn start(demo: &mut Command, text: &str) -> Process {
+    let mut demo = Process::start(demo).with_limit(PATIENCE);
+    blocking::eventually_within(PATIENCE, text, || {
+        assert!(demo.is_running());
+        demo.stdout().contains(text)
     });
-    child
-}
-
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < Duration::from_secs(300), "never: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    demo
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
@@ -75,12 +68,10 @@ fn processes(folder: &Path) -> usize {
 /// Runs the whole demo. `table` begins each list of the leaders.
 fn tells_its_story(arguments: &[&str], table: &str) {
     let temporary = tempfile::tempdir().unwrap();
-    let output = demo(DEMO.as_ref(), temporary.path())
-        .args(arguments)
-        .output()
-        .unwrap();
-    let text = text(&output);
-    assert!(output.status.success(), "{text}");
+    // The demo must ignore the user's own settings.
+    let mut demo = demo(DEMO.as_ref(), temporary.path());
+    let (code, text) = finish(demo.args(arguments).env("LEASEWARDEN_STORE", "nonsense"));
+    assert_eq!(code, Some(0), "{text}");
     for claim in [
         "(SIGKILL), which led orders",
         "(SIGTERM), which led orders",
@@ -113,18 +104,13 @@ fn it_works_with_redis() {
 
 #[test]
 fn it_leaves_nothing_if_it_is_killed() {
-    let (temporary, log) = (
-        tempfile::tempdir().unwrap(),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let temporary = tempfile::tempdir().unwrap();
     let mut child = start(
         &mut demo(DEMO.as_ref(), temporary.path()),
-        log.path(),
         "$ kubectl get csleaders",
     );
-    child.kill().unwrap();
-    child.wait().unwrap();
-    eventually("nothing is left", || {
+    child.kill();
+    blocking::eventually_within(PATIENCE, "nothing is left", || {
         processes(temporary.path()) == 0 && files(temporary.path()).is_empty()
     });
 }
@@ -140,11 +126,11 @@ fn it_shows_why_a_worker_failed() {
     std::fs::create_dir(programs.path().join("examples")).unwrap();
     std::fs::write(&worker, "#!/bin/sh\necho no work today >&2\nexit 3\n").unwrap();
     std::fs::set_permissions(&worker, PermissionsExt::from_mode(0o755)).unwrap();
-    let output = demo(&programs.path().join("leasewarden-demo"), temporary.path())
-        .output()
-        .unwrap();
-    let text = text(&output);
-    assert_eq!(output.status.code(), Some(1), "{text}");
+    let (code, text) = finish(&mut demo(
+        &programs.path().join("leasewarden-demo"),
+        temporary.path(),
+    ));
+    assert_eq!(code, Some(1), "{text}");
     assert!(
         text.contains("ended (exit status: 3)") && text.contains("no work today"),
         "{text}"
@@ -158,21 +144,17 @@ fn it_shows_why_a_worker_failed() {
 #[tokio::test]
 async fn on_your_cluster_it_deletes_what_it_made() {
     let plane = ControlPlane::builder().start().await.unwrap();
-    let (temporary, log) = (
-        tempfile::tempdir().unwrap(),
-        tempfile::NamedTempFile::new().unwrap(),
-    );
+    let temporary = tempfile::tempdir().unwrap();
     let mut demo = demo(DEMO.as_ref(), temporary.path());
     demo.args(["--current-cluster", "--keep"])
         .env("KUBECONFIG", plane.kubeconfig_path());
-    let mut child = start(demo.stderr(Stdio::inherit()), log.path(), "Press Ctrl-C");
-    let printed = std::fs::read_to_string(log.path()).unwrap();
+    let mut child = start(&mut demo, "Press Ctrl-C");
+    let printed = child.stdout();
     assert!(
         printed.contains("in your browser: http://127.0.0.1:"),
         "{printed}"
     );
-    kill_process(Pid::from_raw(child.id().cast_signed()).unwrap(), Signal::INT).unwrap();
-    assert!(child.wait().unwrap().success());
+    assert!(child.ends_after(Signal::INT).await.success());
     assert_eq!(
         (processes(temporary.path()), files(temporary.path())),
         (0, vec![])
@@ -191,11 +173,10 @@ async fn on_your_cluster_it_deletes_what_it_made() {
         ("", "v1", "Namespace"),
         ("apiextensions.k8s.io", "v1", "CustomResourceDefinition"),
     ] {
-        let began = Instant::now();
         // The cluster deletes them in the background.
-        while is_left(group, version, kind).await {
-            assert!(began.elapsed() < Duration::from_secs(120), "{kind} is left");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        eventually_within(PATIENCE, (kind, "is gone"), async || {
+            !is_left(group, version, kind).await
+        })
+        .await;
     }
 }

@@ -3,15 +3,12 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use std::{
-    fs::File,
     os::unix::{fs::PermissionsExt, process::CommandExt},
-    path::{Path, PathBuf},
-    process::{Child, Command},
-    time::{Duration, Instant},
+    path::Path,
 };
 
-use leasewarden_controlplane::ControlPlane;
-use rustix::process::{Pid, Signal, kill_process_group};
+use leasewarden_harness::{Namespace, Process, Signal, blocking, built, command};
+use rustix::process::kill_process_group;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
@@ -35,95 +32,66 @@ fn commands() -> Vec<String> {
         .collect()
 }
 
-struct Terminal {
-    shell: Child,
-    output: PathBuf,
-}
+/// Ctrl-C is pressed in it when this is dropped.
+struct Terminal(Process);
 
 impl Terminal {
-    fn run(commands: &str, folder: &Path, name: &str) -> Self {
-        let output = folder.join(name);
-        let file = File::create(&output).unwrap();
-        // This test is in target/debug/deps.
-        let this = std::env::current_exe().unwrap();
-        let binaries = this.ancestors().nth(2).unwrap();
+    fn run(commands: &str, folder: &Path) -> Self {
+        let program = built("leasewarden");
+        let binaries = program.parent().unwrap();
         let path = format!(
             "{}:{}:{}",
             folder.display(),
             binaries.display(),
             std::env::var("PATH").unwrap()
         );
-        let mut shell = Command::new("sh");
+        let mut shell = command("sh");
         shell.args(["-c", commands]).current_dir(REPOSITORY);
         shell
             .env("PATH", path)
             .env("BINARIES", binaries)
             .env("HOME", folder)
-            .env_remove("XDG_STATE_HOME")
             .env("KUBECONFIG", folder.join("kubeconfig"));
-        shell
-            .stdout(file.try_clone().unwrap())
-            .stderr(file)
-            .process_group(0);
-        let shell = shell.spawn().unwrap();
-        Self { shell, output }
+        Self(Process::start(shell.process_group(0)))
     }
 
-    fn output(&self) -> String {
-        std::fs::read_to_string(&self.output).unwrap()
+    fn shows(&self, text: &str) -> bool {
+        self.0.stdout().contains(text) || self.0.stderr().contains(text)
     }
 
     fn wait_for(&self, text: &str) {
-        let began = Instant::now();
-        loop {
-            let output = self.output();
-            if output.contains(text) {
-                return;
-            }
-            assert!(
-                began.elapsed() < Duration::from_secs(60),
-                "no {text:?} in:\n{output}"
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        blocking::eventually(text, || self.shows(text));
     }
 
     fn press_ctrl_c(&self) {
-        let group = Pid::from_raw(self.shell.id().cast_signed()).unwrap();
-        kill_process_group(group, Signal::INT).unwrap();
+        kill_process_group(self.0.pid(), Signal::INT).unwrap();
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
         self.press_ctrl_c();
-        self.shell.wait().unwrap();
+        blocking::run(self.0.ends());
     }
 }
 
 #[tokio::test]
 async fn the_second_terminal_takes_over_when_the_first_is_stopped() {
-    let plane = ControlPlane::shared().await;
-    let namespace = plane.namespace("readme").await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let cargo = folder.path().join("cargo");
+    let mut namespace = Namespace::new("readme").await;
+    namespace.put_into_kubeconfig();
+    let folder = namespace.folder();
+    let cargo = folder.join("cargo");
     std::fs::write(&cargo, CARGO).unwrap();
     std::fs::set_permissions(&cargo, PermissionsExt::from_mode(0o755)).unwrap();
-    let mut kubeconfig: serde_json::Value =
-        serde_json::to_value(kube::config::Kubeconfig::read_from(plane.kubeconfig_path()).unwrap()).unwrap();
-    for context in kubeconfig["contexts"].as_array_mut().unwrap() {
-        context["context"]["namespace"] = namespace.name().into();
-    }
-    std::fs::write(folder.path().join("kubeconfig"), kubeconfig.to_string()).unwrap();
 
     let examples = commands();
     assert_eq!(examples.len(), 2);
     for commands in examples {
-        let first = Terminal::run(&commands, folder.path(), "first");
+        let first = Terminal::run(&commands, folder);
         first.wait_for("this process leads orders");
-        let second = Terminal::run(&commands, folder.path(), "second");
+        let second = Terminal::run(&commands, folder);
         second.wait_for("standing by: orders is held by");
-        assert!(!second.output().contains("this process leads orders"));
+        assert!(!second.shows("this process leads orders"));
         first.press_ctrl_c();
         second.wait_for("this process leads orders");
     }

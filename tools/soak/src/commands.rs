@@ -1,9 +1,9 @@
 //! Transfers and pauses streams while the faults happen. A command may fail then, but it must never strand its stream.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use leasewarden::LeaderElector;
-use leasewarden_harness::now;
+use leasewarden_harness::{happens_within, now};
 use tokio::time::sleep;
 
 use crate::{Error, checker::Pause, process::Output};
@@ -84,27 +84,27 @@ impl Commander<'_> {
             });
         }
         // Also after a failure: without a reply from the API server, the stream may be paused or not.
-        let begun = Instant::now();
-        while let Err(error) = self.elector.resume(stream).await {
-            if begun.elapsed() > LED_WITHIN {
-                return Err(format!("cannot resume {stream}: {error}").into());
-            }
-            sleep(Duration::from_millis(200)).await;
-        }
+        let mut resumed = Ok(());
+        happens_within(LED_WITHIN, async || {
+            resumed = self.elector.resume(stream).await.map(drop);
+            resumed.is_ok()
+        })
+        .await;
+        resumed.map_err(|error| format!("cannot resume {stream}: {error}"))?;
         Ok(paused)
     }
 }
 
 /// Waits until each stream has been led after this moment. If one is not, the run fails.
 pub(crate) async fn wait_for_leaders(output: &Output, streams: &[String]) {
-    let (since, begun) = (now(), Instant::now());
+    let since = now();
     for stream in streams {
-        while !output.checker(|checker| checker.latest(stream).is_some_and(|term| term.last > since)) {
-            if begun.elapsed() > LED_WITHIN {
-                output.add_problem(format!("{stream} had no leader for {} s", LED_WITHIN.as_secs()));
-                break;
-            }
-            sleep(Duration::from_millis(20)).await;
+        let is_led =
+            async || output.checker(|checker| checker.latest(stream).is_some_and(|term| term.last > since));
+        if !happens_within(LED_WITHIN, is_led).await {
+            output.add_problem(format!("{stream} had no leader for {} s", LED_WITHIN.as_secs()));
+            // The others have had as long.
+            return;
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::{
     sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, Match, Seen, StatusCode};
-use leasewarden_harness::{is_stopped, now};
+use leasewarden_harness::{happens_within, is_stopped, now};
 use rustix::process::{Signal, kill_process};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -165,13 +165,14 @@ impl Target<'_> {
                 let silent = node.proxy.count(|_| true) == before;
                 node.proxy.restore();
                 // It must also come back.
-                Ok(silent && eventually(|| node.proxy.count(|_| true) > before).await)
+                Ok(silent
+                    && happens_within(EFFECT_WITHIN, async || node.proxy.count(|_| true) > before).await)
             }
             Kind::CutConnections => {
                 let before = node.proxy.count(is_watch);
                 node.proxy.cut_connections();
                 // A watch lasts for minutes unless it is cut.
-                Ok(eventually(|| node.proxy.count(is_watch) > before).await)
+                Ok(happens_within(EFFECT_WITHIN, async || node.proxy.count(is_watch) > before).await)
             }
             Kind::HoldRequests => self.rule(node, Fault::Hold, random).await,
             Kind::HoldPastTakeover => self.hold_past_takeover(node, random).await,
@@ -229,14 +230,7 @@ impl Target<'_> {
     async fn pause(&self, node: &Node, lasts: Duration) -> Result<bool, Error> {
         let pid = node.pid()?;
         kill_process(pid, Signal::STOP)?;
-        let mut paused = false;
-        for _ in 0..100 {
-            paused = is_stopped(pid.as_raw_nonzero());
-            if paused {
-                break;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let paused = happens_within(Duration::from_secs(1), async || is_stopped(pid.as_raw_nonzero())).await;
         let from = now();
         tokio::time::sleep(lasts).await;
         let to = now();
@@ -270,9 +264,9 @@ impl Target<'_> {
             let latest = self.output.checker(|checker| checker.latest(&stream).cloned());
             rule.fired() > 0 && latest.is_some_and(|latest| latest.node != me)
         };
-        let taken = eventually_within(EFFECT_WITHIN + 3 * self.ttl, another_leads).await;
+        let taken = happens_within(EFFECT_WITHIN + 3 * self.ttl, async || another_leads()).await;
         rule.release();
-        Ok(taken && eventually(|| node.proxy.count(is_conflict) > before).await)
+        Ok(taken && happens_within(EFFECT_WITHIN, async || node.proxy.count(is_conflict) > before).await)
     }
 
     /// Applies a fault to a few writes of the process.
@@ -342,29 +336,10 @@ impl Target<'_> {
         if self.client.request::<Value>(delete).await.is_err() {
             return Ok(false);
         }
-        let begun = Instant::now();
-        while begun.elapsed() < EFFECT_WITHIN + 3 * self.ttl {
-            let read = http::Request::get(&lease).body(Vec::new())?;
-            if self.client.request::<Value>(read).await.is_ok() {
-                return Ok(true);
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        Ok(false)
+        let is_back = async || match http::Request::get(&lease).body(Vec::new()) {
+            Ok(read) => self.client.request::<Value>(read).await.is_ok(),
+            Err(_) => false,
+        };
+        Ok(happens_within(EFFECT_WITHIN + 3 * self.ttl, is_back).await)
     }
-}
-
-async fn eventually(effect: impl Fn() -> bool) -> bool {
-    eventually_within(EFFECT_WITHIN, effect).await
-}
-
-async fn eventually_within(limit: Duration, effect: impl Fn() -> bool) -> bool {
-    let begun = Instant::now();
-    while begun.elapsed() < limit {
-        if effect() {
-            return true;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    false
 }

@@ -10,13 +10,21 @@ use crate::support::{chart, helm, output, values_file};
 
 pub(crate) const CRD: &str = "changestreamleaders.leasewarden.dev";
 
-/// The control plane of one test.
+/// The control plane of one test, which its cases share.
 pub(crate) struct Cluster(pub(crate) ControlPlane);
 
 impl Cluster {
-    pub(crate) async fn empty() -> Self {
+    /// Runs the cases in turn, because a control plane takes longer to start than most of them run. Each case begins without the CRD,
+    /// and must use namespaces of its own.
+    pub(crate) fn runs(cases: &[fn(&Self)]) {
         let plane = ControlPlane::builder().without_controller_manager();
-        Self(plane.start().await.unwrap())
+        let cluster = Self(plane.start_blocking().unwrap());
+        for case in cases {
+            case(&cluster);
+            cluster
+                .kubectl(&["delete", "crd", CRD, "--ignore-not-found", "--timeout=120s"])
+                .unwrap();
+        }
     }
 
     pub(crate) fn release(&self, verb: &[&str], namespace: &str, values: &Value) -> Result<String, String> {

@@ -1,32 +1,17 @@
 //! The program accepts the arguments that the chart passes.
 
-use std::{collections::BTreeSet, path::PathBuf, process::Command};
+use std::collections::BTreeSet;
 
-use serde_json::json;
+use leasewarden_harness::leasewarden;
+use serde_json::{Value, json};
 
 use crate::{
-    cases::cases,
+    cases::Case,
     support::{args, output, render},
 };
 
-/// The program, in the target folder of the tests. `make test` builds both.
-pub(crate) fn leasewarden() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let program = test
-        .parent()
-        .and_then(|deps| deps.parent())
-        .unwrap()
-        .join("leasewarden");
-    assert!(
-        program.is_file(),
-        "{} is missing: cargo build --features cli",
-        program.display()
-    );
-    program
-}
-
 /// The options that the chart may pass to `leasewarden operator`.
-const AGREED: [&str; 18] = [
+pub(crate) const AGREED: [&str; 18] = [
     "--namespace",
     "--discovery",
     "--status-policy",
@@ -47,24 +32,14 @@ const AGREED: [&str; 18] = [
     "--context",
 ];
 
-#[test]
-fn the_program_accepts_every_argument_of_the_deployment() {
-    let mut passed = BTreeSet::new();
-    for case in cases("other") {
-        let objects = render(&case.values);
-        // Before it prints the help, the program checks the options and their values.
-        let mut program = Command::new(leasewarden());
-        program.args(args(&objects)).arg("--help");
-        output(&mut program).unwrap_or_else(|said| panic!("{}: {said}", case.name));
-        passed.extend(
-            args(&objects)
-                .iter()
-                .skip(1)
-                .map(|arg| arg.split('=').next().unwrap().to_owned()),
-        );
-    }
-    let agreed: BTreeSet<_> = AGREED.into_iter().map(str::to_owned).collect();
-    assert_eq!(passed, agreed, "what the cases pass, and what is agreed");
+/// Checks that the program accepts the arguments of the Deployment, and returns their options.
+pub(crate) fn accepted_options(case: &Case, objects: &[Value]) -> BTreeSet<String> {
+    // Before it prints the help, the program checks the options and their values.
+    output(leasewarden(&args(objects)).arg("--help")).unwrap_or_else(|said| panic!("{}: {said}", case.name));
+    let options = args(objects).into_iter().skip(1);
+    options
+        .map(|arg| arg.split('=').next().unwrap().to_owned())
+        .collect()
 }
 
 #[test]
@@ -78,5 +53,5 @@ fn the_program_accepts_the_arguments_of_the_helm_test() {
         .map(|arg| arg.as_str().unwrap())
         .collect();
     assert_eq!(arguments[0], "selftest");
-    output(Command::new(leasewarden()).args(arguments).arg("--help")).unwrap();
+    output(leasewarden(&arguments).arg("--help")).unwrap();
 }

@@ -1,9 +1,10 @@
 //! Tests the `FlowSchema` on a real API server. Each reply names the schema and the priority level of its request.
 
 use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::eventually;
 use serde_json::{Value, json};
 
-use crate::support::{apply, eventually, kind, name, output, render_in};
+use crate::support::{apply, kind, name, output, render_in};
 
 /// Objects that are deleted when this is dropped, because they belong to the whole cluster.
 struct Applied {
@@ -72,16 +73,9 @@ async fn only_requests_of_workers_for_leases_use_the_charts_priority_level() {
     });
 
     let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/orders");
-    eventually(|| {
-        let (own, lease) = (&own, &lease);
-        async move {
-            let by = went_by(control_plane, namespace, "worker", lease).await;
-            if by == *own {
-                Ok(())
-            } else {
-                Err(format!("{by:?}"))
-            }
-        }
+    eventually("the schema applies", async || {
+        let by = went_by(control_plane, namespace, "worker", &lease).await;
+        (by == own).then_some(()).ok_or(by)
     })
     .await;
     assert_eq!(

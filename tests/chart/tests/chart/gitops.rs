@@ -1,30 +1,16 @@
 //! Tests the statements of `docs/platforms.md`: the operator writes nothing that Argo CD, Flux or server-side apply would undo.
 
-use std::process::{Child, Command, Stdio};
-
-use leasewarden_controlplane::{ControlPlane, TestNamespace};
+use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::{Namespace, Process, eventually};
 use mlua::{Lua, LuaSerdeExt};
 use serde_json::{Value, json};
 
-use crate::{
-    flags::leasewarden,
-    support::{eventually, output, read, values_file},
-};
-
-/// The operator. It is killed when this is dropped.
-struct Operator(Child);
-
-impl Drop for Operator {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+use crate::support::{output, read, values_file};
 
 struct Stage {
     control_plane: &'static ControlPlane,
-    namespace: TestNamespace,
-    _operator: Operator,
+    namespace: Namespace,
+    _operator: Process,
 }
 
 impl Stage {
@@ -45,23 +31,17 @@ impl Stage {
             "crd/changestreamleaders.leasewarden.dev",
         ];
         output(control_plane.kubectl().args(wait)).unwrap();
-        let namespace = control_plane.namespace("chart-gitops").await.unwrap();
-        let operator = Command::new(leasewarden())
-            .args(["operator", "--namespace", namespace.name(), "--kubeconfig"])
-            .arg(control_plane.kubeconfig_path())
+        let namespace = Namespace::new("chart-gitops").await;
+        let mut operator = namespace.command(&["operator"]);
+        operator
             // Tests run at the same time, so they must not share a port. A single replica needs no election.
             .env("LEASEWARDEN_METRICS_BIND_ADDRESS", "")
             .env("LEASEWARDEN_HEALTH_PROBE_BIND_ADDRESS", "127.0.0.1:0")
-            .env("LEASEWARDEN_LEADER_ELECTION", "false")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+            .env("LEASEWARDEN_LEADER_ELECTION", "false");
         Self {
             control_plane,
             namespace,
-            _operator: Operator(operator),
+            _operator: Process::start(&mut operator),
         }
     }
 
@@ -91,17 +71,11 @@ impl Stage {
     }
 
     async fn led_by(&self, name: &str, holder: &str) -> Value {
-        eventually(|| {
-            let object = self.get(name);
-            async move {
-                match object {
-                    Ok(object) if object["status"]["holderIdentity"] == holder => Ok(()),
-                    other => Err(format!("{other:?}")),
-                }
-            }
+        eventually((name, "shows", holder), async || match self.get(name) {
+            Ok(object) if object["status"]["holderIdentity"] == holder => Ok(object),
+            other => Err(other),
         })
-        .await;
-        self.get(name).unwrap()
+        .await
     }
 
     fn lease(&self, name: &str, holder: &str) -> Value {

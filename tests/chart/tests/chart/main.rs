@@ -5,6 +5,7 @@
 mod alerts;
 mod cases;
 mod cluster;
+mod crd;
 mod dashboard;
 mod docs;
 mod flags;

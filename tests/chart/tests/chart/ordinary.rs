@@ -1,7 +1,8 @@
 //! Helm 3 and 4 accept values as people write them. Each rendering changes all values of a kind at once, to keep the tests quick.
 
-use std::{path::Path, process::Command};
+use std::path::Path;
 
+use leasewarden_harness::command;
 use serde_json::{Map, Value, json};
 
 use crate::support::{
@@ -162,13 +163,7 @@ fn it_works_as_a_subchart() {
     std::fs::write(parent.join("Chart.yaml"), manifest.to_string()).unwrap();
     std::fs::write(parent.join("values.yaml"), values.to_string()).unwrap();
     std::fs::create_dir(parent.join("charts")).unwrap();
-    output(
-        Command::new("cp")
-            .arg("-R")
-            .arg(chart())
-            .arg(parent.join("charts")),
-    )
-    .unwrap();
+    output(command("cp").arg("-R").arg(chart()).arg(parent.join("charts"))).unwrap();
     for helm in HELMS {
         let set = "--set=leasewarden.image.tag=42,leasewarden.commonLabels.public=true";
         let objects = render(helm, parent, "2024", &[], &[set]);

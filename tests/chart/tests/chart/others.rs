@@ -1,7 +1,6 @@
 //! Objects of the chart that others also write, such as `kubectl scale`, autoscalers, and workers that hold Leases.
 
-use std::process::Command;
-
+use leasewarden_harness::command;
 use serde_json::{Value, json};
 
 use crate::{
@@ -11,9 +10,15 @@ use crate::{
 
 const DEPLOYMENT: &str = "deployment/lw-leasewarden";
 
-#[tokio::test]
-async fn after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_work() {
-    let cluster = Cluster::empty().await;
+#[test]
+fn others_may_write_objects_of_the_chart() {
+    Cluster::runs(&[
+        after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_work,
+        leases_can_be_created_without_helm_and_again_while_they_are_held,
+    ]);
+}
+
+fn after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_work(cluster: &Cluster) {
     cluster
         .release(&["install", "--create-namespace"], "one", &json!({}))
         .unwrap();
@@ -49,30 +54,16 @@ async fn after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_
 }
 
 /// The command of docs/platforms.md for Argo CD, which ignores Leases.
-#[tokio::test]
-async fn leases_can_be_created_without_helm_and_again_while_they_are_held() {
-    let cluster = Cluster::empty().await;
+fn leases_can_be_created_without_helm_and_again_while_they_are_held(cluster: &Cluster) {
     let page = read("docs/platforms.md");
-    let command = page
+    let script = page
         .split("```sh\n")
         .find(|block| block.contains("templates/leases.yaml"))
         .and_then(|block| block.split("```").next())
         .unwrap();
     let values = values_file(&json!({"worker": {"leases": [{"name": "orders", "namespace": "shop"}]}}));
-    cluster
-        .kubectl(&["create", "namespace", "shop"])
-        .or_else(|said| {
-            if said.contains("AlreadyExists") {
-                Ok(said)
-            } else {
-                Err(said)
-            }
-        })
-        .unwrap();
-    cluster
-        .kubectl(&["delete", "leases", "--all", "-n", "shop"])
-        .unwrap();
-    let command = command
+    cluster.kubectl(&["create", "namespace", "shop"]).unwrap();
+    let script = script
         .replace("values.yaml", values.path().to_str().unwrap())
         .replace("oci://ghcr.io/leasewarden/charts/", "charts/");
     // The page calls both by their names.
@@ -89,8 +80,8 @@ async fn leases_can_be_created_without_helm_and_again_while_they_are_held() {
         .chain(std::env::split_paths(&system));
     let path = std::env::join_paths(folders).unwrap();
     let create = || {
-        let mut bash = Command::new("bash");
-        bash.args(["-euo", "pipefail", "-c", &command])
+        let mut bash = command("bash");
+        bash.args(["-euo", "pipefail", "-c", &script])
             .current_dir(root())
             .env("PATH", &path)
             .env("KUBECONFIG", cluster.0.kubeconfig_path());

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::authorization::v1::{SelfSubjectRulesReview, SelfSubjectRulesReviewSpec};
 use kube::{Api, Client, api::PostParams};
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
+use leasewarden_harness::eventually;
 use serde_json::{Value, json};
 
-use crate::support::{FULLNAME, RELEASE, apply, eventually, kind, objects_file, output, render_in};
+use crate::support::{FULLNAME, RELEASE, apply, kind, objects_file, output, render_in};
 
 pub(crate) struct Installed {
     pub(crate) control_plane: &'static ControlPlane,
@@ -113,19 +114,10 @@ impl Installed {
         let everybody = &self
             .may("somebody-without-any-role", self.own.name(), namespace)
             .await;
-        eventually(|| {
-            let intended = &intended;
-            async move {
-                let may = self.may(account, whose, namespace).await;
-                let more: BTreeSet<_> = may.difference(everybody).cloned().collect();
-                if more == *intended {
-                    Ok(())
-                } else {
-                    Err(format!(
-                        "{account} has these permissions in {namespace}: {more:#?}, but should have {intended:#?}"
-                    ))
-                }
-            }
+        eventually((account, "has exactly", &intended, "in", namespace), async || {
+            let may = self.may(account, whose, namespace).await;
+            let more: BTreeSet<_> = may.difference(everybody).cloned().collect();
+            (more == intended).then_some(()).ok_or(more)
         })
         .await;
     }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::{
-    cases::cases,
+    cases::{Case, cases},
+    flags::{AGREED, accepted_options},
     support::{
         FULLNAME, NAMESPACE, RELEASE, all, chart, kind, name, objects, output, program, read, render,
         template,
@@ -24,12 +25,19 @@ fn helm_lint_accepts_the_chart() {
     }
 }
 
+/// The checks share their renderings, because Helm takes most of the time.
 #[test]
-fn the_same_values_render_the_same_bytes() {
+fn each_case_renders_the_same_bytes_twice_with_safe_roles_and_valid_arguments() {
+    let mut options = BTreeSet::new();
     for case in cases("other") {
         let [one, two] = [0, 1].map(|_| template(NAMESPACE, &case.values).unwrap());
         assert_eq!(one, two, "{}", case.name);
+        let objects = objects(&one);
+        no_role_can_read_secrets_or_has_wildcards(&case, &objects);
+        options.extend(accepted_options(&case, &objects));
     }
+    let agreed: BTreeSet<_> = AGREED.into_iter().map(str::to_owned).collect();
+    assert_eq!(options, agreed, "what the cases pass, and what is agreed");
 }
 
 /// The paths of all single values, such as `metrics.port`. A map that allows any key counts as one value.
@@ -172,29 +180,25 @@ fn in_namespaced_mode_only_the_crd_belongs_to_the_cluster() {
     assert!(all(&one, "ClusterRole").is_empty() && !all(&two, "ClusterRole").is_empty());
 }
 
-#[test]
-fn no_role_can_read_secrets_or_has_wildcards() {
-    for case in cases("other") {
-        let objects = render(&case.values);
-        for role in all(&objects, "ClusterRole")
-            .into_iter()
-            .chain(all(&objects, "Role"))
-        {
-            let mut rules = role["rules"].as_array().cloned().unwrap_or_default();
-            if kind(role) == "Role" && case.values["operator"]["crashTakeover"].is_object() {
-                rules.retain(|rule| {
-                    *rule != json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]})
-                });
-            }
-            let text = json!(rules).to_string();
-            for word in ["secrets", "\"*\"", "pods", "escalate", "bind", "impersonate"] {
-                assert!(
-                    !text.contains(word),
-                    "{}: {} has {word}: {text}",
-                    case.name,
-                    name(role)
-                );
-            }
+fn no_role_can_read_secrets_or_has_wildcards(case: &Case, objects: &[Value]) {
+    for role in all(objects, "ClusterRole")
+        .into_iter()
+        .chain(all(objects, "Role"))
+    {
+        let mut rules = role["rules"].as_array().cloned().unwrap_or_default();
+        if kind(role) == "Role" && case.values["operator"]["crashTakeover"].is_object() {
+            rules.retain(|rule| {
+                *rule != json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]})
+            });
+        }
+        let text = json!(rules).to_string();
+        for word in ["secrets", "\"*\"", "pods", "escalate", "bind", "impersonate"] {
+            assert!(
+                !text.contains(word),
+                "{}: {} has {word}: {text}",
+                case.name,
+                name(role)
+            );
         }
     }
 }

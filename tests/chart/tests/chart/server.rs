@@ -1,6 +1,7 @@
 //! A real API server accepts the chart's Pods in a namespace with strict rules.
 
 use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::eventually;
 use serde_json::{Value, json};
 
 use crate::support::{output, render_in, values_file};
@@ -34,11 +35,7 @@ async fn pods_satisfy_the_restricted_profile() {
         crate::support::one(&objects, "Pod").clone(),
     ];
     for pod in pods {
-        crate::support::eventually(|| {
-            let result = deny(pod.clone()).map(drop);
-            async move { result }
-        })
-        .await;
+        eventually("the Pod is accepted", async || deny(pod.clone())).await;
         let mut rootful = pod.clone();
         rootful["spec"]["securityContext"] = json!({});
         let said = deny(rootful).unwrap_err();

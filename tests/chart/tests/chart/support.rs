@@ -2,15 +2,12 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::{Command, Output},
-    time::Duration,
+    process::Command,
 };
 
 use leasewarden_controlplane::{ControlPlane, locate};
+use leasewarden_harness::{blocking, command};
 use serde_json::Value;
-
-/// How long to wait for a condition. This is generous on purpose, because a busy machine is slow.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) const RELEASE: &str = "lw";
 /// The release's namespace in tests without an API server.
@@ -34,7 +31,7 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
 pub(crate) fn program(name: &'static str) -> Command {
     // Use another home folder, so that the machine's own helm repositories and plugins do not matter.
     let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join("helm");
-    let mut command = Command::new(match name {
+    let mut command = command(match name {
         // `make test` puts it into PATH.
         "helm3" => name.into(),
         _ => locate(name).unwrap_or_else(|error| panic!("{error}")),
@@ -46,7 +43,6 @@ pub(crate) fn program(name: &'static str) -> Command {
     ] {
         command.env(variable, home.join(folder));
     }
-    command.env_remove("KUBECONFIG");
     command
 }
 
@@ -58,16 +54,11 @@ pub(crate) fn helm(control_plane: &ControlPlane) -> Command {
 
 /// Runs a command. Returns its output, or the output of a failure as an error.
 pub(crate) fn output(command: &mut Command) -> Result<String, String> {
-    let Output {
-        status,
-        stdout,
-        stderr,
-    } = command.output().unwrap();
-    let stderr = String::from_utf8_lossy(&stderr);
-    if status.success() {
-        Ok(String::from_utf8(stdout).unwrap())
+    let output = blocking::output(command);
+    if output.status.success() {
+        Ok(output.stdout)
     } else {
-        Err(format!("{}{stderr}", String::from_utf8_lossy(&stdout)))
+        Err(output.stdout + &output.stderr)
     }
 }
 
@@ -149,16 +140,4 @@ pub(crate) fn container(objects: &[Value]) -> &Value {
 pub(crate) fn args(objects: &[Value]) -> Vec<&str> {
     let args = container(objects)["args"].as_array().unwrap();
     args.iter().map(|arg| arg.as_str().unwrap()).collect()
-}
-
-/// Waits for a condition.
-pub(crate) async fn eventually<F: Future<Output = Result<(), String>>>(mut check: impl FnMut() -> F) {
-    let started = std::time::Instant::now();
-    loop {
-        match check().await {
-            Ok(()) => return,
-            Err(why) if started.elapsed() > LIMIT => panic!("not within {LIMIT:?}: {why}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-        }
-    }
 }

@@ -109,16 +109,16 @@ fn a_misspelt_value_is_refused_at_every_depth() {
     let mut paths = Vec::new();
     closed("", &schema, &mut paths);
     assert!(paths.len() > 20, "{paths:?}");
+    // Helm reports all mistakes at once, each in a line.
+    let mut values = json!({});
+    for path in &paths {
+        let keys = path.split('/').filter(|key| !key.is_empty());
+        keys.fold(&mut values, |group, key| &mut group[key])["neverheardof"] = true.into();
+    }
+    let said = template(NAMESPACE, &values).unwrap_err();
     for path in paths {
-        let mut values = json!({"neverheardof": true});
-        for key in path.rsplit('/').filter(|key| !key.is_empty()) {
-            values = json!({key: values});
-        }
-        let said = template(NAMESPACE, &values).expect_err(&path);
-        assert!(
-            said.contains("neverheardof") && said.contains(&format!("at '{path}'")),
-            "{path}: {said}"
-        );
+        let names_it = |line: &str| line.contains("neverheardof") && line.contains(&format!("at '{path}'"));
+        assert!(said.lines().any(names_it), "{path}: {said}");
     }
 }
 

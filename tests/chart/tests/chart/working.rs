@@ -1,11 +1,12 @@
 //! The chart's roles are enough to acquire locks.
 
 use leasewarden::{InstanceId, LeaseLockService, LockService, StreamName, Ttl};
+use leasewarden_harness::eventually;
 use serde_json::json;
 
 use crate::{
     permissions::{Installed, install},
-    support::{eventually, output},
+    support::output,
 };
 
 fn locks(installed: &Installed, account: &str) -> LeaseLockService {
@@ -27,7 +28,7 @@ async fn acquire(locks: &LeaseLockService, stream: &str, instance: &str) -> Resu
 async fn the_charts_role_is_enough_for_a_worker() {
     let installed = install(|_| json!({"worker": {"serviceAccounts": [{"name": "worker"}]}})).await;
     let locks = locks(&installed, "worker");
-    eventually(|| acquire(&locks, "Any Stream", "a")).await;
+    eventually("it acquires", || acquire(&locks, "Any Stream", "a")).await;
     let nobody = self::locks(&installed, "somebody-without-any-role");
     acquire(&nobody, "another", "b").await.unwrap_err();
 }
@@ -42,8 +43,8 @@ async fn a_worker_that_is_limited_to_listed_leases_can_lock_only_these() {
     })
     .await;
     let locks = locks(&installed, "worker");
-    eventually(|| acquire(&locks, "orders", "a")).await;
-    eventually(|| acquire(&locks, "Orders", "a")).await;
+    eventually("it acquires", || acquire(&locks, "orders", "a")).await;
+    eventually("it acquires", || acquire(&locks, "Orders", "a")).await;
     acquire(&locks, "returns", "a").await.unwrap_err();
 
     // The Leases keep the chart's labels, by which the operator finds them.
@@ -68,6 +69,6 @@ async fn the_selftest_locks_its_own_lease_and_no_other() {
     let installed =
         install(|_| json!({"worker": {"leases": [{"name": "orders"}], "leasesByHook": false}})).await;
     let locks = locks(&installed, "lw-leasewarden-selftest");
-    eventually(|| acquire(&locks, "leasewarden-selftest", "a")).await;
+    eventually("it acquires", || acquire(&locks, "leasewarden-selftest", "a")).await;
     acquire(&locks, "orders", "a").await.unwrap_err();
 }

@@ -3,12 +3,13 @@
 //! The CRDs of the Prometheus operator are created if they are missing.
 
 use leasewarden_controlplane::{ControlPlane, monitoring_crds};
+use leasewarden_harness::eventually;
 use serde_json::json;
 use tokio::sync::OnceCell;
 
 use crate::{
     cases::cases,
-    support::{APPLY, all, eventually, objects_file, output, render_in, values_file},
+    support::{APPLY, all, objects_file, output, render_in, values_file},
 };
 
 /// Accepts that the object exists already.
@@ -30,10 +31,10 @@ async fn with_monitoring(control_plane: &ControlPlane) {
             create.args(["create", "-f"]).arg(&file);
             exists(output(&mut create));
             // At first the CRD has no conditions, and then kubectl fails instead of waiting.
-            eventually(|| async {
+            eventually("the CRD is established", async || {
                 let mut wait = control_plane.kubectl();
                 wait.args(["wait", "--for=condition=Established", "--timeout=60s", "-f"]);
-                output(wait.arg(&file)).map(drop)
+                output(wait.arg(&file))
             })
             .await;
         }

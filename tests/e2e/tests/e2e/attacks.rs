@@ -3,14 +3,10 @@
 //!
 //! The instances are processes on the node. They run `examples/coordinator.rs`, which logs when it starts and stops leading `orders`.
 
-use std::{
-    fs::File,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    sync::atomic::Ordering,
-};
+use std::{fs::File, path::PathBuf, process::Command, sync::atomic::Ordering};
 
 use leasewarden_e2e::eventually;
+use leasewarden_harness::{Process, command};
 
 use crate::{
     second::{Link, SecondServer},
@@ -19,7 +15,7 @@ use crate::{
 
 /// A process that competes for `orders` and `payments`. It is killed when this is dropped.
 struct Instance {
-    child: Child,
+    _process: Process,
     log: PathBuf,
 }
 
@@ -54,17 +50,18 @@ impl Instance {
             .chain([program.as_str()])
             .collect();
         let out = File::create(&log).unwrap();
-        let child = Command::new(words[0])
+        let mut instance = command(words[0]);
+        instance
             .args(&words[1..])
             .env("KUBECONFIG", kubeconfig)
             .env("POD_NAME", name)
             .env("NO_COLOR", "1")
-            .stdin(Stdio::null())
             .stdout(out.try_clone().unwrap())
-            .stderr(out)
-            .spawn()
-            .unwrap();
-        Self { child, log }
+            .stderr(out);
+        Self {
+            _process: Process::start_uncaptured(&mut instance),
+            log,
+        }
     }
 
     fn log(&self) -> String {
@@ -82,13 +79,6 @@ impl Instance {
         eventually(format!("{} leads", self.log.display()), || {
             self.log().contains("leading orders").then_some(())
         });
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -4,6 +4,7 @@ use std::{path::Path, process::Command};
 
 use leasewarden_controlplane::locate;
 use leasewarden_e2e::eventually;
+use leasewarden_harness::command;
 
 use crate::support::{forget_crd, living, node, pod_of};
 
@@ -19,7 +20,7 @@ fn run(page: &str, heading: &str) -> String {
         [Path::new(&kubectl), &locate("helm").unwrap()].map(|program| program.parent().unwrap().to_owned());
     let path = std::env::var_os("PATH").unwrap();
     let path = std::env::join_paths(folders.into_iter().chain(std::env::split_paths(&path))).unwrap();
-    let mut shell = Command::new("bash");
+    let mut shell = command("bash");
     shell.args(["-euo", "pipefail", "-c", commands]);
     shell.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
     shell

@@ -3,12 +3,13 @@
 use std::{
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::{Arc, Mutex},
     time::Instant,
 };
 
 use leasewarden_e2e::eventually;
+use leasewarden_harness::{Process, command};
 use serde_json::{Value, json};
 
 use crate::support::{Namespace, Release, node};
@@ -92,7 +93,7 @@ pub(crate) fn signal(signal: &str, process: u32) {
 /// Starts a standby. When it leads, it prints `took over, alive: [ … ]` with those of `processes` that still run.
 pub(crate) fn standby(program: &str, namespace: &Namespace, stream: &str, processes: &[u32]) -> Running {
     let script = r#"echo "took over, alive: [$(for p; do test -e /proc/$p/exe && echo $p; done | xargs)]""#;
-    let mut command = Command::new(programs().join(program));
+    let mut command = command(programs().join(program));
     command.args([
         "run",
         stream,
@@ -113,7 +114,7 @@ pub(crate) fn standby(program: &str, namespace: &Namespace, stream: &str, proces
 
 /// A process on the node, and its lines with their times. It is killed when this is dropped.
 pub(crate) struct Running {
-    child: Child,
+    _process: Process,
     lines: Arc<Mutex<Vec<(Instant, String)>>>,
 }
 
@@ -121,12 +122,8 @@ impl Running {
     pub(crate) fn start(command: &mut Command) -> Self {
         let (reader, writer) = std::io::pipe().unwrap();
         command.env("KUBECONFIG", node().plane().kubeconfig_path());
-        let child = command
-            .stdin(Stdio::piped())
-            .stdout(writer.try_clone().unwrap())
-            .stderr(writer)
-            .spawn()
-            .unwrap();
+        command.stdin(Stdio::piped()).stdout(writer.try_clone().unwrap());
+        let process = Process::start_uncaptured(command.stderr(writer));
         let lines = Arc::<Mutex<Vec<_>>>::default();
         let sink = Arc::clone(&lines);
         std::thread::spawn(move || {
@@ -134,7 +131,10 @@ impl Running {
                 sink.lock().unwrap().push((Instant::now(), line));
             }
         });
-        Self { child, lines }
+        Self {
+            _process: process,
+            lines,
+        }
     }
 
     /// The first line with this text.
@@ -149,12 +149,5 @@ impl Running {
 
     pub(crate) fn wait_for(&self, text: &str) -> (Instant, String) {
         eventually(text, || self.find(text))
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,10 +1,9 @@
 //! Workers in Pods, with only the chart's Role, in other namespaces than the operator. `kubectl get csleaders` must show their leaders.
 
-use std::process::Command;
-
 use leasewarden_e2e::eventually;
 use serde_json::Value;
 
+use crate::holders::signal;
 use crate::support::{Namespace, Recording, Release, accounts, keep, living, node, pod_of, workers};
 
 /// Waits for the next renewal of the stream's leader, and returns the Lease.
@@ -52,10 +51,7 @@ fn workers_lead_with_the_charts_role_and_replace_each_other() {
     // Kill the leader. Its container starts again, but its leadership is lost.
     let token = shop.status("orders")["fencingToken"].as_i64().unwrap();
     let process = node().process_of(&shop.0, &pod_of(&second)).unwrap();
-    let kill = Command::new("kill")
-        .args(["-KILL", &process.to_string()])
-        .status();
-    assert!(kill.unwrap().success());
+    signal("-KILL", process);
     let after = eventually("a later term", || {
         let status = shop.status("orders");
         (status["fencingToken"].as_i64()? > token).then_some(status)

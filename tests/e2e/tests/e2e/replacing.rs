@@ -9,6 +9,7 @@ use std::{
 };
 
 use leasewarden_e2e::{eventually, handovers};
+use leasewarden_harness::Process;
 
 use crate::support::{Namespace, Release, node};
 
@@ -16,11 +17,10 @@ use crate::support::{Namespace, Release, node};
 type Seen = Arc<Mutex<Vec<(Instant, String)>>>;
 
 /// Follows the holder of a Lease until the process is killed.
-fn follow(namespace: &str, lease: &str) -> (std::process::Child, Seen) {
+fn follow(namespace: &str, lease: &str) -> (Process, Seen) {
     let column = "custom-columns=HOLDER:.spec.holderIdentity";
-    let mut kubectl = node()
-        .plane()
-        .kubectl()
+    let mut kubectl = node().plane().kubectl();
+    kubectl
         .args([
             "get",
             "lease",
@@ -32,10 +32,9 @@ fn follow(namespace: &str, lease: &str) -> (std::process::Child, Seen) {
             "-o",
             column,
         ])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let lines = BufReader::new(kubectl.stdout.take().unwrap()).lines();
+        .stdout(Stdio::piped());
+    let mut kubectl = Process::start_uncaptured(&mut kubectl);
+    let lines = BufReader::new(kubectl.take_stdout()).lines();
     let seen = Seen::default();
     let noted = Arc::clone(&seen);
     thread::spawn(move || {
@@ -82,8 +81,7 @@ fn a_rollout_hands_the_operators_lock_over_without_waiting_for_its_ttl() {
             .is_some_and(|(_, holder)| *holder == now);
         told.then_some(now)
     });
-    kubectl.kill().unwrap();
-    kubectl.wait().unwrap();
+    kubectl.kill();
     let seen = seen.lock().unwrap().clone();
     let gaps = handovers(&seen).unwrap_or_else(|error| panic!("{error}: {seen:?}"));
     println!("from {first} to {last}; without a holder: {gaps:?}");

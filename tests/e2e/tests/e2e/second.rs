@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::{Read as _, Write as _},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -14,6 +14,7 @@ use std::{
 };
 
 use leasewarden_e2e::eventually;
+use leasewarden_harness::Process;
 
 use crate::support::{Namespace, node};
 
@@ -63,7 +64,7 @@ fn pass_on(mut from: TcpStream, mut to: TcpStream, still: &AtomicBool) {
 
 /// A second kube-apiserver with the flags of the first one, which uses this link.
 pub(crate) struct SecondServer {
-    child: Child,
+    _process: Process,
     pub(crate) port: u16,
 }
 
@@ -95,15 +96,17 @@ impl SecondServer {
             .collect();
         let log = File::create(node().folder().join("second-apiserver.log")).unwrap();
         // Two API servers on one machine need different host names.
-        let child = Command::new("unshare")
+        let mut server = Command::new("unshare");
+        server
             .args(["--uts", "sh", "-c", "hostname second && exec \"$0\" \"$@\""])
             .args(words)
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        let second = Self { child, port };
+            .stderr(log);
+        let second = Self {
+            _process: Process::start_uncaptured(&mut server),
+            port,
+        };
         eventually("the second API server is ready", || second.get("/readyz"));
         second
     }
@@ -121,12 +124,5 @@ impl SecondServer {
         );
         let list: serde_json::Value = serde_json::from_str(&self.get(&path)?).ok()?;
         list["items"][0]["spec"]["renewTime"].as_str().map(str::to_owned)
-    }
-}
-
-impl Drop for SecondServer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

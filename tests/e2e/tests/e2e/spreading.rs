@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_e2e::eventually_within;
+use leasewarden_harness::blocking::eventually_within;
 
 use crate::{
     holders::is_alive,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use leasewarden_e2e::{Node, eventually};
+use leasewarden_harness::Process;
 use serde_json::{Value, json};
 
 /// The node. The first call starts it.
@@ -209,7 +210,7 @@ pub(crate) fn keep(name: &str, text: &str) {
 
 /// Records kubectl's output until this is dropped.
 pub(crate) struct Recording {
-    child: std::process::Child,
+    _process: Process,
     file: PathBuf,
 }
 
@@ -217,18 +218,13 @@ impl Recording {
     pub(crate) fn start(name: &str, args: &[&str]) -> Self {
         let file = node().folder().join(name);
         let out = std::fs::File::create(&file).unwrap();
-        let child = node().plane().kubectl().args(args).stdout(out).spawn().unwrap();
-        Self { child, file }
+        Self {
+            _process: Process::start_uncaptured(node().plane().kubectl().args(args).stdout(out)),
+            file,
+        }
     }
 
     pub(crate) fn text(&self) -> String {
         std::fs::read_to_string(&self.file).unwrap_or_default()
-    }
-}
-
-impl Drop for Recording {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

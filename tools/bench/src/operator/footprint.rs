@@ -18,12 +18,13 @@ use kube::{
 };
 use leasewarden::crd::ChangeStreamLeader;
 use leasewarden_bench::process::{Cpu, memory};
+use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::{
     Error, Options, say,
-    stage::{Stage, wait},
+    stage::{LIMIT, Stage},
     takeover::{self, CHANGES, Takeover},
 };
 
@@ -116,25 +117,25 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
         options.clone(),
         Arc::clone(&renewals),
     ));
-    let operator = stage.operator(NAMESPACE)?;
+    let operator = stage.operator(NAMESPACE, &[]);
     let objects = Api::<ChangeStreamLeader>::namespaced(stage.client.clone(), NAMESPACE);
     say("waiting until the operator shows all of them");
-    wait("every leader is shown", || async {
+    eventually_within(LIMIT, "every leader is shown", async || {
         tokio::time::sleep(Duration::from_secs(5)).await;
         statuses(&objects)
             .await
             .is_ok_and(|(shown, _)| shown == options.leases)
     })
-    .await?;
+    .await;
     // The operator found all Leases at once. After a TTL, its writes for them are spread evenly.
     tokio::time::sleep(options.ttl()).await;
     say(&format!("measuring for {} s", options.seconds));
     let writes = Arc::new(AtomicU64::new(0));
     let counting = tokio::spawn(count(objects.clone(), Arc::clone(&writes)));
-    let cpu = Cpu::start(operator.pid())?;
+    let cpu = Cpu::start(operator.id())?;
     let (renewed, begun) = (renewals.load(Ordering::SeqCst), Instant::now());
     tokio::time::sleep(options.window()).await;
-    let mut footprint = Footprint::new(operator.pid(), &cpu, options.leases)?;
+    let mut footprint = Footprint::new(operator.id(), &cpu, options.leases)?;
     let seconds = begun.elapsed().as_secs_f64();
     footprint.renewals_per_second = Some((renewals.load(Ordering::SeqCst) - renewed) as f64 / seconds);
     footprint.status_writes_per_second = Some(writes.load(Ordering::SeqCst) as f64 / seconds);

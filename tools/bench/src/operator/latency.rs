@@ -20,12 +20,13 @@ use leasewarden::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
 };
 use leasewarden_bench::{process::Cpu, stats::Summary};
+use leasewarden_harness::eventually_within;
 
 use crate::{
     Error, Options,
     footprint::Footprint,
     say,
-    stage::{LIMIT, Stage, wait},
+    stage::{LIMIT, Stage},
 };
 
 const NAMESPACE: &str = "latency";
@@ -103,7 +104,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
         locks: [service("a")?, service("b")?],
         ttl: Ttl::new(options.ttl())?,
     });
-    let operator = stage.operator(NAMESPACE)?;
+    let operator = stage.operator(NAMESPACE, &[]);
     say(&format!("acquiring {} Leases", options.streams));
     let held: Vec<_> = stream::iter(0..options.streams)
         .map(|n| {
@@ -131,14 +132,14 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
         Arc::clone(&renewals),
     ));
     let objects = Api::<ChangeStreamLeader>::namespaced(stage.client.clone(), NAMESPACE);
-    wait("every leader is shown", || async {
+    eventually_within(LIMIT, "every leader is shown", async || {
         let Ok(all) = objects.list(&ListParams::default()).await else {
             return false;
         };
         let shown = |o: &ChangeStreamLeader| o.status.as_ref().is_some_and(|s| s.holder_identity.is_some());
         all.items.iter().filter(|o| shown(o)).count() == options.streams
     })
-    .await?;
+    .await;
 
     let pending = Arc::<Mutex<Pending>>::default();
     let watching = tokio::spawn(watch(objects, Arc::clone(&pending)));
@@ -147,7 +148,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
         "changing the leader {} times per second, for {} s",
         options.transitions, options.seconds
     ));
-    let cpu = Cpu::start(operator.pid())?;
+    let cpu = Cpu::start(operator.id())?;
     let before = renewals.load(Ordering::SeqCst);
     let begun = Instant::now();
     let between = Duration::from_secs(1) / options.transitions;
@@ -168,11 +169,11 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
         done.map_err(|e| Error::Failed(e.to_string()))??;
     }
     let renewed = renewals.load(Ordering::SeqCst) - before;
-    let beside = Footprint::new(operator.pid(), &cpu, options.streams)?;
-    wait("every change is shown", || async {
+    let beside = Footprint::new(operator.id(), &cpu, options.streams)?;
+    eventually_within(LIMIT, "every change is shown", async || {
         lock(&pending).sent.is_empty()
     })
-    .await?;
+    .await;
     renewing.abort();
     watching.abort();
 

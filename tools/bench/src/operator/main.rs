@@ -72,8 +72,6 @@ pub(crate) enum Error {
     Input(#[from] leasewarden::lock::InvalidInput),
     #[error(transparent)]
     Service(#[from] leasewarden::lease::ConnectError),
-    #[error("{0} is missing beside this program. `make bench-operator` builds both")]
-    NoOperator(std::path::PathBuf),
     #[error("{0}")]
     Failed(String),
 }

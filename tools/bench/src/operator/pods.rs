@@ -10,12 +10,13 @@ use kube::{
 };
 use leasewarden::crd::{ChangeStreamLeader, HELD};
 use leasewarden_bench::process::memory;
+use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::{
     Error, say,
-    stage::{Stage, wait},
+    stage::{LIMIT, Stage},
 };
 
 const NAMESPACE: &str = "pods";
@@ -62,9 +63,9 @@ pub(crate) async fn measure(stage: &Stage, pods: usize) -> Result<Memory, Error>
 
 /// Runs an operator until the condition `Held` has this reason.
 async fn peak(stage: &Stage, args: &[&str], reason: &str) -> Result<f64, Error> {
-    let operator = stage.operator_with(NAMESPACE, args)?;
+    let operator = stage.operator(NAMESPACE, args);
     let objects = Api::<ChangeStreamLeader>::namespaced(stage.client.clone(), NAMESPACE);
-    wait(reason, || async {
+    eventually_within(LIMIT, reason, async || {
         let status = objects
             .get("orders")
             .await
@@ -73,8 +74,8 @@ async fn peak(stage: &Stage, args: &[&str], reason: &str) -> Result<f64, Error> 
             .unwrap_or_default();
         status.condition(HELD).is_some_and(|held| held.reason == reason)
     })
-    .await?;
-    Ok(memory(operator.pid())?.1)
+    .await;
+    Ok(memory(operator.id())?.1)
 }
 
 /// A Pod of about 10 kB.

@@ -14,6 +14,7 @@ use kube::{
     api::{ListParams, WatchEvent, WatchParams},
 };
 use leasewarden::crd::ChangeStreamLeader;
+use leasewarden_harness::Signal;
 use serde::Serialize;
 use serde_json::json;
 
@@ -40,18 +41,18 @@ pub(crate) struct Takeover {
 
 /// Call it while the Leases of the [`footprint`](crate::footprint) are renewed.
 pub(crate) async fn measure(stage: &Stage) -> Result<Takeover, Error> {
-    let first = stage.replica(NAMESPACE)?;
-    first.says(LEADS).await?;
-    let mut second = stage.replica(NAMESPACE)?;
-    second.says(STANDS_BY).await?;
+    let first = stage.replica(NAMESPACE);
+    first.says(LEADS).await;
+    let second = stage.replica(NAMESPACE);
+    second.says(STANDS_BY).await;
     say("stopping a replica");
-    first.terminate()?;
+    first.process.signal(Signal::TERM);
     let ended = longest(stage, 0, Duration::from_millis(20)).await?;
-    second.says(LEADS).await?;
-    let third = stage.replica(NAMESPACE)?;
-    third.says(STANDS_BY).await?;
+    second.says(LEADS).await;
+    let third = stage.replica(NAMESPACE);
+    third.says(STANDS_BY).await;
     say("killing a replica");
-    second.kill()?;
+    second.process.signal(Signal::KILL);
     let killed = longest(stage, CHANGES, Duration::from_millis(100)).await?;
     Ok(Takeover { ended, killed })
 }

@@ -6,13 +6,13 @@ mod store;
 
 use std::{
     io::{BufRead, BufReader},
-    process::{Child, Stdio},
+    process::Stdio,
     time::Instant,
 };
 
 use clap::{Parser, ValueEnum, value_parser};
 use leasewarden_bench::stats::Summary;
-use leasewarden_harness::Chromium;
+use leasewarden_harness::{Chromium, Process};
 
 use crate::store::{Kind, LISTED, Result, Store};
 
@@ -59,7 +59,7 @@ async fn main() -> Result<()> {
 
 fn status(store: &Store) -> Result<f64> {
     let begun = Instant::now();
-    let output = store.command("status")?.stdout(Stdio::null()).output()?;
+    let output = store.command("status").stdout(Stdio::null()).output()?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
@@ -73,13 +73,13 @@ async fn dashboard(store: &Store, browser: &mut Chromium, streams: u32) -> Resul
         "Number(document.getElementById('found').textContent.split(' of ')[1].replaceAll(',', ''))";
     browser.open("about:blank").await;
     let begun = Instant::now();
-    let mut command = store.command("dashboard")?;
+    let mut command = store.command("dashboard");
     command
         .arg("--listen=127.0.0.1:0")
         .stdout(Stdio::piped())
         .stderr(Stdio::null());
-    let mut process = Running(command.spawn()?);
-    let output = BufReader::new(process.0.stdout.take().ok_or("it has no output")?);
+    let mut process = Process::start_uncaptured(&mut command);
+    let output = BufReader::new(process.take_stdout());
     let address = output.lines().next().ok_or("the dashboard does not start")??;
     browser.open(&address).await;
     browser.until(FOUND, streams).await;
@@ -93,13 +93,4 @@ async fn dashboard(store: &Store, browser: &mut Chromium, streams: u32) -> Resul
     browser.until(FOUND, 1).await;
     browser.value(PAINTED).await;
     Ok((shown, begun.elapsed().as_secs_f64()))
-}
-
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

@@ -3,14 +3,14 @@
 use std::{
     collections::HashSet,
     env, fs, io,
-    process::{Child, Command, Stdio},
+    process::Stdio,
     time::{Duration, Instant},
 };
 
 use futures_util::future::try_join_all;
 use leasewarden::{LeaderElector, LockError, Ttl};
 use leasewarden_bench::process::Cpu;
-use leasewarden_harness::LIMIT;
+use leasewarden_harness::{LIMIT, Process, command};
 use tokio::time::sleep;
 
 use crate::store::{Result, Store};
@@ -34,15 +34,6 @@ pub(crate) async fn compete(task: &str) -> Result<()> {
     std::future::pending().await
 }
 
-struct Replica(Child);
-
-impl Drop for Replica {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 pub(crate) struct Many {
     /// From the start of the processes until every stream has a leader.
     pub(crate) until_led: Duration,
@@ -53,7 +44,7 @@ pub(crate) struct Many {
 /// Fails if a leadership is lost.
 pub(crate) async fn measure(store: &Store, streams: u32) -> Result<Many> {
     let output = tempfile::Builder::new().append(true).tempfile()?;
-    let mut command = Command::new(env::current_exe()?);
+    let mut command = command(env::current_exe()?);
     command
         .arg("--compete")
         .arg(serde_json::to_string(&(store, streams))?);
@@ -61,15 +52,11 @@ pub(crate) async fn measure(store: &Store, streams: u32) -> Result<Many> {
         .stdin(Stdio::piped())
         .stdout(output.as_file().try_clone()?);
     let begun = Instant::now();
-    let mut replicas = [
-        Replica(command.spawn()?),
-        Replica(command.spawn()?),
-        Replica(command.spawn()?),
-    ];
-    let pids = replicas.each_ref().map(|replica| replica.0.id());
+    let mut replicas = [(); 3].map(|()| Process::start_uncaptured(&mut command));
+    let pids = replicas.each_ref().map(Process::id);
     let mut led = || -> Result<usize> {
         for replica in &mut replicas {
-            if let Some(status) = replica.0.try_wait()? {
+            if let Some(status) = replica.status() {
                 return Err(format!("a process has ended ({status})").into());
             }
         }

@@ -2,13 +2,11 @@
 
 use std::{
     collections::HashSet,
-    fs,
     time::{Duration, Instant},
 };
 
 use leasewarden_bench::process::memory;
-use leasewarden_harness::LIMIT;
-use tempfile::NamedTempFile;
+use leasewarden_harness::{LIMIT, Process};
 use tokio::time::sleep;
 
 use crate::store::{LISTED, Result, Store};
@@ -23,30 +21,25 @@ pub(crate) async fn measure(store: &Store, streams: usize) -> Result<(f64, f64)>
 }
 
 async fn peak(store: &Store, options: &[&str], streams: usize) -> Result<f64> {
-    let output = NamedTempFile::new()?;
-    let mut process = store
-        .command("status")?
-        .args(options)
-        .stdout(output.reopen()?)
-        .spawn()?;
+    let mut process = Process::start(store.command("status").args(options));
     let (begun, mut peak) = (Instant::now(), None);
     // The kernel keeps the highest value only until the process ends.
     while let Ok((_, highest)) = memory(process.id()) {
         peak = Some(highest);
         if begun.elapsed() > LIMIT {
-            process.kill()?;
+            process.kill();
         }
         sleep(Duration::from_millis(1)).await;
     }
-    let status = process.wait()?;
-    let output = fs::read_to_string(&output)?;
+    let status = process.ends().await;
+    let output = process.stdout();
     let numbers = output
         .split(LISTED)
         .skip(1)
         .map(|rest| rest.split(|c: char| !c.is_ascii_digit()).next());
     let listed = numbers.collect::<HashSet<_>>().len();
     if !status.success() || listed != streams {
-        return Err(format!("it listed {listed} streams ({status})").into());
+        return Err(format!("it listed {listed} streams ({status}): {}", process.stderr()).into());
     }
     Ok(peak.ok_or("it ended before its memory was read")?)
 }

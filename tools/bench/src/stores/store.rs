@@ -1,6 +1,6 @@
 //! Starts each store, and connects to it.
 
-use std::{any::Any, env, error::Error, path::Path, process::Command, sync::Arc};
+use std::{any::Any, error::Error, path::Path, process::Command, sync::Arc};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -9,7 +9,7 @@ use leasewarden::{
     stores::{MongoLockService, RedisLockService, SqliteLockService},
 };
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_harness::{Mongo, Redis};
+use leasewarden_harness::{Mongo, Redis, leasewarden};
 use serde::{Deserialize, Serialize};
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -86,19 +86,14 @@ impl Store {
     }
 
     /// A subcommand of `leasewarden` for this store.
-    pub(crate) fn command(&self, name: &str) -> Result<Command> {
-        let program = env::current_exe()?.with_file_name("leasewarden");
-        if !program.is_file() {
-            return Err(format!("{} is missing. `make bench-stores` builds it", program.display()).into());
-        }
-        let mut command = Command::new(program);
-        command.arg(name).env_clear();
+    pub(crate) fn command(&self, name: &str) -> Command {
+        let mut command = leasewarden(&[name]);
         match self.kind {
             Kind::Redis | Kind::MongoDB => command.args(["--store", &self.address]),
             Kind::SQLite => command.arg(format!("--store=local:{}", self.address)),
             Kind::Kubernetes => command.args(["--kubeconfig", &self.address, "--namespace", NAMESPACE]),
         };
-        Ok(command)
+        command
     }
 }
 

@@ -1,20 +1,17 @@
-//! Shared by these tests: a folder for each test, a list of the processes that it started, and a way to wait for a condition.
+//! Shared by these tests: a folder for each test, and a list of the processes that it started.
 #![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
 
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-/// Generous, because a busy machine is slow.
-pub const LIMIT: Duration = Duration::from_secs(240);
+use leasewarden_harness::Process;
 
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < LIMIT, "never: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+/// On a busy machine, a control plane may take minutes to start and stop.
+pub const PATIENCE: Duration = Duration::from_secs(240);
+
+pub fn start(command: &mut Command) -> Process {
+    Process::start(command).with_limit(PATIENCE)
 }
 
 const INSIDE: &str = "LEASEWARDEN_TEST_INSIDE";
@@ -55,8 +52,8 @@ impl Place {
     }
 
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = Command::new(program);
-        command.env("TMPDIR", self.path()).stdin(Stdio::null());
+        let mut command = leasewarden_harness::command(program);
+        command.env("TMPDIR", self.path());
         command
             .env_remove("USE_EXISTING_CLUSTER")
             .env_remove("LEASEWARDEN_TEST_KUBECONFIG");
@@ -94,43 +91,5 @@ impl Place {
 
     pub fn is_clean(&self) -> bool {
         self.running().is_empty() && self.folders().is_empty()
-    }
-}
-
-/// A child process. It is killed when this is dropped, so also when the test fails.
-pub struct Running {
-    pub child: Child,
-    lines: Option<std::io::Lines<BufReader<std::process::ChildStdout>>>,
-}
-
-impl Running {
-    pub fn start(command: &mut Command) -> Self {
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());
-        Self { child, lines }
-    }
-
-    /// Reads the output until a line starts with this text, and returns the rest of that line.
-    pub fn until(&mut self, start: &str) -> String {
-        let mut seen = Vec::new();
-        for line in self.lines.as_mut().unwrap() {
-            let line = line.unwrap();
-            if let Some(rest) = line.trim_start().strip_prefix(start) {
-                return rest.to_owned();
-            }
-            seen.push(line);
-        }
-        panic!("it ended without saying {start:?}: {seen:?}")
-    }
-
-    pub fn pid(&self) -> rustix::process::Pid {
-        rustix::process::Pid::from_child(&self.child)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
