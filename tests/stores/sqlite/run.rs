@@ -8,8 +8,8 @@ use std::{
     process::Command,
 };
 
-use leasewarden_harness::{Pid, Process, Signal, eventually, output};
-use rustix::process::kill_process;
+use leasewarden_harness::{Pid, Process, Signal, eventually, is_stopped, output};
+use rustix::process::{getpid, kill_process, set_child_subreaper};
 use tempfile::tempdir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasewarden");
@@ -35,8 +35,12 @@ async fn is_free(folder: &Path, stream: &str) -> bool {
     output.status.success()
 }
 
+fn signal(pid: i64, signal: Signal) {
+    kill_process(Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
+}
+
 async fn kill(pid: i64) {
-    kill_process(Pid::from_raw(pid as i32).unwrap(), Signal::KILL).unwrap();
+    signal(pid, Signal::KILL);
     ended(pid).await;
 }
 
@@ -88,9 +92,18 @@ impl Replica {
         numbers.try_into().unwrap()
     }
 
+    /// Kills `run` while its supervisor is stopped. Otherwise that would kill the command at once.
+    async fn dies_unnoticed_by(&mut self, supervisor: i64) {
+        // The kernel continues a stopped process whose new parent is in another session.
+        set_child_subreaper(Some(getpid())).unwrap();
+        signal(supervisor, Signal::STOP);
+        eventually("the supervisor stops", async || is_stopped(supervisor)).await;
+        self.run.kill();
+    }
+
     async fn leads_and_crashes(mut self) {
         let [_, supervisor, work] = self.leads().await;
-        self.run.kill();
+        self.dies_unnoticed_by(supervisor).await;
         kill(supervisor).await;
         kill(work).await;
     }
@@ -104,7 +117,7 @@ async fn a_crashed_leader_is_replaced_only_when_its_command_has_ended() {
     let mut leader = Replica::start(folder, &["--crash-takeover"], &script);
     let [token, supervisor, work] = leader.leads().await;
     assert!(!is_free(folder, "orders").await);
-    leader.run.kill();
+    leader.dies_unnoticed_by(supervisor).await;
     assert!(!is_free(folder, "orders").await);
     kill(supervisor).await;
     assert!(!is_free(folder, "orders").await);
@@ -123,11 +136,12 @@ async fn the_supervisor_keeps_the_lock_for_a_command_that_closes_its_files() {
     let folder = folder.path();
     let script = format!("for fd in {{3..99}}; do exec {{fd}}>&-; done; {WORK}");
     let mut leader = Replica::start(folder, &["--crash-takeover"], &script);
-    let [_, supervisor, _] = leader.leads().await;
-    leader.run.kill();
+    let [_, supervisor, work] = leader.leads().await;
+    leader.dies_unnoticed_by(supervisor).await;
     assert!(!is_free(folder, "orders").await);
-    leader.input = None;
+    signal(supervisor, Signal::CONT);
     ended(supervisor).await;
+    ended(work).await;
     assert!(is_free(folder, "orders").await);
 }
 
