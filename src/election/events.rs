@@ -56,7 +56,7 @@ impl Listener {
     }
 
     /// Never blocks, because the function runs on the thread that also writes the log.
-    pub(super) fn tell(&self, event: impl FnOnce() -> ElectionEvent) {
+    pub(super) fn notify(&self, event: impl FnOnce() -> ElectionEvent) {
         if let Some(listener) = self.0.clone() {
             let event = event();
             emit(move || listener(&event));

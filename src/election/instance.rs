@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     lock::{
-        FencingToken, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, Moment, NotHeld, Operation,
-        StreamName, Ttl,
+        FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, Moment, NotHeld, Operation,
+        StreamName, Ttl, granted,
     },
     placement::{Replica, Seat},
     support::{
@@ -149,14 +149,8 @@ impl Instance {
             let asked = Instant::now();
             *was_refused = false;
             let error = {
-                let call = if self.crash_takeover {
-                    self.locks
-                        .try_acquire_with_crash_takeover(&self.stream, &self.id, self.ttl)
-                } else {
-                    self.locks.try_acquire(&self.stream, &self.id, self.ttl)
-                };
-                let answer = call.await;
-                self.tell_request(Operation::Acquire, asked, answer.as_ref().err());
+                let answer = granted(self.locks.lock_request(self.request(Operation::Acquire)).await);
+                self.report_request(Operation::Acquire, asked, answer.as_ref().err());
                 let Err(error) = answer else { return answer };
                 error
             };
@@ -189,7 +183,7 @@ impl Instance {
         released: CancellationToken,
     ) -> (Leadership, watch::Sender<LeadershipState>) {
         let (stream, instance, token) = (self.stream.clone(), self.id.clone(), grant.token);
-        self.listener.tell(|| ElectionEvent::Elected {
+        self.listener.notify(|| ElectionEvent::Elected {
             stream: stream.clone(),
             token,
         });
@@ -252,9 +246,9 @@ impl Instance {
             }
         };
         if lost {
-            self.tell_lost(&state).await;
+            self.report_lost(&state).await;
         } else {
-            self.listener.tell(|| ElectionEvent::Released {
+            self.listener.notify(|| ElectionEvent::Released {
                 stream: self.stream.clone(),
             });
         }
@@ -276,7 +270,9 @@ impl Instance {
                 return true; // The last request may have been applied. If not, the lock expires by itself.
             }
             let ttl = Ttl::new(end.since(now)).unwrap_or(Ttl::MAX);
-            match self.locks.renew(&self.stream, &self.id, ttl).await {
+            // No grace period applies, because the work has ended.
+            let request = LockRequest::new(Operation::Renew, &self.stream, &self.id, ttl);
+            match self.locks.lock_request(request).await {
                 // `Expired`: the last grant has ended, but an extension without a reply may have been applied. Either way, the lock
                 // expires by itself.
                 Ok(_) | Err(LockError::NotHeld(NotHeld::Expired)) => return true,
@@ -287,8 +283,16 @@ impl Instance {
         false
     }
 
-    fn tell_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
-        self.listener.tell(|| ElectionEvent::Request {
+    fn request(&self, operation: Operation) -> LockRequest<'_> {
+        LockRequest {
+            grace_period: self.grace_period,
+            crash_takeover: self.crash_takeover,
+            ..LockRequest::new(operation, &self.stream, &self.id, self.ttl)
+        }
+    }
+
+    fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
+        self.listener.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),
             operation,
             duration: began.elapsed(),
@@ -345,9 +349,9 @@ impl Instance {
                 // A request that was sent during an outage may never get a reply.
                 Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
             }
-            answer = GRACE_PERIOD.scope(self.grace_period, self.locks.renew(&self.stream, &self.id, self.ttl)) => answer,
+            answer = self.locks.lock_request(self.request(Operation::Renew)) => granted(answer),
         };
-        self.tell_request(Operation::Renew, began, answer.as_ref().err());
+        self.report_request(Operation::Renew, began, answer.as_ref().err());
         Some(answer)
     }
 
@@ -360,10 +364,10 @@ impl Instance {
             let began = Instant::now();
             let answer = tokio::select! {
                 biased;
-                answer = self.locks.release(&self.stream, &self.id) => answer,
+                answer = self.locks.lock_request(self.request(Operation::Release)) => answer,
                 () = clock.sleep_until(expired) => return,
             };
-            self.tell_request(Operation::Release, began, answer.as_ref().err());
+            self.report_request(Operation::Release, began, answer.as_ref().err());
             match answer {
                 Err(error) if !error.is_definite() && clock.now() < expired => {
                     let stream = self.stream.clone();
@@ -377,9 +381,9 @@ impl Instance {
         }
     }
 
-    async fn tell_lost(&self, state: &watch::Sender<LeadershipState>) {
+    async fn report_lost(&self, state: &watch::Sender<LeadershipState>) {
         let lost = state.borrow().why_lost(&self.stream);
-        self.listener.tell(|| ElectionEvent::Lost(lost.clone()));
+        self.listener.notify(|| ElectionEvent::Lost(lost.clone()));
         let (stream, instance) = (self.stream.clone(), self.id.clone());
         emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));
         // From this moment on, a contender whose clock runs too fast may take the lock.

@@ -36,8 +36,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, GRACE_PERIOD, Grant, InstanceId, LockError, LockService, LockState, Moment, Notes, Operation,
-        StreamName, Ttl, random_below,
+        Clock, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment, Notes, Operation,
+        StreamName, Ttl, granted, random_below,
     },
     support::{mutex::lock, runtime::runtime},
 };
@@ -132,39 +132,61 @@ impl LeaseLockService {
         prefixed_lease_name(self.prefix.as_ref(), stream)
     }
 
-    async fn grant(
+    /// Starts a call on our runtime. This is not `async`, for the same reason as [`on_our_runtime`].
+    fn start_call(
         &self,
-        stream: &StreamName,
-        id: &InstanceId,
-        operation: Operation,
-        ttl: Ttl,
+        request: &LockRequest<'_>,
         container: Option<MarkHash>,
-    ) -> Result<Grant, LockError> {
-        let (service, stream, id) = (self.clone(), self.stream(stream), id.clone());
-        let grace_period = GRACE_PERIOD.try_with(|period| *period).unwrap_or_default();
-        let call = async move {
-            service
-                .ask(&stream, &id, operation, Some(ttl), grace_period, container)
-                .await
-        };
-        let grant = on_our_runtime(call).await?;
-        // Only a release is done without a grant, so this does not happen.
-        grant.ok_or_else(|| LockError::Unknown("nothing was granted".to_owned()))
+    ) -> impl Future<Output = Result<Option<Grant>, LockError>> + use<> {
+        let (service, stream, id) = (
+            self.clone(),
+            self.stream(request.stream),
+            request.instance.clone(),
+        );
+        let LockRequest {
+            operation,
+            ttl,
+            grace_period,
+            ..
+        } = *request;
+        let is_release = operation == Operation::Release;
+        on_our_runtime(async move {
+            let ttl = (!is_release).then_some(ttl);
+            let grant = service
+                .ask(&stream, &id, operation, ttl, grace_period, container)
+                .await?;
+            if is_release {
+                service.forget(stream, &id);
+            }
+            Ok(grant)
+        })
     }
 }
 
 #[async_trait]
 impl LockService for LeaseLockService {
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        if request.operation != Operation::Acquire {
+            return self.start_call(&request, None).await;
+        }
+        // Wait here, before the call needs memory, because thousands of streams may start at once. The semaphore is never
+        // closed.
+        let _turn = self.acquisitions.acquire().await;
+        let mut container = None;
+        if request.crash_takeover {
+            container = on_our_runtime(async { Ok(mark::of_this_container().await) }).await?;
+        }
+        self.start_call(&request, container).await
+    }
+
     async fn try_acquire(
         &self,
         stream: &StreamName,
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        // Wait here, before the call needs memory, because thousands of streams may start at once. The semaphore is never
-        // closed.
-        let _turn = self.acquisitions.acquire().await;
-        self.grant(stream, instance, Operation::Acquire, ttl, None).await
+        let request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
+        granted(self.lock_request(request).await)
     }
 
     async fn try_acquire_with_crash_takeover(
@@ -173,26 +195,19 @@ impl LockService for LeaseLockService {
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        let _turn = self.acquisitions.acquire().await;
-        let container = on_our_runtime(async { Ok(mark::of_this_container().await) }).await?;
-        self.grant(stream, instance, Operation::Acquire, ttl, container)
-            .await
+        let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
+        request.crash_takeover = true;
+        granted(self.lock_request(request).await)
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        self.grant(stream, instance, Operation::Renew, ttl, None).await
+        let request = LockRequest::new(Operation::Renew, stream, instance, ttl);
+        granted(self.lock_request(request).await)
     }
 
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        let (service, stream, id) = (self.clone(), self.stream(stream), instance.clone());
-        let call = async move {
-            service
-                .ask(&stream, &id, Operation::Release, None, Duration::ZERO, None)
-                .await?;
-            service.forget(stream, &id);
-            Ok(())
-        };
-        on_our_runtime(call).await
+        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
+        self.lock_request(request).await.map(drop)
     }
 
     async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {

@@ -15,6 +15,7 @@ pub mod flamingock;
 mod memory;
 mod noop;
 mod pause;
+mod request;
 mod service;
 mod types;
 
@@ -25,6 +26,8 @@ pub(crate) use error::{chain, chain_of};
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use pause::{pause_holder, pause_reason};
-pub(crate) use service::{GRACE_PERIOD, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote};
-pub use service::{Grant, LockService, LockState, Notes, Operation};
+pub(crate) use request::granted;
+pub use request::{LockRequest, Operation};
+pub use service::{Grant, LockService, LockState, Notes};
+pub(crate) use service::{NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};

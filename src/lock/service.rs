@@ -12,14 +12,9 @@ use tokio::sync::watch;
 use super::{
     clock::{Clock, Moment, SystemClock},
     error::LockError,
+    request::{LockRequest, Operation},
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
-
-tokio::task_local! {
-    /// During a call of [`LockService::renew`]: how long before the end of the grant its caller stops working. A service that holds
-    /// back a renewal must send it before then.
-    pub(crate) static GRACE_PERIOD: Duration;
-}
 
 /// One lock for each stream. At most one instance holds it at a time.
 ///
@@ -73,11 +68,8 @@ pub trait LockService: Send + Sync {
         ttl: Ttl,
     ) -> Result<Grant, LockError>;
 
-    /// Like [`try_acquire`](Self::try_acquire), for an `instance` whose work ends with this process. The service may free the lock before
-    /// its TTL ends, as soon as it has proof that the process has ended. By default, it does not.
-    ///
-    /// An elector with [`crash_takeover`](crate::LeaderElector::crash_takeover) calls this. If your service wraps another one, pass the
-    /// call on. Never use `instance` in another process.
+    /// Like [`try_acquire`](Self::try_acquire), with [`crash_takeover`](LockRequest::crash_takeover). By default, it only calls
+    /// `try_acquire`. In new code, use [`lock_request`](Self::lock_request).
     ///
     /// # Errors
     /// As for [`try_acquire`](Self::try_acquire).
@@ -107,6 +99,33 @@ pub trait LockService: Send + Sync {
     /// # Errors
     /// [`LockError::Unknown`] if the lock may still be held. It then expires after its TTL.
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError>;
+
+    /// Acquires, renews or releases a lock, and tells the store more than the methods above can. Returns the grant, or `None` after a
+    /// release.
+    ///
+    /// A [`LeaderElector`](crate::LeaderElector) makes all its changes through this method. By default, it calls the method for the
+    /// request's operation, so you need it only to use the hints. If your service wraps another one, pass the call on, and do here
+    /// whatever you add to the methods above.
+    ///
+    /// # Errors
+    /// As for the method of the operation.
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let LockRequest {
+            stream,
+            instance,
+            ttl,
+            ..
+        } = request;
+        match request.operation {
+            Operation::Acquire if request.crash_takeover => self
+                .try_acquire_with_crash_takeover(stream, instance, ttl)
+                .await
+                .map(Some),
+            Operation::Acquire => self.try_acquire(stream, instance, ttl).await.map(Some),
+            Operation::Renew => self.renew(stream, instance, ttl).await.map(Some),
+            Operation::Release => self.release(stream, instance).await.map(|()| None),
+        }
+    }
 
     /// Whether a call of this process may have acquired the lock for `instance`, or may still do so. This sends no request.
     ///
@@ -256,6 +275,10 @@ impl<S: LockService + ?Sized> LockService for Arc<S> {
         (**self).release(stream, instance).await
     }
 
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        (**self).lock_request(request).await
+    }
+
     async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
         (**self).may_hold(stream, instance).await
     }
@@ -278,29 +301,6 @@ impl<S: LockService + ?Sized> LockService for Arc<S> {
 
     fn notes(&self) -> Option<Notes> {
         (**self).notes()
-    }
-}
-
-/// A method of [`LockService`] that changes a lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Operation {
-    /// [`try_acquire`](LockService::try_acquire)
-    Acquire,
-    /// [`renew`](LockService::renew)
-    Renew,
-    /// [`release`](LockService::release)
-    Release,
-}
-
-impl Operation {
-    /// `acquire`, `renew` or `release`, for the label of a metric.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Acquire => "acquire",
-            Self::Renew => "renew",
-            Self::Release => "release",
-        }
     }
 }
 

@@ -1,4 +1,7 @@
-use std::{sync::mpsc, time::Duration};
+use std::{
+    sync::{Arc, mpsc},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use tokio::sync::watch;
@@ -7,7 +10,10 @@ use super::retry_after;
 use crate::{
     InstanceId, LeaderElector, StreamName, Ttl,
     election::ElectionEvent,
-    lock::{Clock, Grant, InMemoryLockService, LockError, LockService, LockState, ManualClock},
+    lock::{
+        Clock, Grant, InMemoryLockService, LockError, LockRequest, LockService, LockState, ManualClock,
+        Operation,
+    },
 };
 
 #[tokio::test]
@@ -157,4 +163,57 @@ async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_l
 #[test]
 fn an_empty_name_is_refused() {
     assert!(LeaderElector::new(InMemoryLockService::new()).name("").is_err());
+}
+
+/// A wrapper that passes requests on, and records their hints.
+struct Recording(InMemoryLockService, mpsc::Sender<(Operation, Duration, bool)>);
+
+#[async_trait]
+impl LockService for Recording {
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let _ = self
+            .1
+            .send((request.operation, request.grace_period, request.crash_takeover));
+        self.0.lock_request(request).await
+    }
+
+    async fn try_acquire(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
+        panic!("this acquisition has no hints")
+    }
+
+    async fn renew(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
+        panic!("this renewal has no hints")
+    }
+
+    async fn release(&self, _: &StreamName, _: &InstanceId) -> Result<(), LockError> {
+        panic!("this release has no hints")
+    }
+
+    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        self.0.record(stream).await
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        self.0.clock()
+    }
+}
+
+#[tokio::test]
+async fn each_change_of_the_lock_is_a_request_with_all_hints() {
+    let (clock, (record, recorded)) = (ManualClock::new(), mpsc::channel());
+    let locks = Arc::new(Recording(InMemoryLockService::with_clock(clock.clone()), record));
+    let grace_period = Duration::from_secs(1);
+    let is_next = |operation| {
+        let next = recorded.recv_timeout(Duration::from_secs(60));
+        assert_eq!(next, Ok((operation, grace_period, true)));
+    };
+    let elector = LeaderElector::new(locks)
+        .grace_period(grace_period)
+        .crash_takeover(true);
+    let leadership = elector.lead("orders").await.unwrap();
+    is_next(Operation::Acquire);
+    clock.advance(Duration::from_secs(6));
+    is_next(Operation::Renew);
+    leadership.release().await;
+    is_next(Operation::Release);
 }

@@ -1,0 +1,87 @@
+//! [`LockRequest`]: a change of a lock, with everything that the caller can tell the store about it.
+
+use std::time::Duration;
+
+use super::{
+    error::LockError,
+    types::{InstanceId, StreamName, Ttl},
+};
+
+/// A request for [`LockService::lock_request`](super::LockService::lock_request). Later versions may add fields.
+///
+/// `operation`, `stream`, `instance` and `ttl` say what to do. The other fields are hints, which a store may ignore without risk.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use leasewarden::{InstanceId, LockService, StreamName, Ttl, lock::{InMemoryLockService, LockRequest, Operation}};
+///
+/// let (stream, instance) = (StreamName::new("orders")?, InstanceId::unique("my-pod")?);
+/// let mut request = LockRequest::new(Operation::Acquire, &stream, &instance, Ttl::DEFAULT);
+/// request.crash_takeover = true;
+/// assert!(InMemoryLockService::new().lock_request(request).await?.is_some());
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct LockRequest<'a> {
+    /// What to do with the lock.
+    pub operation: Operation,
+    /// The stream whose lock it is.
+    pub stream: &'a StreamName,
+    /// The instance that asks.
+    pub instance: &'a InstanceId,
+    /// How long the lock stays held after this request. A release ignores it.
+    pub ttl: Ttl,
+    /// How long before the end of its grant the instance stops working. A service that holds back a renewal must send it before then.
+    pub grace_period: Duration,
+    /// Whether the instance's work ends with this process. If it is set for an acquisition, the service may free the lock before its TTL
+    /// ends, as soon as it has proof that the process has ended. Never use `instance` in another process then.
+    pub crash_takeover: bool,
+}
+
+impl<'a> LockRequest<'a> {
+    /// Creates a request without hints. Then set those that apply.
+    pub fn new(operation: Operation, stream: &'a StreamName, instance: &'a InstanceId, ttl: Ttl) -> Self {
+        Self {
+            operation,
+            stream,
+            instance,
+            ttl,
+            grace_period: Duration::ZERO,
+            crash_takeover: false,
+        }
+    }
+}
+
+/// The answer to an acquisition or a renewal, which must have a grant.
+pub(crate) fn granted<G>(answer: Result<Option<G>, LockError>) -> Result<G, LockError> {
+    answer?.ok_or_else(|| {
+        LockError::ActionRequired(
+            "the lock service reported a success without a grant. Its `lock_request` may return None only for a release".to_owned(),
+        )
+    })
+}
+
+/// A method of [`LockService`](super::LockService) that changes a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Operation {
+    /// [`try_acquire`](super::LockService::try_acquire)
+    Acquire,
+    /// [`renew`](super::LockService::renew)
+    Renew,
+    /// [`release`](super::LockService::release)
+    Release,
+}
+
+impl Operation {
+    /// `acquire`, `renew` or `release`, for the label of a metric.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Acquire => "acquire",
+            Self::Renew => "renew",
+            Self::Release => "release",
+        }
+    }
+}
