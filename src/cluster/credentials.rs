@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, LazyLock, Mutex, mpsc},
+    sync::{Arc, LazyLock, Mutex, Weak},
     time::Duration,
 };
 
@@ -22,7 +22,7 @@ use crate::support::{
     last_logged::{LOG_AGAIN, LastLogged},
     log::emit,
     mutex::lock,
-    runtime::runtime,
+    runtime::wait_for,
     telemetry::LEASE,
 };
 
@@ -38,13 +38,15 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Current {
     pub(super) now: watch::Receiver<Credentials>,
     pub(super) refused: Arc<Notify>,
+    /// While this exists, new clients of the same user get these credentials.
+    _shared: Option<Arc<OnceCell<Current>>>,
 }
 
 /// Gets the token of a user of a kubeconfig, and the certificate if it may change.
 ///
 /// If they come from a plugin, this runs it and blocks until it answers. All clients of the process share the result.
 pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
-    type Known = HashMap<String, Arc<OnceCell<Current>>>;
+    type Known = HashMap<String, Weak<OnceCell<Current>>>;
     static KNOWN: LazyLock<Mutex<Known>> = LazyLock::new(Mutex::default);
 
     let Some(source) = Source::of(user)? else {
@@ -52,19 +54,28 @@ pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
         return Ok(Current {
             now: watch::channel(Credentials::new(token, None).map_err(ClusterError)?).1,
             refused: Arc::default(),
+            _shared: None,
         });
     };
     // The cluster is part of the input of a plugin.
     let cluster = user.exec.as_ref().and_then(|plugin| plugin.cluster.as_ref());
     let key = serde_json::json!([user, cluster]).to_string();
-    let known = Arc::clone(lock(&KNOWN).entry(key).or_default());
-    let (answer, wait) = mpsc::channel();
-    runtime().spawn(async move {
-        let current = known.get_or_try_init(|| follow(source)).await;
-        let _ = answer.send(current.cloned());
+    let shared = {
+        let mut known = lock(&KNOWN);
+        known.retain(|_, shared| shared.strong_count() > 0);
+        let shared = known.get(&key).and_then(Weak::upgrade).unwrap_or_default();
+        known.insert(key, Arc::downgrade(&shared));
+        shared
+    };
+    let current = wait_for(async move {
+        let current = shared.get_or_try_init(|| follow(source)).await?.clone();
+        Ok(Current {
+            _shared: Some(shared),
+            ..current
+        })
     });
-    let interrupted = |_| Err("getting the credentials was interrupted".to_owned());
-    wait.recv().unwrap_or_else(interrupted).map_err(ClusterError)
+    let interrupted = || Err("getting the credentials was interrupted".to_owned());
+    current.unwrap_or_else(interrupted).map_err(ClusterError)
 }
 
 /// A source of credentials that may change.
@@ -152,10 +163,14 @@ async fn follow(mut source: Source) -> Result<Current, String> {
     let (sender, now) = watch::channel(first);
     let refused = Arc::new(Notify::new());
     tokio::spawn(replace(source, again, sender, Arc::clone(&refused)));
-    Ok(Current { now, refused })
+    Ok(Current {
+        now,
+        refused,
+        _shared: None,
+    })
 }
 
-/// Replaces credentials for as long as the process runs.
+/// Replaces credentials until their last client is gone.
 async fn replace(
     mut source: Source,
     mut again: Option<Duration>,
@@ -164,12 +179,17 @@ async fn replace(
 ) {
     let mut logged = LastLogged::default();
     loop {
-        sleep(PAUSE).await;
-        let _ = timeout(
-            again.unwrap_or(Duration::MAX).saturating_sub(PAUSE),
-            refused.notified(),
-        )
-        .await;
+        let due = async {
+            sleep(PAUSE).await;
+            let left = again.unwrap_or(Duration::MAX).saturating_sub(PAUSE);
+            let _ = timeout(left, refused.notified()).await;
+        };
+        // It ends only here. In the middle of a refresh, a rotated OIDC token would be lost.
+        tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            () = due => {}
+        }
         match source.get().await {
             Ok((new, next)) => {
                 again = next;

@@ -5,10 +5,12 @@ use std::{
     error::Error,
     io,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use kube::config::{Config, KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
+use tokio::time::sleep;
 
 use super::{
     ClusterError,
@@ -17,6 +19,9 @@ use super::{
     oidc,
 };
 use crate::support::runtime::runtime;
+
+/// How long credentials are kept without a client.
+const FIRST_CLIENT: Duration = Duration::from_secs(60);
 
 /// Finds the cluster that kubectl would use: in the files of `$KUBECONFIG`, in `~/.kube/config`, or with the Pod's service account.
 ///
@@ -75,10 +80,15 @@ pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Resu
     };
     // Now, so that a plugin that fails is reported at once, and that building a client need not wait for it.
     let user = config.auth_info.clone();
-    runtime()
+    let current = runtime()
         .spawn_blocking(move || credentials(&user))
         .await
         .map_err(|error| ClusterError(error.to_string()))??;
+    // A `Config` cannot hold them.
+    runtime().spawn(async move {
+        sleep(FIRST_CLIENT).await;
+        drop(current);
+    });
     Ok(config)
 }
 

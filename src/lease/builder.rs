@@ -91,8 +91,8 @@ impl LeaseLockServiceBuilder {
     /// Sets up the service and starts to watch its Leases. It does not wait for the API server, so a wrong address causes an error only
     /// when you use the service.
     ///
-    /// If the [`Config`](kube::Config) gets its credentials from a plugin, and does not come from
-    /// [`cluster::config`](crate::cluster::config), this blocks the thread until the plugin has answered.
+    /// If the [`Config`](kube::Config) gets its credentials from a plugin, this blocks the thread until the plugin has answered. It need
+    /// not run the plugin if another service uses the same credentials, or within a minute of [`cluster::config`](crate::cluster::config).
     ///
     /// # Errors
     /// [`ConnectError`] if the namespace, the prefix, or the certificates, proxy or credentials of the `Config` cannot be used.

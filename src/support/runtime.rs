@@ -4,14 +4,19 @@
 //! the program's own runtime does not delay a renewal. Nothing that runs here may block.
 
 use std::{
+    cell::Cell,
     sync::{
         OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc,
     },
     time::Duration,
 };
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::{
+    runtime::{Builder, Runtime},
+    task::block_in_place,
+};
 use tracing::{
     dispatcher::{self, Dispatch},
     subscriber::NoSubscriber,
@@ -25,7 +30,10 @@ pub(crate) fn runtime() -> &'static Runtime {
     RUNTIME.get_or_init(|| {
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(1).thread_name("leasewarden").enable_all();
-        builder.on_thread_start(silence_dependencies);
+        builder.on_thread_start(|| {
+            IS_OUR_THREAD.set(true);
+            silence_dependencies();
+        });
         // If the process cannot start a thread, it cannot do its work either.
         #[allow(clippy::expect_used)]
         let runtime = builder
@@ -34,6 +42,27 @@ pub(crate) fn runtime() -> &'static Runtime {
         runtime.spawn(beat());
         runtime
     })
+}
+
+thread_local! {
+    static IS_OUR_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a task here, and blocks the calling thread until it has ended. `None` if it has panicked.
+///
+/// The caller may run here itself, as a user's lock service does. Then another thread takes over the renewals and all other tasks.
+pub(crate) fn wait_for<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let wait = || {
+        let (sender, output) = mpsc::channel();
+        runtime().spawn(async move { drop(sender.send(task.await)) });
+        output.recv().ok()
+    };
+    // On a runtime of the user, `block_in_place` may panic.
+    if IS_OUR_THREAD.get() {
+        block_in_place(wait)
+    } else {
+        wait()
+    }
 }
 
 /// kube and its HTTP stack would log on this thread, and a subscriber may block. So they log nothing here. Our own events go
