@@ -14,7 +14,7 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    InstanceId, LockError, LockService, LockState, StreamName, Ttl, pause_holder, pause_reason,
+    InstanceId, LockError, LockService, LockState, StreamName, Ttl, pause_holder, pause_reason, replica_name,
 };
 
 /// How often to look at the lock.
@@ -120,7 +120,7 @@ impl Command {
         self.refuse_if_paused(&leader.holder)?;
         let target = match to.map(|to| (to, self.target(to))) {
             Some((to, Err(_)))
-                if [&leader.holder, name_of(&leader.holder)].contains(&to) && !self.is_standby(to) =>
+                if [&leader.holder, replica_name(&leader.holder)].contains(&to) && !self.is_standby(to) =>
             {
                 return Ok(leader);
             }
@@ -145,7 +145,7 @@ impl Command {
             self.refuse_if_paused(&leader.holder)?;
             if target
                 .as_ref()
-                .is_none_or(|target| target.name == name_of(&leader.holder))
+                .is_none_or(|target| target.name == replica_name(&leader.holder))
             {
                 return Ok(leader);
             }
@@ -317,11 +317,6 @@ async fn persist<T, F: Future<Output = Result<T, LockError>>>(
         }
     }
     request().await
-}
-
-/// The name of the replica in an instance id.
-pub(crate) fn name_of(holder: &str) -> &str {
-    holder.rsplit_once('_').map_or(holder, |(name, _)| name)
 }
 
 fn list<'a>(names: impl Iterator<Item = &'a String>) -> String {

@@ -9,8 +9,7 @@ use serde::Serialize;
 
 use crate::{
     crd::{Ended, HISTORY_MAX, PastLeader},
-    lock::pause_reason,
-    placement::commands::name_of,
+    lock::{pause_reason, replica_name},
     program::{
         observe::{Row, status::ending},
         text::printable,
@@ -90,7 +89,7 @@ impl Term {
 
     /// The Pod or host, as the standbys name it. `None` for a pause.
     pub(super) fn replica(&self) -> Option<&str> {
-        Some(name_of(&self.holder)).filter(|_| self.pause().is_none())
+        Some(replica_name(&self.holder)).filter(|_| self.pause().is_none())
     }
 
     fn is_same(&self, other: &Self) -> bool {

@@ -16,7 +16,7 @@ use crate::{
         ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader,
         StatusPolicy,
     },
-    lock::pause_reason,
+    lock::{pause_reason, replica_name},
 };
 
 /// Which streams to read. The default is all of the store, or of the namespace.
@@ -105,9 +105,9 @@ impl Row {
         pause_reason(self.holder()?)
     }
 
-    /// The Pod or host of the leader. An instance's id is that name, an underscore and a random part. client-go uses the same format.
+    /// The Pod or host of the leader.
     pub(crate) fn pod(&self) -> Option<&str> {
-        self.working_holder()?.split('_').next()
+        self.working_holder().map(replica_name)
     }
 
     pub(crate) fn token(&self) -> Option<i64> {

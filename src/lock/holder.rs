@@ -1,3 +1,5 @@
+//! Reads the holder of a lock: the id of an instance, or a pause.
+//!
 //! A pause is an ordinary lock, so that every version and every tool obeys it. Only the name of its holder tells it from a leader.
 
 use super::{error::InvalidInput, types::InstanceId};
@@ -23,9 +25,23 @@ pub(crate) fn pause_reason(holder: &str) -> Option<&str> {
     holder.strip_prefix(PREFIX).filter(|rest| rest.ends_with(')'))
 }
 
+/// The Pod or host in the id of an instance. The id is that name, an underscore and a random part, as with client-go. The name may have
+/// underscores too.
+pub(crate) fn replica_name(holder: &str) -> &str {
+    holder.rsplit_once('_').map_or(holder, |(name, _)| name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_id_has_the_whole_name_of_its_replica() {
+        for name in ["billing", "billing_eu", "_", "a__b_"] {
+            assert_eq!(replica_name(InstanceId::unique(name).unwrap().as_str()), name);
+        }
+        assert_eq!(replica_name("other-tool"), "other-tool");
+    }
 
     #[test]
     fn a_pause_is_told_from_any_leader() {
