@@ -133,7 +133,7 @@ impl LeaderElector {
     /// ```
     #[must_use]
     pub fn on_event(mut self, listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
-        self.listener = Listener::new(listener);
+        self.listener = Listener::queued(listener);
         self
     }
 
@@ -182,6 +182,15 @@ impl LeaderElector {
     /// For work that is stopped this long before its grant ends. Renewals are earlier by as much, so it survives the same outages.
     pub(crate) fn grace_period(mut self, grace_period: Duration) -> Self {
         self.grace_period = grace_period;
+        self
+    }
+
+    /// Like [`on_event`](Self::on_event), but no event is dropped or late. `listener` must not block.
+    pub(crate) fn on_event_immediately(
+        mut self,
+        listener: impl Fn(ElectionEvent) + Send + Sync + 'static,
+    ) -> Self {
+        self.listener = Listener::immediate(listener);
         self
     }
 

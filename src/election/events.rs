@@ -44,22 +44,30 @@ pub enum ElectionEvent {
     },
 }
 
-type Function = dyn Fn(&ElectionEvent) + Send + Sync;
+type Function = dyn Fn(ElectionEvent) + Send + Sync;
 
 /// The program's function, if it has set one.
 #[derive(Clone, Default)]
 pub(super) struct Listener(Option<Arc<Function>>);
 
 impl Listener {
-    pub(super) fn new(listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
+    /// The function may block, because it runs on the thread that also writes the log. It misses events if that falls behind.
+    pub(super) fn queued(listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
+        let listener = Arc::new(listener);
+        Self::immediate(move |event| {
+            let listener = Arc::clone(&listener);
+            emit(move || listener(&event));
+        })
+    }
+
+    /// The function gets each event. It must not block, because it runs on the thread that renews all locks.
+    pub(super) fn immediate(listener: impl Fn(ElectionEvent) + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(listener)))
     }
 
-    /// Never blocks, because the function runs on the thread that also writes the log.
     pub(super) fn notify(&self, event: impl FnOnce() -> ElectionEvent) {
-        if let Some(listener) = self.0.clone() {
-            let event = event();
-            emit(move || listener(&event));
+        if let Some(listener) = &self.0 {
+            listener(event());
         }
     }
 }

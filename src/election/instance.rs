@@ -15,6 +15,7 @@ use super::{
     events::{ElectionEvent, Listener},
     leadership::{Leadership, LeadershipState},
     schedule::{bounded, first_try, last_try, retry_after},
+    stop::{Stop, StopReason},
 };
 use crate::{
     lock::{
@@ -34,6 +35,14 @@ use crate::{
 /// The answer to a call of `lead`: the [`Leadership`], or the error that ends the competition. The caller may drop the call while the
 /// answer is on its way. So it uses the sender to confirm that it has received the leadership. Only then does a minimum hold count.
 pub(super) type Answer = Result<(Leadership, oneshot::Sender<()>), LockError>;
+
+/// The instance's side of a [`Leadership`].
+struct Elected {
+    state: watch::Sender<LeadershipState>,
+    stop: Arc<Stop>,
+    /// The caller's confirmation of the [`Answer`].
+    accepted: oneshot::Receiver<()>,
+}
 
 /// One call of `lead`, from its first request until the lock is released. Its id is unique.
 pub(super) struct Instance {
@@ -84,15 +93,18 @@ impl Instance {
 
     async fn run(&self, elected: oneshot::Sender<Answer>, released: CancellationToken) {
         let seat = self.replica.as_ref().map(|replica| replica.seat(&self.stream));
-        let Some((state, mut accepted)) = self.compete(seat.as_ref(), elected, released).await else {
+        let Some(Elected {
+            state,
+            stop,
+            mut accepted,
+        }) = self.compete(seat.as_ref(), elected, released).await
+        else {
             return;
         };
         let held_until = state.borrow().grant.sent + self.min_hold;
         let stays_held = match self.renew_until_end(state).await {
             // After a move, a minimum hold would keep the next leader waiting.
-            Some(valid_until)
-                if accepted.try_recv().is_ok() && !seat.as_ref().is_some_and(Seat::is_moving) =>
-            {
+            Some(valid_until) if accepted.try_recv().is_ok() && !stop.has(StopReason::Moved) => {
                 self.extend_to(held_until, valid_until).await
             }
             _ => false,
@@ -102,13 +114,13 @@ impl Instance {
         }
     }
 
-    /// Answers the call of `lead`. Returns the state of the leadership and the caller's confirmation, or `None` after giving up.
+    /// Answers the call of `lead`. Returns `None` after giving up.
     async fn compete(
         &self,
         seat: Option<&Seat>,
         mut elected: oneshot::Sender<Answer>,
         released: CancellationToken,
-    ) -> Option<(watch::Sender<LeadershipState>, oneshot::Receiver<()>)> {
+    ) -> Option<Elected> {
         let mut was_refused = false;
         tokio::select! {
             biased;
@@ -116,13 +128,15 @@ impl Instance {
             answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant, released);
+                    let stop = Arc::clone(leadership.stop());
                     if let Some(seat) = seat {
-                        seat.lead(leadership.token(), leadership.mover());
+                        let stop = Arc::clone(&stop);
+                        seat.lead(leadership.token(), move || stop.request(StopReason::Moved));
                     }
                     let (accept, accepted) = oneshot::channel();
                     // If the receiver is gone, this drops the Leadership, and the renewals end.
                     let _ = elected.send(Ok((leadership, accept)));
-                    return Some((state, accepted));
+                    return Some(Elected { state, stop, accepted });
                 }
                 Err(error) => drop(elected.send(Err(error))),
             },

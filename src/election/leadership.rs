@@ -3,10 +3,7 @@
 use std::{
     future::{Future, pending, poll_fn},
     pin::pin,
-    sync::{
-        Arc, Mutex, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, Weak},
     task::Poll,
     time::Duration,
 };
@@ -14,6 +11,7 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+use super::stop::{Stop, StopReason};
 use crate::{
     lock::{
         Clock, FencingToken, Grant, LockError, LockService, Moment, NoopLockService, NotHeld, StreamName,
@@ -70,9 +68,7 @@ struct Shared {
     locks: Arc<dyn LockService>,
     /// Dropped with the last clone, which tells the instance to release the lock.
     state: watch::Receiver<LeadershipState>,
-    stop: CancellationToken,
-    /// Whether `stop` was cancelled because the stream should move.
-    is_moving: AtomicBool,
+    stop: Arc<Stop>,
     /// Cancelled when the lock was released.
     released: CancellationToken,
 }
@@ -143,8 +139,7 @@ impl Leadership {
             instance,
             locks,
             state,
-            stop: CancellationToken::new(),
-            is_moving: AtomicBool::new(false),
+            stop: Arc::default(),
             released,
         };
         (Self(Arc::new(shared)), sender)
@@ -271,14 +266,14 @@ impl Leadership {
     /// drop this. Cancellation safe.
     pub async fn stop_requested(&self) {
         tokio::select! {
-            () = self.0.stop.cancelled() => {}
+            () = self.0.stop.requested() => {}
             _ = self.lost() => {}
         }
     }
 
     /// Whether the work should end. This is [`stop_requested`](Self::stop_requested) for threads, which must check it regularly.
     pub fn is_stop_requested(&self) -> bool {
-        self.0.stop.is_cancelled() || !self.is_valid()
+        self.0.stop.reason().is_some() || !self.is_valid()
     }
 
     /// Waits until a renewal has moved the end of this leadership, and returns the new end. `seen` is the end that the caller knows. If
@@ -295,24 +290,9 @@ impl Leadership {
         }
     }
 
-    /// Cancelled when the work is asked to end, but not when leadership is lost.
-    pub(crate) fn stop(&self) -> &CancellationToken {
+    /// The requests to end the work. A clone of this does not keep the lock held. For a loss, see [`lost`](Self::lost).
+    pub(crate) fn stop(&self) -> &Arc<Stop> {
         &self.0.stop
-    }
-
-    /// Returns a function that asks the work to end, because the stream should move. It does not keep the lock held.
-    pub(super) fn mover(&self) -> impl FnOnce() + use<> {
-        let shared = Arc::downgrade(&self.0);
-        move || {
-            if let Some(shared) = shared.upgrade() {
-                shared.is_moving.store(true, Relaxed);
-                shared.stop.cancel();
-            }
-        }
-    }
-
-    pub(crate) fn is_moving(&self) -> bool {
-        self.0.is_moving.load(Relaxed)
     }
 
     /// Releases the lock, so that another process can lead at once. Call it before your program exits. A drop only begins the
@@ -327,7 +307,7 @@ impl Leadership {
     /// # Cancellation
     /// If you drop the future, the lock is still released.
     pub async fn release(self) {
-        self.stop().cancel();
+        self.stop().request(StopReason::Released);
         let is_this = |running: &Self| Arc::ptr_eq(&running.0, &self.0);
         if RUNNING
             .try_with(|running| running.iter().any(is_this))

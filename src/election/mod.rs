@@ -19,6 +19,7 @@ mod schedule;
 mod shutdown;
 #[cfg(test)]
 pub(crate) mod simulation;
+mod stop;
 mod stream;
 
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
@@ -26,4 +27,5 @@ pub use elector::LeaderElector;
 pub use events::ElectionEvent;
 pub use fencing::{StaleToken, TokenChecker};
 pub use leadership::{Leadership, LeadershipLost};
+pub(crate) use stop::StopReason;
 pub use stream::{DeploymentMode, Role, StreamStatus, WorkEnd};

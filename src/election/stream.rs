@@ -17,6 +17,7 @@ use super::{
     elector::LeaderElector,
     leadership::{Leadership, LeadershipLost},
     shutdown::Shutdown,
+    stop::StopReason,
 };
 use crate::{
     lock::{FencingToken, LockError, StreamName},
@@ -39,7 +40,7 @@ pub enum DeploymentMode {
 pub enum Role {
     /// The stream was not started, or was stopped.
     Stopped,
-    /// The process waits to lead.
+    /// The process waits to lead, or its work has ended and it is releasing the lock.
     Standby,
     /// The process leads, and runs the work.
     Leader,
@@ -135,15 +136,11 @@ impl Stream {
             if !ended_by_itself || began.elapsed() >= ttl() {
                 failures = 0;
             }
-            let is_lost = matches!(end, WorkEnd::Lost(_));
             self.status.send_modify(|status| status.last_end = Some(end));
-            if is_lost {
-                // Another process may lead before the release below has ended.
-                self.set_role(Role::Standby, None);
-            }
+            // Another process may lead long before the release has an answer.
+            self.set_role(Role::Standby, None);
             leadership.release().await;
             if ended_by_itself {
-                self.set_role(Role::Standby, None);
                 failures = failures.saturating_add(1);
                 Box::pin(stop.run_until_cancelled(sleep(backoff(ttl() / 15, ttl() * 4, failures)))).await;
             }
@@ -197,19 +194,21 @@ impl Stream {
         let mut work = AbortOnDropHandle::new(tokio::spawn(WORK_OF.scope(Arc::clone(self), work)));
         let stopped = async {
             tokio::select! {
-                () = stop.cancelled() => leadership.stop().cancel(),
-                () = leadership.stop().cancelled() => {}
+                () = stop.cancelled() => leadership.stop().request(StopReason::Shutdown),
+                () = leadership.stop().requested() => {}
             }
             let drain_timeout = self.drain_timeout.unwrap_or(self.elector.ttl.as_duration());
             let _ = Box::pin(timeout(drain_timeout, self.shutdown.cut_off.cancelled())).await;
         };
         let ended = || {
+            // Work may stop its own stream and return at once, or be stopped while it already drains.
             if stop.is_cancelled() {
-                WorkEnd::Stopped
-            } else if leadership.is_moving() {
-                WorkEnd::Moved
-            } else {
-                WorkEnd::Returned
+                leadership.stop().request(StopReason::Shutdown);
+            }
+            match leadership.stop().reason() {
+                Some(StopReason::Shutdown) => WorkEnd::Stopped,
+                Some(StopReason::Moved) => WorkEnd::Moved,
+                _ => WorkEnd::Returned,
             }
         };
         tokio::select! {

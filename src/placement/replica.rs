@@ -160,13 +160,6 @@ impl Seat {
             attempt.stop = Some(Box::new(stop));
         }
     }
-
-    /// Whether a claim has ended this leadership.
-    pub(crate) fn is_moving(&self) -> bool {
-        let state = self.replica.state();
-        let attempt = state.attempts.get(&self.number);
-        attempt.is_some_and(|attempt| attempt.token.is_some() && attempt.stop.is_none())
-    }
 }
 
 impl Drop for Seat {

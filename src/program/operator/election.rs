@@ -1,25 +1,28 @@
 //! If there are several replicas of the operator, one of them writes, and the others stand by.
 
-use std::{pin::pin, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use kube::Config;
+use tokio::time::timeout;
 
-use super::context::Operator;
+use super::{context::Operator, reconcile::Stopping};
 use crate::{
-    LeaderElector, LeaseLockService,
+    LeaderElector, LeaseLockService, StreamName,
+    election::StopReason,
     program::{admin::create_hidden, targets},
 };
 
 /// How long a stop waits until the lock of the election is released. Kubernetes kills a Pod after 30 s.
 const RELEASE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Competes for the lock of the replicas until `stop` completes. Whenever this replica leads, it runs `write`.
+/// Competes for the lock of the replicas until `shutdown`. Whenever this replica leads, it runs `write`.
 pub(super) async fn elect<W: Future>(
     config: Config,
     operator: &Operator,
     name: &str,
-    stop: impl Future<Output = ()> + Clone,
-    write: impl Fn() -> W,
+    shutdown: Stopping,
+    write: impl Fn(Stopping) -> W,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let args = &operator.args;
     let namespace = args.leader_election_namespace.clone();
@@ -37,30 +40,37 @@ pub(super) async fn elect<W: Future>(
     let elector = LeaderElector::new(locks)
         .name(name)?
         .ttl(args.leader_election_ttl);
-    let mut stop = pin!(stop);
     tokio::select! {
-        () = &mut stop => return Ok(()),
+        () = shutdown.clone() => return Ok(()),
         () = create_hidden(operator.client.clone(), namespace, lease_name) => {}
     }
-    loop {
-        let leadership = tokio::select! {
-            () = &mut stop => return Ok(()),
-            leadership = elector.lead(lease_name) => leadership,
-        };
+    let stream = StreamName::new(lease_name)?;
+    while let Some(answer) = elector.lead_unless(&stream, shutdown.clone()).await {
         // The library has logged the problem. Somebody may solve it at any time.
-        let Ok(leadership) = leadership else { continue };
+        let Ok(leadership) = answer else { continue };
         tracing::info!(target: targets::OPERATOR_RUN, "this replica writes the statuses now");
-        let lost = leadership.run(write()).await.is_err();
-        if tokio::time::timeout(RELEASE_LIMIT, leadership.release())
-            .await
-            .is_err()
-        {
+        let stop = Arc::clone(leadership.stop());
+        let pass_on = async {
+            shutdown.clone().await;
+            stop.request(StopReason::Shutdown);
+            pending::<()>().await;
+        };
+        let requested = Arc::clone(&stop);
+        let requested = async move { requested.requested().await };
+        tokio::select! {
+            biased;
+            () = pass_on => {}
+            _ = leadership.run(write(requested.boxed().shared())) => {}
+        }
+        if timeout(RELEASE_LIMIT, leadership.release()).await.is_err() {
             tracing::warn!(
-                target: targets::OPERATOR_RUN, "stopping before the lock is released. Another replica takes over when it has expired"
+                target: targets::OPERATOR_RUN,
+                "stopping before the lock is released. Another replica takes over when it has expired"
             );
         }
-        if !lost {
-            return Ok(());
+        if stop.has(StopReason::Shutdown) {
+            break;
         }
     }
+    Ok(())
 }

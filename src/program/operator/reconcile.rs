@@ -5,7 +5,10 @@
 
 use std::{convert::Infallible, future::Future, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{
+    FutureExt, Stream, StreamExt,
+    future::{BoxFuture, Shared},
+};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Resource, ResourceExt,
@@ -51,8 +54,11 @@ const FIRST_PAUSE: Duration = Duration::from_secs(2);
 /// How long a stop waits for requests that were sent before.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
 
+/// Completes when the work should end.
+pub(crate) type Stopping = Shared<BoxFuture<'static, ()>>;
+
 /// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
-pub(crate) async fn run(scope: Arc<Scope>, stop: impl Future<Output = ()> + Clone + Send + 'static) {
+pub(crate) async fn run(scope: Arc<Scope>, stop: Stopping) {
     // Wait for the first lists. Before that, a Lease may only seem to be missing.
     tokio::select! {
         () = scope.listed() => {}

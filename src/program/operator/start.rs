@@ -16,7 +16,7 @@ use super::{
     context::{MANAGER, Operator, REFRESHES},
     election::elect,
     metrics::Metrics,
-    reconcile,
+    reconcile::{self, Stopping},
     scope::Scope,
 };
 use crate::program::{
@@ -119,7 +119,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     );
 
     let stop = stop.boxed().shared();
-    let write = || {
+    let write = |stop: Stopping| {
         join_all(
             scopes
                 .iter()
@@ -127,9 +127,9 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         )
     };
     if args.leader_election {
-        elect(config, &operator, &name, stop.clone(), write).await?;
+        elect(config, &operator, &name, stop, write).await?;
     } else {
-        write().await;
+        write(stop).await;
     }
     tasks.shutdown().await;
     tracing::info!(target: targets::OPERATOR_RUN, "stopped");

@@ -1,48 +1,75 @@
-//! The metrics and probes of `leasewarden run`.
+//! The metrics and probes of `leasewarden run`. They read the leadership itself, so they are right even while the log is blocked.
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+};
 
 use prometheus_client::{
-    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{
+        MetricType,
+        counter::{ConstCounter, Counter},
+        family::Family,
+        gauge::ConstGauge,
+    },
     registry::Registry,
 };
 
 use crate::{
-    StreamName,
-    election::ElectionEvent,
+    Leadership, StreamName,
+    election::{ElectionEvent, StopReason},
     program::http::{self, Address, StandbysMetric},
+    support::mutex::lock,
 };
 
-/// Counts the events of the stream since the start.
+/// Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Metrics {
-    leader: Gauge,
-    lost: Counter,
+    leaderships: Arc<Mutex<Leaderships>>,
     errors: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
+#[derive(Debug, Default)]
+struct Leaderships {
+    /// The one under which the command runs.
+    present: Option<Leadership>,
+    /// How many of the earlier ones were lost.
+    lost: u64,
+}
+
+impl Leaderships {
+    fn has_lost_present(&self) -> bool {
+        let is_lost = |present: &Leadership| !present.is_valid() || present.stop().has(StopReason::Lost);
+        self.present.as_ref().is_some_and(is_lost)
+    }
+}
+
 impl Metrics {
-    pub(super) fn count(&self, event: &ElectionEvent) {
-        match event {
-            ElectionEvent::Elected { .. } => {
-                self.leader.set(1);
-            }
-            ElectionEvent::Released { .. } => {
-                self.leader.set(0);
-            }
-            ElectionEvent::Lost(_) => {
-                self.leader.set(0);
-                self.lost.inc();
-            }
-            // A definite error usually means that another instance leads.
-            ElectionEvent::Request {
-                operation,
-                error: Some(error),
-                ..
-            } if !error.is_definite() => {
-                self.errors
-                    .get_or_create(&[("operation", operation.as_str())])
-                    .inc();
-            }
-            ElectionEvent::Request { .. } => {}
+    /// Call [`end`](Self::end) before the release, which would wait for this clone.
+    pub(super) fn lead(&self, leadership: &Leadership) {
+        lock(&self.leaderships).present = Some(leadership.clone());
+    }
+
+    pub(super) fn end(&self) {
+        let mut leaderships = lock(&self.leaderships);
+        leaderships.lost += u64::from(leaderships.has_lost_present());
+        leaderships.present = None;
+    }
+
+    pub(super) fn count_error(&self, event: &ElectionEvent) {
+        // A definite error usually means that another instance leads.
+        if let ElectionEvent::Request {
+            operation,
+            error: Some(error),
+            ..
+        } = event
+            && !error.is_definite()
+        {
+            self.errors
+                .get_or_create(&[("operation", operation.as_str())])
+                .inc();
         }
     }
 
@@ -60,16 +87,7 @@ impl Metrics {
         let mut all = Registry::with_prefix("leasewarden");
         all.register_collector(Box::new(standbys));
         let registry = all.sub_registry_with_labels(labels.into_iter());
-        registry.register(
-            "stream_leader",
-            "1 if this instance leads the stream",
-            self.leader,
-        );
-        registry.register(
-            "leadership_lost",
-            "How often this instance has lost its leadership",
-            self.lost,
-        );
+        registry.register_collector(Box::new(self.clone()));
         let help = "Requests for the lock that had no usable answer";
         registry.register("lock_request_errors", help, self.errors);
         // Standbys are ready too. Otherwise, a rolling update would never finish.
@@ -79,5 +97,22 @@ impl Metrics {
             .await?;
         tokio::spawn(http::serve(listener, routes));
         Ok(())
+    }
+}
+
+impl Collector for Metrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let leaderships = lock(&self.leaderships);
+        let is_lost = leaderships.has_lost_present();
+        let help = "1 if this instance leads the stream.";
+        ConstGauge::new(i64::from(leaderships.present.is_some() && !is_lost))
+            .encode(encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?)?;
+        let help = "How often this instance has lost its leadership.";
+        ConstCounter::new(leaderships.lost + u64::from(is_lost)).encode(encoder.encode_descriptor(
+            "leadership_lost",
+            help,
+            None,
+            MetricType::Counter,
+        )?)
     }
 }

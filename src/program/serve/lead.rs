@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     StreamName, Ttl,
+    election::StopReason,
     lock::{Clock, Moment, SystemClock},
 };
 
@@ -127,8 +128,9 @@ impl App {
         };
         let lock = (stream.clone(), leadership.instance().to_owned());
         self.led().insert(lock.clone());
+        let stop = leadership.stop();
         let mut overdue = Box::pin(async {
-            leadership.stop().cancelled().await;
+            stop.requested_for(StopReason::Moved).await;
             sleep(ttl.as_duration()).await;
         });
         // A remote caller may still work when its connection has closed. So may one that does not read its lines.
@@ -140,10 +142,10 @@ impl App {
                 valid_until: SystemClock.now() + leadership.remaining(),
             };
             self.held.insert(stream, leadership.instance(), grant);
-            let (term, stopping) = (
-                Term { asked, grant },
-                self.stop.is_cancelled() || leadership.is_moving(),
-            );
+            if self.stop.is_cancelled() {
+                stop.request(StopReason::Shutdown);
+            }
+            let (term, stopping) = (Term { asked, grant }, stop.reason().is_some());
             tell.send_replace(if stopping {
                 Line::Stopping(term)
             } else {
@@ -164,7 +166,7 @@ impl App {
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
                 () = self.stop.cancelled(), if !stopping => {}
-                () = leadership.stop().cancelled(), if !stopping => {}
+                () = stop.requested(), if !stopping => {}
                 () = sleep(pause) => {}
             }
         };

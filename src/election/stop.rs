@@ -1,0 +1,96 @@
+//! Why the work of a leadership should stop. The coordinator, `run`, `serve` and the operator all ask and learn that here.
+
+use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+
+use tokio::sync::Notify;
+
+/// If several reasons apply, the later one in this list decides what happens after the work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopReason {
+    /// A clone of the leadership was released.
+    Released,
+    /// The lock is lost, or could not be renewed in time to finish the work.
+    Lost,
+    /// The stream is transferred or paused, or another replica has claimed it. This process stands by again.
+    Moved,
+    /// This process no longer wants to lead the stream.
+    Shutdown,
+}
+
+/// The requests to stop one leadership. None is ever taken back.
+#[derive(Debug, Default)]
+pub(crate) struct Stop {
+    /// One bit for each reason.
+    reasons: AtomicU8,
+    changes: Notify,
+}
+
+impl Stop {
+    pub(crate) fn request(&self, reason: StopReason) {
+        self.reasons.fetch_or(1 << reason as u8, SeqCst);
+        self.changes.notify_waiters();
+    }
+
+    pub(crate) fn has(&self, reason: StopReason) -> bool {
+        self.reasons.load(SeqCst) & 1 << reason as u8 != 0
+    }
+
+    /// The reason that decides. `None` if nobody has asked to stop.
+    pub(crate) fn reason(&self) -> Option<StopReason> {
+        use StopReason::{Lost, Moved, Released, Shutdown};
+        [Shutdown, Moved, Lost, Released]
+            .into_iter()
+            .find(|reason| self.has(*reason))
+    }
+
+    /// Completes after a request for any reason. Cancellation safe.
+    pub(crate) async fn requested(&self) {
+        self.wait_until(|| self.reason().is_some()).await;
+    }
+
+    /// Completes after a request for this reason. Cancellation safe.
+    pub(crate) async fn requested_for(&self, reason: StopReason) {
+        self.wait_until(|| self.has(reason)).await;
+    }
+
+    async fn wait_until(&self, is_requested: impl Fn() -> bool) {
+        loop {
+            // Before the check, so that no request is missed.
+            let changed = self.changes.notified();
+            if is_requested() {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_shutdown_decides_in_any_order_and_a_move_is_not_forgotten() {
+        for reasons in [
+            [StopReason::Moved, StopReason::Shutdown],
+            [StopReason::Shutdown, StopReason::Moved],
+        ] {
+            let stop = Stop::default();
+            assert_eq!(stop.reason(), None);
+            let mut moved = pin!(stop.requested_for(StopReason::Moved));
+            for reason in reasons {
+                if !stop.has(StopReason::Moved) {
+                    assert!(moved.as_mut().now_or_never().is_none());
+                }
+                stop.request(reason);
+                assert!(stop.requested().now_or_never().is_some());
+            }
+            assert!(moved.now_or_never().is_some());
+            assert_eq!(stop.reason(), Some(StopReason::Shutdown));
+        }
+    }
+}
