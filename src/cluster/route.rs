@@ -22,11 +22,11 @@ use tower::{BoxError, ServiceExt, timeout::Timeout, util::BoxCloneSyncService};
 use super::{ClusterError, error::causes, identity::Credentials};
 
 /// Makes a connection that is ready for requests.
-pub(super) type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<Stream>, BoxError>;
+pub(super) type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<Socket>, BoxError>;
 /// Makes a connection to the API server, on which TLS may follow.
-type Route = BoxCloneSyncService<Uri, Stream, BoxError>;
+type Route = BoxCloneSyncService<Uri, Socket, BoxError>;
 /// The connection to a proxy may have TLS itself.
-type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
+type Socket = MaybeHttpsStream<TokioIo<TcpStream>>;
 
 pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Connector, ClusterError> {
     let mut config = config.clone();
@@ -100,7 +100,7 @@ fn route(config: &Config, tls: ClientConfig) -> Result<Route, ClusterError> {
     // Nagle's algorithm would delay the first request on a new connection by 40 ms.
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(config.connect_timeout);
-    let plain = tcp.clone().map_response(Stream::Http as fn(_) -> _);
+    let plain = tcp.clone().map_response(Socket::Http as fn(_) -> _);
     let Some(proxy) = proxy(config)? else {
         return Ok(BoxCloneSyncService::new(plain.map_err(BoxError::from)));
     };

@@ -19,7 +19,7 @@ use super::{
     elector::LeaderElector,
     leadership::Leadership,
     shutdown::{Shutdown, Working},
-    stream::{DeploymentMode, Role, Stream, StreamStatus, WORK_OF},
+    stream::{DeploymentMode, RegisteredStream, Role, StreamStatus, WORK_OF},
 };
 use crate::{
     lock::{InvalidInput, LockError, LockState, StreamName, pause_reason},
@@ -56,19 +56,19 @@ use crate::{
 pub struct LeaderElectionCoordinator {
     elector: Arc<LeaderElector>,
     drain_timeout: Option<Duration>,
-    streams: Mutex<Streams>,
+    streams: Mutex<Registry>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
 }
 
 #[derive(Default)]
-struct Streams {
+struct Registry {
     entries: BTreeMap<StreamName, Entry>,
     shutdown: Arc<Shutdown>,
 }
 
 struct Entry {
-    stream: Arc<Stream>,
+    stream: Arc<RegisteredStream>,
     run: Option<Run>,
 }
 
@@ -188,7 +188,7 @@ impl LeaderElectionCoordinator {
             last_end: None,
             problem: None,
         };
-        let stream = Arc::new(Stream {
+        let stream = Arc::new(RegisteredStream {
             name: name.clone(),
             mode,
             work: Box::new(move |leadership| Box::pin(work(leadership))),
@@ -447,18 +447,18 @@ impl LeaderElectionCoordinator {
     }
 
     fn is_called_by(&self, stream: &str) -> bool {
-        let is_it = |caller: &Arc<Stream>| {
+        let is_it = |caller: &Arc<RegisteredStream>| {
             Arc::ptr_eq(&caller.elector, &self.elector) && caller.name.as_str() == stream
         };
         WORK_OF.try_with(is_it).unwrap_or(false)
     }
 
-    fn streams(&self) -> MutexGuard<'_, Streams> {
+    fn streams(&self) -> MutexGuard<'_, Registry> {
         lock(&self.streams)
     }
 }
 
-impl Streams {
+impl Registry {
     /// The runtime to start streams on.
     fn runtime(&self) -> Result<Handle, CoordinatorError> {
         if self.shutdown.has_begun.load(Relaxed) {

@@ -99,7 +99,7 @@ pub enum WorkEnd {
 pub(super) type Work = Box<dyn Fn(Leadership) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// A registered stream.
-pub(super) struct Stream {
+pub(super) struct RegisteredStream {
     pub(super) name: StreamName,
     pub(super) mode: DeploymentMode,
     pub(super) work: Work,
@@ -112,10 +112,10 @@ pub(super) struct Stream {
 
 tokio::task_local! {
     /// The stream inside whose work the caller is.
-    pub(super) static WORK_OF: Arc<Stream>;
+    pub(super) static WORK_OF: Arc<RegisteredStream>;
 }
 
-impl Stream {
+impl RegisteredStream {
     /// Runs until `stop` is cancelled and the lock is released.
     pub(super) async fn run(self: &Arc<Self>, stop: &CancellationToken) {
         let ttl = || self.elector.ttl.as_duration();

@@ -6,7 +6,7 @@ use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{admin::Admin, observe::Streams};
+use super::{admin::Admin, observe::Reader};
 use crate::{LockError, LockState, StreamName, Ttl, lease::Abandoned};
 
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -24,18 +24,18 @@ impl Release {
     /// # Errors
     /// If the holder renews the lock, or if there is no usable answer.
     pub(crate) async fn prepare(
-        streams: &Streams,
+        streams: &Reader,
         stream: &StreamName,
         wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
     ) -> Result<Option<Self>, LockError> {
         Ok(match streams {
-            Streams::Leases(leases) => {
+            Reader::Leases(leases) => {
                 leases.require(&streams.get(stream).await?).await?;
                 let (client, name) = (leases.client.clone(), leases.lease_name(stream));
                 let lease = Abandoned::watch(client, &leases.namespace, &name, stream, wait).await?;
                 lease.map(|lease| Self::Lease(Box::new(lease)))
             }
-            Streams::Records(store) => {
+            Reader::Records(store) => {
                 let record = watch_record(&**store, stream, wait).await?;
                 record.map(|record| Self::Record(Arc::clone(store), stream.clone(), record))
             }

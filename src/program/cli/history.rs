@@ -6,11 +6,7 @@ use super::{
     print::{NONE, Table, between, note},
     store::Store,
 };
-use crate::{
-    StreamName,
-    crd::PastLeader,
-    program::observe::status::{ending, shown_leadership},
-};
+use crate::{StreamName, program::observe::observation::Term};
 
 /// Show who led a stream, and how each leadership ended.
 ///
@@ -56,29 +52,22 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let mut found = [streams.get(&args.stream).await?];
     leases.require(&found[0]).await?;
     leases.add_history(false, &mut found).await.unwrap_or_else(note);
-    let status = found[0].status().cloned().unwrap_or_default();
     let now = leases.now();
-    let row = |leader: &PastLeader, is_over: bool| {
-        let to = if is_over {
-            leader.to.as_ref().map(|to| to.0)
-        } else {
-            Some(now)
-        };
+    let row = |term: &Term| {
+        let to = term.end.as_ref().map_or(Some(now), |end| end.at);
         let cells = [
-            Some(leader.holder_identity.clone()),
-            leader.from.as_ref().map(|from| from.0.to_string()),
-            leader.from.as_ref().zip(to).map(|(from, to)| between(from.0, to)),
-            is_over.then(|| ending(leader)),
-            leader.fencing_token.map(|token| token.to_string()),
+            Some(term.holder.clone()),
+            term.from.map(|from| from.to_string()),
+            term.from.zip(to).map(|(from, to)| between(from, to)),
+            term.end.as_ref().map(ToString::to_string),
+            term.token.map(|token| token.to_string()),
         ];
         cells.map(|cell| cell.unwrap_or_else(|| NONE.to_owned())).to_vec()
     };
     let header = ["HOLDER", "FROM", "LED FOR", "ENDED", "TOKEN"]
         .map(str::to_owned)
         .to_vec();
-    let present = shown_leadership(&status);
-    let rows = present.iter().map(|leader| row(leader, false));
-    let rows = rows.chain(status.history.iter().map(|leader| row(leader, true)));
+    let rows = found[0].timeline.terms().map(row);
     Table::new(false).print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
     Ok(())
 }

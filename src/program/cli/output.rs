@@ -13,7 +13,7 @@ use super::print::{NONE, Table, between};
 use crate::{
     Ttl,
     program::{
-        observe::{Nodes, Row, Streams, status::ending},
+        observe::{Nodes, ObservedStream, Reader, resource},
         text::{printable, printable_lines},
     },
 };
@@ -28,7 +28,7 @@ pub(crate) enum Output {
 }
 
 pub(crate) struct Printer<'a> {
-    streams: &'a Streams,
+    streams: &'a Reader,
     output: Output,
     all_namespaces: bool,
     table: Table,
@@ -38,7 +38,7 @@ pub(crate) struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    pub(crate) fn new(streams: &'a Streams, output: Output, all_namespaces: bool) -> Self {
+    pub(crate) fn new(streams: &'a Reader, output: Output, all_namespaces: bool) -> Self {
         Self {
             streams,
             output,
@@ -54,19 +54,19 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints a line or a document for each stream.
-    pub(crate) async fn print(&mut self, rows: &[Row]) -> Result<(), Box<dyn Error>> {
+    pub(crate) async fn print(&mut self, rows: &[ObservedStream]) -> Result<(), Box<dyn Error>> {
         if matches!(self.output, Output::Table | Output::Wide) {
             return Ok(self.print_table(rows).await?);
         }
         for row in rows {
             let text = match (self.output, &row.details) {
-                (Output::Json, _) => json(&row.document()?),
+                (Output::Json, _) => json(&document(row)?),
                 (Output::Yaml, _) => {
-                    let document = row.document()?;
+                    let document = document(row)?;
                     format!("---\n{}", yaml(&document).unwrap_or_else(|| json(&document)))
                 }
-                (_, Some(details)) => format!("lease.coordination.k8s.io/{}", details.lease_name()),
-                (_, None) => printable(&row.stream),
+                (_, Some(details)) => format!("lease.coordination.k8s.io/{}", details.lease_name),
+                (_, None) => printable(&row.name),
             };
             writeln!(io::stdout(), "{text}")?;
         }
@@ -74,20 +74,20 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints all streams as one document, if the format has lists.
-    pub(crate) async fn print_list(&mut self, rows: &[Row]) -> Result<(), Box<dyn Error>> {
+    pub(crate) async fn print_list(&mut self, rows: &[ObservedStream]) -> Result<(), Box<dyn Error>> {
         let mut out = BufWriter::new(io::stdout());
         match (self.output, self.streams) {
-            (Output::Json, Streams::Records(_)) => json_array(&mut out, rows, "\n")?,
-            (Output::Json, Streams::Leases(_)) => {
+            (Output::Json, Reader::Records(_)) => json_array(&mut out, rows, "\n")?,
+            (Output::Json, Reader::Leases(_)) => {
                 write!(out, "{{\n  \"apiVersion\": \"v1\",\n  \"items\": ")?;
                 json_array(&mut out, rows, "\n  ")?;
                 write!(out, ",\n  \"kind\": \"List\"\n}}")?;
             }
-            (Output::Yaml, Streams::Leases(_)) => {
+            (Output::Yaml, Reader::Leases(_)) => {
                 let empty = if rows.is_empty() { " []" } else { "" };
                 writeln!(out, "---\napiVersion: v1\nitems:{empty}")?;
                 for row in rows {
-                    let document = row.document()?;
+                    let document = document(row)?;
                     let item = yaml(&json!([document]));
                     writeln!(
                         out,
@@ -103,7 +103,7 @@ impl<'a> Printer<'a> {
         Ok(out.flush()?)
     }
 
-    async fn print_table(&mut self, rows: &[Row]) -> io::Result<()> {
+    async fn print_table(&mut self, rows: &[ObservedStream]) -> io::Result<()> {
         if rows.is_empty() {
             return Ok(());
         }
@@ -130,9 +130,18 @@ impl<'a> Printer<'a> {
     }
 
     /// The name and the value of each column.
-    fn cells(&self, row: &Row, nodes: &Nodes<'_>, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
-        let expires = row.leader.as_ref().and_then(|leader| leader.expires_at);
-        let expires = expires.map(|expires| match row.pause() {
+    fn cells(
+        &self,
+        row: &ObservedStream,
+        nodes: &Nodes<'_>,
+        now: Timestamp,
+    ) -> Vec<(&'static str, Option<String>)> {
+        // Outside Kubernetes, the end of a leadership is only known while watching, so it is not shown.
+        let since = row
+            .timeline
+            .since()
+            .filter(|_| row.leader().is_some() || row.details.is_some());
+        let expires = row.expires_at.map(|expires| match row.pause() {
             // A pause without an end has the longest TTL.
             Some(_) if expires.duration_since(now).unsigned_abs() > Ttl::MAX.as_duration() / 2 => {
                 "never".to_owned()
@@ -140,9 +149,9 @@ impl<'a> Printer<'a> {
             _ => between(now, expires),
         });
         let mut cells = vec![
-            ("STREAM", Some(row.stream.clone())),
+            ("STREAM", Some(row.name.clone())),
             ("HOLDER", row.holder().map(str::to_owned)),
-            ("SINCE", row.since().map(|since| between(since, now))),
+            ("SINCE", since.map(|since| between(since, now))),
             ("EXPIRES IN", expires),
             ("TOKEN", row.token().map(|token| token.to_string())),
         ];
@@ -156,7 +165,13 @@ impl<'a> Printer<'a> {
         let Some(details) = &row.details else {
             return cells;
         };
-        cells.push(("REASON", row.previous().map(ending)));
+        cells.push((
+            "REASON",
+            row.timeline
+                .previous()
+                .and_then(|term| term.end.as_ref())
+                .map(ToString::to_string),
+        ));
         if self.all_namespaces {
             cells.insert(0, ("NAMESPACE", row.namespace().map(str::to_owned)));
         }
@@ -171,11 +186,34 @@ impl<'a> Printer<'a> {
                 ),
                 ("POD", node.and(row.pod()).map(str::to_owned)),
                 ("NODE", node.cloned().flatten()),
-                ("LEASE", Some(details.lease_name())),
+                ("LEASE", Some(details.lease_name.clone())),
             ]);
         }
         cells
     }
+}
+
+/// A `ChangeStreamLeader` for a Lease, or else a flat object. Scripts rely on both shapes.
+fn document(row: &ObservedStream) -> serde_json::Result<Value> {
+    let mut document = match resource::object(row)? {
+        Some(object) => serde_json::to_value(object)?,
+        None => json!({
+            "stream": row.name,
+            "holder": row.holder(),
+            "token": row.token(),
+            "acquiredAt": row.leader().and_then(|leader| leader.from),
+            "expiresAt": row.expires_at,
+        }),
+    };
+    if let Some(standbys) = &row.standbys {
+        let place = if row.details.is_some() {
+            &mut document["status"]
+        } else {
+            &mut document
+        };
+        place["standbys"] = json!(standbys);
+    }
+    Ok(document)
 }
 
 fn json(document: &Value) -> String {
@@ -183,7 +221,7 @@ fn json(document: &Value) -> String {
 }
 
 /// `newline` includes the indentation of the array.
-fn json_array(out: &mut impl Write, rows: &[Row], newline: &str) -> io::Result<()> {
+fn json_array(out: &mut impl Write, rows: &[ObservedStream], newline: &str) -> io::Result<()> {
     let inner = format!("{newline}  ");
     write!(out, "[")?;
     for (index, row) in rows.iter().enumerate() {
@@ -191,7 +229,7 @@ fn json_array(out: &mut impl Write, rows: &[Row], newline: &str) -> io::Result<(
         write!(
             out,
             "{comma}{inner}{}",
-            json(&row.document()?).replace('\n', &inner)
+            json(&document(row)?).replace('\n', &inner)
         )?;
     }
     write!(out, "{}]", if rows.is_empty() { "" } else { newline })

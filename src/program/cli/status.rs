@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     LockError, StreamName,
-    program::observe::{Row, Selection, Streams},
+    program::observe::{ObservedStream, Reader, Selection},
 };
 
 const NO_LEADER: &str = "found no leader. If your program leads, check that it uses the same --store";
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let mut printer = Printer::new(&streams, args.output, everywhere);
     if args.watch {
         printer.print(&rows).await?;
-        let report = async |changed: Result<Vec<Row>, LockError>| {
+        let report = async |changed: Result<Vec<ObservedStream>, LockError>| {
             let changed =
                 changed.inspect_err(|error| note(format!("cannot watch the streams, trying again: {error}")));
             let mut changed = changed.unwrap_or_default();
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     }
 }
 
-async fn why_empty(streams: &Streams, everywhere: bool) -> String {
+async fn why_empty(streams: &Reader, everywhere: bool) -> String {
     let hint = "A stream appears when a program first asks for its lock";
     match streams.leases() {
         None => NO_LEADER.to_owned(),

@@ -13,7 +13,7 @@ use crate::{
     cluster::ClusterError,
     program::{
         admin::{Admin, RedisAdmin},
-        observe::{Leases, Streams},
+        observe::{LeaseReader, Reader},
         process::warn,
         targets,
     },
@@ -61,12 +61,12 @@ impl Store {
     }
 
     /// Like [`connect`](Self::connect), for subcommands that only read or release locks.
-    pub(crate) async fn streams(&self) -> Result<Streams, Box<dyn Error>> {
+    pub(crate) async fn streams(&self) -> Result<Reader, Box<dyn Error>> {
         if let Some(store) = self.outside_kubernetes()? {
-            return Ok(Streams::Records(store));
+            return Ok(Reader::Records(store));
         }
         let (config, prefix) = self.locks.clone().config().await?;
-        Ok(Streams::Leases(Leases::new(config, prefix.as_deref())?))
+        Ok(Reader::Leases(LeaseReader::new(config, prefix.as_deref())?))
     }
 
     /// A value of `--store` that means this store in any folder. A password in a file stays there.

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{config::duration, print::note, store::Store};
 use crate::{
     StreamName,
-    program::{observe::Row, text::printable},
+    program::{observe::ObservedStream, text::printable},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,7 +71,7 @@ impl FromStr for State {
 }
 
 impl State {
-    fn is_reached(&self, row: &Row) -> bool {
+    fn is_reached(&self, row: &ObservedStream) -> bool {
         let holder = row.working_holder();
         match self {
             Self::Held => holder.is_some(),

@@ -7,8 +7,8 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::stream::{Stream, id};
-use crate::program::observe::{Row, Standbys};
+use super::entry::{Entry, id};
+use crate::program::observe::{ObservedStream, Standbys};
 
 /// How long a stream is still shown after its record has gone. Programs that lock a new name for each job would fill the memory.
 const KEEP_GONE: SignedDuration = SignedDuration::from_hours(1);
@@ -16,7 +16,7 @@ const KEEP_GONE: SignedDuration = SignedDuration::from_hours(1);
 #[derive(Default)]
 pub(super) struct Board {
     /// By their [`id`].
-    pub(super) streams: BTreeMap<String, Stream>,
+    pub(super) streams: BTreeMap<String, Entry>,
     /// When the store last answered: on its clock, and on ours.
     pub(super) read: Option<(Timestamp, Instant)>,
     /// Why the store cannot be read.
@@ -29,9 +29,9 @@ pub(super) struct Board {
 
 impl Board {
     /// Takes the streams that have changed.
-    pub(super) fn update(&mut self, rows: &[Row], now: Timestamp) {
+    pub(super) fn update(&mut self, rows: &[ObservedStream], now: Timestamp) {
         for row in rows {
-            let stream = self.streams.entry(id(row)).or_insert_with(|| Stream::new(row));
+            let stream = self.streams.entry(id(row)).or_insert_with(|| Entry::new(row));
             stream.update(row, now);
         }
         let is_recent = |gone| now.duration_since(gone) < KEEP_GONE;
@@ -48,11 +48,13 @@ impl Board {
     }
 
     /// Takes all streams, after a time in which changes were missed.
-    pub(super) fn replace(&mut self, rows: &[Row], now: Timestamp) {
+    pub(super) fn replace(&mut self, rows: &[ObservedStream], now: Timestamp) {
         if !self.streams.is_empty() {
             let listed: HashSet<_> = rows.iter().map(id).collect();
             for (id, stream) in &mut self.streams {
-                stream.missed_changes(listed.contains(id), now);
+                if !listed.contains(id) {
+                    stream.vanish(now);
+                }
             }
         }
         self.update(rows, now);

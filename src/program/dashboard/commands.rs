@@ -4,8 +4,11 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use super::stream::{Stream, Term};
-use crate::{lease::lease_name, program::text::needs_escape};
+use super::entry::Entry;
+use crate::{
+    lease::lease_name,
+    program::{observe::observation::Term, text::needs_escape},
+};
 
 /// The parts that all commands share.
 pub(crate) struct Commands {
@@ -31,7 +34,7 @@ impl Commands {
     }
 
     /// Empty if no command can address the stream's Lease, because another tool has named it.
-    pub(super) fn of(&self, stream: &Stream) -> Vec<Command> {
+    pub(super) fn of(&self, stream: &Entry) -> Vec<Command> {
         // Without --name-prefix, the page shows the Leases of all prefixes.
         let prefix = match &stream.lease {
             None => self.name_prefix.as_deref(),
@@ -55,11 +58,11 @@ impl Commands {
         if stream.lease.is_some() {
             commands.push(command("List its leaders", "history", ""));
         }
-        if stream.leader.as_ref().and_then(Term::pause).is_some() {
+        if stream.leader().and_then(Term::pause).is_some() {
             commands.push(command("End the pause", "resume", ""));
             return commands;
         }
-        if stream.leader.is_some() {
+        if stream.leader().is_some() {
             commands.push(command("Move it to a standby", "transfer", ""));
             if let Some(standby) = stream.standbys.iter().flatten().next() {
                 let to = format!(" {}", option("to", standby));
@@ -145,10 +148,10 @@ mod tests {
             name_prefix: None,
         };
         let status = |lease: &str| {
-            let stream = Stream {
+            let stream = Entry {
                 name: "orders".to_owned(),
                 lease: Some(("shop".to_owned(), lease.to_owned())),
-                ..Stream::default()
+                ..Entry::default()
             };
             commands.of(&stream).first().map(|command| command.line.clone())
         };

@@ -11,7 +11,7 @@ use crate::{
     LockError,
     program::{
         cli::print::note,
-        observe::{Row, Selection, Streams, explain},
+        observe::{ObservedStream, Reader, Selection, explain},
     },
     support::backoff::backoff,
 };
@@ -23,7 +23,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns only if the first read needs a person, for example to grant a permission.
-pub(super) async fn follow(streams: &Streams, selection: &Selection, board: &Sender<Board>) -> LockError {
+pub(super) async fn follow(streams: &Reader, selection: &Selection, board: &Sender<Board>) -> LockError {
     let mut failures = 0;
     loop {
         let works = || {
@@ -48,7 +48,7 @@ pub(super) async fn follow(streams: &Streams, selection: &Selection, board: &Sen
 
 /// Runs until the first failure. Calls `works` as long as the watch does.
 async fn list_and_watch(
-    streams: &Streams,
+    streams: &Reader,
     selection: &Selection,
     board: &Sender<Board>,
     mut works: impl FnMut(),
@@ -71,7 +71,7 @@ async fn list_and_watch(
     }
 
     let (mut checked, mut reports) = (None::<Instant>, 0_u8);
-    let report = async |changed: Result<Vec<Row>, LockError>| {
+    let report = async |changed: Result<Vec<ObservedStream>, LockError>| {
         let changed = changed?;
         if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) {
             check(streams, selection).await?;
@@ -95,7 +95,7 @@ async fn list_and_watch(
 }
 
 /// If the API server or etcd hangs, a watch just falls silent, and all locks would seem to expire. The other stores are polled anyway.
-async fn check(streams: &Streams, selection: &Selection) -> Result<(), LockError> {
+async fn check(streams: &Reader, selection: &Selection) -> Result<(), LockError> {
     if let Some(leases) = streams.leases() {
         let api = leases.api::<Lease>(selection.all_namespaces);
         api.list_metadata(&ListParams::default().limit(1))

@@ -8,7 +8,7 @@
 //! | `start` | starts the server, and names the store |
 //! | `follow` | reads the store, and starts again after a failure |
 //! | `board` | remembers all streams, and how old that knowledge is |
-//! | `stream` | **one stream: its time line, and whether it needs attention** |
+//! | `entry` | **decides whether a stream needs attention** |
 //! | `view` | searches, sorts and counts the streams for a page |
 //! | `commands` | the commands to copy, quoted for a shell |
 //! | `routes` | the files, and the guard against other web pages |
@@ -16,10 +16,10 @@
 
 mod board;
 mod commands;
+mod entry;
 mod follow;
 mod routes;
 mod start;
-mod stream;
 mod view;
 
 pub(super) use start::run;

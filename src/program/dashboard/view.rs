@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use super::{
     board::Board,
     commands::Commands,
-    stream::{State, Stream, Term},
+    entry::{Entry, State},
 };
-use crate::program::text::printable;
+use crate::program::{observe::observation::Term, text::printable};
 
 /// How many streams a page has.
 const PAGE: usize = 50;
@@ -45,10 +45,13 @@ impl Query {
         Ok(query)
     }
 
-    fn finds(&self, stream: &Stream) -> bool {
-        let leader = stream.leader.iter().map(|leader| &leader.holder);
-        let mut names = [&stream.name].into_iter().chain(leader);
-        self.search.is_empty() || names.any(|name| name.to_lowercase().contains(&self.search))
+    fn finds(&self, stream: &Entry) -> bool {
+        let has = |name: &str| name.to_lowercase().contains(&self.search);
+        self.search.is_empty()
+            || has(&stream.name)
+            || stream
+                .leader()
+                .is_some_and(|leader| has(&printable(&leader.holder)))
     }
 }
 
@@ -71,7 +74,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
     found.sort_by_key(|(state, _, stream)| {
         (
             *state,
-            Reverse(stream.since().filter(|_| *state != State::Steady)),
+            Reverse(stream.timeline.since().filter(|_| *state != State::Steady)),
         )
     });
     let page = query.page.min(found.len().saturating_sub(1) / PAGE);
@@ -105,10 +108,10 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
 type Replica<'a> = (&'a str, Option<&'a str>);
 
 /// How many streams each replica leads, the busiest first.
-fn loads<'a>(streams: &[&'a Stream]) -> Vec<(Replica<'a>, usize)> {
+fn loads<'a>(streams: &[&'a Entry]) -> Vec<(Replica<'a>, usize)> {
     let mut loads = BTreeMap::new();
     for stream in streams {
-        if let Some(name) = stream.leader.as_ref().and_then(Term::replica) {
+        if let Some(name) = stream.leader().and_then(Term::replica) {
             *loads.entry((name, stream.namespace())).or_default() += 1;
         }
         for name in stream.standbys.iter().flatten() {
@@ -120,16 +123,16 @@ fn loads<'a>(streams: &[&'a Stream]) -> Vec<(Replica<'a>, usize)> {
     loads
 }
 
-fn row(id: &str, stream: &Stream, now: Timestamp) -> Value {
+fn row(id: &str, stream: &Entry, now: Timestamp) -> Value {
     let term = |term: &Term| {
         json!({
-            "holder": term.holder,
-            "replica": term.replica(),
-            "pause": term.pause(),
+            "holder": printable(&term.holder),
+            "replica": term.replica().map(printable),
+            "pause": term.pause().map(printable),
             "token": term.token.map(|token| token.to_string()),
             "from": term.from.map(Timestamp::as_millisecond),
-            "to": term.to.map(Timestamp::as_millisecond),
-            "ended": term.ended.as_deref().map(printable),
+            "to": term.to().map(Timestamp::as_millisecond),
+            "ended": term.end.as_ref().map(|end| printable(&end.to_string())),
         })
     };
     let standbys = stream.standbys.as_ref();
@@ -138,9 +141,9 @@ fn row(id: &str, stream: &Stream, now: Timestamp) -> Value {
         "name": printable(&stream.name),
         "namespace": stream.namespace(),
         "state": stream.state(now),
-        "since": stream.since().map(Timestamp::as_millisecond),
+        "since": stream.timeline.since().map(Timestamp::as_millisecond),
         "expiresAt": stream.expires_at.map(Timestamp::as_millisecond),
         "standbys": standbys.map(|names| names.iter().map(|name| printable(name)).collect::<Vec<_>>()),
-        "terms": stream.terms().map(term).collect::<Vec<_>>(),
+        "terms": stream.timeline.terms().map(term).collect::<Vec<_>>(),
     })
 }

@@ -2,14 +2,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{ResourceExt, api::ListParams};
 
 use crate::{
     crd::{CRASH_TAKEOVER, ChangeStreamLeader},
     program::{
         admin::Finding::{self, Fine, Hint},
-        observe::{Leases, explain, observed::ObservedLease},
+        observe::{
+            LeaseReader, explain,
+            lease::ObservedLease,
+            resource,
+            state::{Condition, Reason},
+        },
     },
 };
 
@@ -17,10 +21,10 @@ use crate::{
 const NAMES: usize = 3;
 
 /// Checks the streams that have a leader. Those with the same result share a finding.
-pub(super) async fn check(streams: &Leases, leases: &[ObservedLease]) -> Vec<Finding> {
+pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Vec<Finding> {
     let held: Vec<_> = leases
         .iter()
-        .filter(|lease| !lease.is_hidden && lease.end(streams.now()).is_none())
+        .filter(|lease| !lease.is_hidden && lease.lock.end(streams.now()).is_none())
         .collect();
     if held.is_empty() {
         return Vec::new();
@@ -37,11 +41,16 @@ pub(super) async fn check(streams: &Leases, leases: &[ObservedLease]) -> Vec<Fin
     let conditions: HashMap<_, _> = objects
         .iter()
         .filter_map(|object| object.status.as_ref())
-        .filter_map(|status| status.lease_name.as_ref().zip(status.condition(CRASH_TAKEOVER)))
+        .filter_map(|status| {
+            status
+                .lease_name
+                .as_ref()
+                .zip(resource::condition(status, CRASH_TAKEOVER))
+        })
         .collect();
     let mut results = BTreeMap::<_, Vec<_>>::new();
     for lease in held {
-        let result = judge(lease, conditions.get(&lease.name_any()).copied());
+        let result = judge(lease, conditions.get(&lease.name_any()));
         results.entry(result).or_default().push(lease.stream());
     }
     let findings = results.into_iter().map(|(result, names)| {
@@ -71,11 +80,11 @@ fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, 
             "No ChangeStreamLeader shows that an operator offers it: add this namespace to the chart's value \
                               operator.crashTakeover.namespaces",
         ),
-        Some(condition) if condition.reason == "RequestRefused" => {
+        Some(condition) if condition.reason == Some(Reason::RequestRefused) => {
             missing.extend(["The operator cannot do its part", &condition.message]);
         }
         Some(_) if !missing.is_empty() => {}
-        Some(condition) if condition.status == "True" => return Ok(condition.message.clone()),
+        Some(condition) if condition.is_true == Some(true) => return Ok(condition.message.to_string()),
         Some(_) => missing.push("The operator has not seen this leader yet"),
     }
     Err(missing.join(". "))

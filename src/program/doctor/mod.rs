@@ -27,7 +27,7 @@ use crate::{
     program::{
         admin::Finding::{self, Fine, Fix, Hint},
         cli::{doctor::Args, print::step},
-        observe::{Leases, explain, observed::ObservedLease},
+        observe::{LeaseReader, explain, lease::ObservedLease},
     },
 };
 
@@ -60,7 +60,7 @@ pub(super) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         return Ok(is_fine);
     }
     let (mut config, prefix) = args.store.locks.config().await?;
-    let streams = Leases::new(config.clone(), prefix.as_deref())?;
+    let streams = LeaseReader::new(config.clone(), prefix.as_deref())?;
     let lease = args.stream.map(|stream| streams.lease_name(&stream));
     if args.user.is_some() {
         config.auth_info.impersonate = args.user;
@@ -125,7 +125,7 @@ fn clock(server: Timestamp) -> Finding {
     ))
 }
 
-async fn latency(streams: &Leases, ttl: Ttl) -> Finding {
+async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
     let request = async || match streams.api::<ObservedLease>(false).get_opt(OPERATOR).await {
         Ok(_) => Ok(()),
         // Programs need no permission for this Lease.
@@ -136,7 +136,7 @@ async fn latency(streams: &Leases, ttl: Ttl) -> Finding {
 }
 
 /// Finds locks that would block their streams for days if their holders have crashed.
-async fn locks(streams: &Leases, names: &[String]) -> Vec<Finding> {
+async fn locks(streams: &LeaseReader, names: &[String]) -> Vec<Finding> {
     let api = streams.api::<ObservedLease>(false);
     let leases = if names.is_empty() {
         api.list(&ListParams::default().labels(LABEL_SELECTOR))
@@ -160,8 +160,8 @@ async fn locks(streams: &Leases, names: &[String]) -> Vec<Finding> {
 }
 
 fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
-    let holder = &lease.leadership.as_ref()?.holder_identity;
-    if lease.is_pause() && lease.end(now).is_none() {
+    let holder = &lease.lock.term.as_ref()?.holder;
+    if lease.lock.is_pause() && lease.lock.end(now).is_none() {
         return timing::pause(lease.stream(), holder);
     }
     let left = lease.blocked_until?.duration_since(now).unsigned_abs();
@@ -172,7 +172,7 @@ fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
         .then(|| long_hold(holder, &format!("the Lease {name}"), left, &remedy))
 }
 
-async fn operator(streams: &Leases) -> Vec<Finding> {
+async fn operator(streams: &LeaseReader) -> Vec<Finding> {
     let objects = streams
         .api::<ChangeStreamLeader>(false)
         .list(&ListParams::default().limit(1))
@@ -193,7 +193,7 @@ async fn operator(streams: &Leases) -> Vec<Finding> {
     };
     let finding = |lease: &ObservedLease| {
         let namespace = lease.namespace().unwrap_or_default();
-        match lease.end(streams.now()) {
+        match lease.lock.end(streams.now()) {
             None => Fine(format!("the operator runs in namespace {namespace}")),
             Some(_) => Fix(format!(
                 "the operator in namespace {namespace} is not running, so `kubectl get csleaders` is out of date. Your leaders keep \

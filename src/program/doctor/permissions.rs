@@ -10,7 +10,7 @@ use kube::{Api, Client, api::PostParams};
 
 use crate::program::{
     admin::Finding::{self, Fine, Fix, Hint},
-    observe::{Leases, explain},
+    observe::{LeaseReader, explain},
 };
 
 const GROUP: &str = "coordination.k8s.io";
@@ -18,7 +18,7 @@ const GROUP: &str = "coordination.k8s.io";
 pub(super) struct Permissions<'a> {
     /// A client of the user to check.
     pub(super) user: Client,
-    pub(super) streams: &'a Leases,
+    pub(super) streams: &'a LeaseReader,
 }
 
 impl Permissions<'_> {

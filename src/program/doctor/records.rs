@@ -8,7 +8,7 @@ use crate::{
             Admin,
             Finding::{self, Fix, Hint},
         },
-        observe::observed::LONGEST_TTL,
+        observe::lease::LONGEST_TTL,
     },
 };
 

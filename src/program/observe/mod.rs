@@ -1,31 +1,47 @@
-//! The streams of a store, now and as they change. The command line and the operator read locks through this module.
+//! The one model of a stream. Each store yields observations, and a timeline turns them into leaderships and their ends. The status of a
+//! `ChangeStreamLeader`, the tables, the JSON and the dashboard only render that.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `source` | [`Streams`]: gets, lists and watches the streams of any store |
-//! | `row` | [`Row`]: a stream and its leader |
-//! | `release` | releases the lock of a leader that is gone |
+//! | `observation` | what one read of a store says about a lock |
+//! | `timeline` | **decides who leads, who led, and how each leadership ended** |
+//! | `state` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
+//! | `stream` | [`ObservedStream`]: a stream with all that |
+//! | `resource` | writes a stream as a `ChangeStreamLeader`, and reads it back |
 //! | `standbys` | reads the standbys from the notes of replicas |
-//! | `records` | reads Redis, MongoDB or a file |
-//! | `leases`, `lease_watch` | read Kubernetes |
-//! | `observed` | reads from a Lease who leads, or led last |
-//! | `status` | **decides what a `ChangeStreamLeader` says**, and when the operator writes it |
-//! | `requests` | the client of the API server, which also knows that server's time |
-//! | `text` | escapes names |
+//! | `lease` | reads a Lease as an observation |
 //!
-//! Nothing here prints, or decides who leads.
+//! Those files are pure. These do the I/O:
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `reader` | [`Reader`]: gets, lists and watches the streams of any store |
+//! | `records` | reads Redis, MongoDB or a file |
+//! | `kubernetes` | reads Leases, and the history that the operator has recorded |
+//! | `lease_cache` | the watch of Leases, for the operator, `status --watch` and the dashboard |
+//! | `lease_changes` | finds the streams that have changed in that cache |
+//! | `watch` | lists and watches any kind of object, also after errors |
+//! | `connection` | sends requests to the API server, and knows that server's time |
+//!
+//! Nothing here prints, writes to a store, or decides who may lead.
 
-mod lease_watch;
-mod leases;
-pub(crate) mod observed;
+pub(crate) mod connection;
+mod kubernetes;
+pub(crate) mod lease;
+pub(crate) mod lease_cache;
+mod lease_changes;
+pub(crate) mod observation;
+mod reader;
 mod records;
-pub(crate) mod requests;
-mod row;
-mod source;
+pub(crate) mod resource;
 mod standbys;
-pub(crate) mod status;
+pub(crate) mod state;
+mod stream;
+pub(crate) mod timeline;
+pub(crate) mod watch;
 
-pub(crate) use leases::{Leases, Nodes, explain};
-pub(crate) use row::{Row, Selection};
-pub(crate) use source::Streams;
+pub(crate) use connection::explain;
+pub(crate) use kubernetes::{LeaseReader, Nodes};
+pub(crate) use reader::Reader;
 pub(crate) use standbys::Standbys;
+pub(crate) use stream::{ObservedStream, Selection};

@@ -2,45 +2,74 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use jiff::Timestamp;
 use tokio::time::sleep;
 
-use super::row::{Row, Selection};
+use super::{
+    observation::{Observation, timestamp},
+    stream::{ObservedStream, Selection},
+    timeline::Gap,
+};
 use crate::{LockError, StreamName, program::admin::Admin, support::backoff::backoff};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after failures.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
-pub(super) async fn get(store: &dyn Admin, stream: &StreamName) -> Result<Row, LockError> {
-    Ok(Row::of_record(
+/// The store's time. The clock of this machine counts only if the store does not answer.
+pub(super) async fn now(store: &dyn Admin) -> Timestamp {
+    store
+        .now()
+        .await
+        .ok()
+        .and_then(timestamp)
+        .unwrap_or_else(Timestamp::now)
+}
+
+pub(super) async fn get(store: &dyn Admin, stream: &StreamName) -> Result<ObservedStream, LockError> {
+    Ok(ObservedStream::of_record(
         stream.as_str(),
-        store.locks().record(stream).await?,
+        &read(store, stream).await?,
     ))
 }
 
-pub(super) async fn list(store: &dyn Admin, selection: &Selection) -> Result<Vec<Row>, LockError> {
+pub(super) async fn list(store: &dyn Admin, selection: &Selection) -> Result<Vec<ObservedStream>, LockError> {
+    let all = read_all(store, selection).await?.into_iter();
+    Ok(all
+        .map(|(stream, seen)| ObservedStream::of_record(stream.as_str(), &seen))
+        .collect())
+}
+
+async fn read(store: &dyn Admin, stream: &StreamName) -> Result<Observation, LockError> {
+    store.locks().record(stream).await.map(Observation::of_record)
+}
+
+async fn read_all(
+    store: &dyn Admin,
+    selection: &Selection,
+) -> Result<Vec<(StreamName, Observation)>, LockError> {
     if let Some(stream) = &selection.stream {
-        return Ok(vec![get(store, stream).await?]);
+        return Ok(vec![(stream.clone(), read(store, stream).await?)]);
     }
     let records = store.records().await?.into_iter();
     Ok(records
-        .map(|(stream, record)| Row::of_record(stream.as_str(), Some(record)))
+        .map(|(stream, record)| (stream, Observation::of_record(Some(record))))
         .collect())
 }
 
 pub(super) async fn watch<E>(
     store: &dyn Admin,
     selection: &Selection,
-    mut known: Vec<Row>,
-    mut report: impl AsyncFnMut(Result<Vec<Row>, LockError>) -> Result<(), E>,
+    mut known: Vec<ObservedStream>,
+    mut report: impl AsyncFnMut(Result<Vec<ObservedStream>, LockError>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut failures = 0;
     loop {
         sleep(POLL_INTERVAL).await;
-        match list(store, selection).await {
-            Ok(rows) => {
-                report(Ok(changes(&known, &rows, selection.renewals))).await?;
-                (known, failures) = (rows, 0);
+        match read_all(store, selection).await {
+            Ok(all) => {
+                report(Ok(changes(store, &mut known, all, selection.renewals).await)).await?;
+                failures = 0;
             }
             Err(error) => {
                 report(Err(error)).await?;
@@ -51,19 +80,54 @@ pub(super) async fn watch<E>(
     }
 }
 
-fn changes(before: &[Row], after: &[Row], renewals: bool) -> Vec<Row> {
-    let expiry = |row: &Row| row.expires_at().filter(|_| renewals);
-    let mut before: BTreeMap<_, _> = before.iter().map(|row| (&row.stream, row)).collect();
+/// Brings `known` up to date, and returns what has changed.
+async fn changes(
+    store: &dyn Admin,
+    known: &mut Vec<ObservedStream>,
+    all: Vec<(StreamName, Observation)>,
+    renewals: bool,
+) -> Vec<ObservedStream> {
+    let news = |stream: &ObservedStream| {
+        (
+            stream.holder().map(str::to_owned),
+            stream.token(),
+            stream.expires_at.filter(|_| renewals),
+        )
+    };
+    // Only the end of a leadership needs the store's time, which costs a request.
+    let mut time = None;
+    let mut observe = async |stream: &mut ObservedStream, mut seen: Observation| {
+        if let Some(last) = stream.leader().filter(|last| !seen.shows(last)) {
+            let polled = match time {
+                Some(time) => time,
+                None => *time.insert(now(store).await),
+            };
+            seen.follow(
+                &Observation::held(last.clone(), stream.expires_at),
+                Gap::Poll(polled),
+            );
+        }
+        let before = news(stream);
+        stream.observe_record(&seen);
+        news(stream) != before
+    };
+    let mut unlisted: BTreeMap<_, _> = known
+        .drain(..)
+        .map(|stream| (stream.name.clone(), stream))
+        .collect();
     let mut changed = Vec::new();
-    for row in after {
-        let known = before.remove(&row.stream);
-        if known.is_none_or(|known| {
-            (known.holder(), known.token(), expiry(known)) != (row.holder(), row.token(), expiry(row))
-        }) {
-            changed.push(row.clone());
+    for (name, seen) in all {
+        let (has_changed, stream) = match unlisted.remove(name.as_str()) {
+            Some(mut stream) => (observe(&mut stream, seen).await, stream),
+            None => (true, ObservedStream::of_record(name.as_str(), &seen)),
+        };
+        changed.extend(has_changed.then(|| stream.clone()));
+        known.push(stream);
+    }
+    for mut stream in unlisted.into_values() {
+        if observe(&mut stream, Observation::default()).await {
+            changed.push(stream);
         }
     }
-    let released = before.into_values().filter(|row| row.leader.is_some());
-    changed.extend(released.map(|row| Row::of_record(&row.stream, None)));
     changed
 }

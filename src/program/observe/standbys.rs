@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use kube::ResourceExt;
 
-use super::observed::ObservedLease;
+use super::lease::ObservedLease;
 use crate::{
     LockService,
     lease::prefix_of,
@@ -30,7 +30,7 @@ impl Standbys {
             notes
                 .entry(place)
                 .or_default()
-                .extend(lease.note.as_deref().zip(lease.written.map(age)));
+                .extend(lease.note.as_deref().zip(lease.lock.written.map(age)));
         }
         Self(
             notes

@@ -10,9 +10,9 @@ use kube::{
 
 use super::{context::Operator, exits::Exit};
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD},
     program::{
-        observe::status::{PAUSED, held_reason},
+        observe::{resource, state::Reason},
         targets,
         text::{printable, shorten},
     },
@@ -25,7 +25,7 @@ const ACTION_MAX: usize = 128;
 const LIMIT: Duration = Duration::from_secs(3);
 
 /// Reports the change, if there was one.
-pub(crate) async fn tell(
+pub(crate) async fn report(
     operator: &Operator,
     object: &ChangeStreamLeader,
     before: &ChangeStreamLeaderStatus,
@@ -85,17 +85,16 @@ impl Change {
 
     /// `None` if the leader is still the same, or if there is still none, for the same reason.
     fn between(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> Option<Self> {
+        let [was, is] = [before, after].map(|status| resource::reason(status, HELD));
         let leader =
             |status: &ChangeStreamLeaderStatus| (status.holder_identity.clone(), status.fencing_token);
-        if leader(before) == leader(after)
-            && (leader(after).0.is_some() || held_reason(before) == held_reason(after))
-        {
+        if leader(before) == leader(after) && (leader(after).0.is_some() || was == is) {
             return None;
         }
         let (type_, reason, text) = if let Some(leader) = &after.holder_identity {
             let (reason, text) = match &before.holder_identity {
-                _ if held_reason(after) == PAUSED => ("StreamPaused", format!("The stream is {leader}.")),
-                Some(last) if last != leader && held_reason(before) != PAUSED => {
+                _ if is == Some(Reason::Paused) => ("StreamPaused", format!("The stream is {leader}.")),
+                Some(last) if last != leader && was != Some(Reason::Paused) => {
                     ("LeaderChanged", format!("{leader} took over from {last}."))
                 }
                 _ => ("LeaderElected", format!("{leader} leads.")),
@@ -104,36 +103,36 @@ impl Change {
         } else {
             let last = after.history.first();
             let last = last.map_or("The last leader", |last| &last.holder_identity);
-            match held_reason(after) {
-                "LeaseReleased" if held_reason(before) == PAUSED => (
+            match is {
+                Some(Reason::LeaseReleased) if was == Some(Reason::Paused) => (
                     EventType::Normal,
                     "LeaderReleased",
                     "The pause has ended.".to_owned(),
                 ),
-                "LeaseReleased" => (
+                Some(Reason::LeaseReleased) => (
                     EventType::Normal,
                     "LeaderReleased",
                     format!("{last} released the lock."),
                 ),
-                "LeaseExpired" => (
+                Some(Reason::LeaseExpired) => (
                     EventType::Warning,
                     "LeaseExpired",
                     format!("{last} did not renew the lock in time."),
                 ),
-                "HolderWiped" => {
+                Some(Reason::HolderWiped) => {
                     let text = format!("Somebody removed the leader {last} from the Lease.");
                     (EventType::Warning, "HolderWiped", text)
                 }
-                "LeaseNotFound" if before.conditions.is_empty() => {
+                Some(Reason::LeaseNotFound) if before.conditions.is_empty() => {
                     let text = "There is no Lease yet. The first instance creates it.";
                     (EventType::Normal, "LeaseNotFound", text.to_owned())
                 }
-                "LeaseNotFound" => (
+                Some(Reason::LeaseNotFound) => (
                     EventType::Warning,
                     "LeaseNotFound",
                     "The Lease was deleted.".to_owned(),
                 ),
-                "LeaseConflict" => (
+                Some(Reason::LeaseConflict) => (
                     EventType::Warning,
                     "LeaseConflict",
                     "The Lease belongs to another stream.".to_owned(),
@@ -167,7 +166,6 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
-    use crate::crd::HELD;
 
     fn status(holder: Option<&str>, reason: &str, transitions: i32) -> ChangeStreamLeaderStatus {
         let held = if holder.is_some() { "True" } else { "False" };

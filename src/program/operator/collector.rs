@@ -9,18 +9,17 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{names::is_discovered, scope::Scope};
+use super::{context::Operator, names::is_discovered, scope::Scope};
 use crate::{
-    crd::{ChangeStreamLeader, READY},
+    crd::{ChangeStreamLeader, HELD, READY},
     program::{
         http::STANDBYS_HELP,
         observe::{
             Standbys,
-            requests::Requests,
-            status::{PAUSED, TTL_TOO_LONG, held_reason, lease_name_of},
+            resource::{self, lease_name_of},
+            state::Reason,
         },
     },
-    support::mutex::lock,
 };
 
 /// The commit that the program was built from.
@@ -31,18 +30,18 @@ const REVISION: &str = match option_env!("LEASEWARDEN_REVISION") {
 
 /// The metrics that are read from the present state.
 #[derive(Clone)]
-pub(crate) struct Streams {
-    pub(crate) requests: Arc<Requests>,
+pub(crate) struct StreamMetrics {
+    pub(crate) operator: Arc<Operator>,
     pub(crate) scopes: Arc<[Arc<Scope>]>,
 }
 
-impl fmt::Debug for Streams {
+impl fmt::Debug for StreamMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Streams").finish_non_exhaustive()
     }
 }
 
-impl Collector for Streams {
+impl Collector for StreamMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut gauge = |name, help, series: Vec<(Vec<(&'static str, String)>, i64)>| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -58,7 +57,7 @@ impl Collector for Streams {
         let version = version.map(|(name, value)| (name, value.to_owned())).to_vec();
         gauge("build_info", "The build of the operator", vec![(version, 1)])?;
 
-        let failing = self.requests.failing().into_iter();
+        let failing = self.operator.requests.failing().into_iter();
         let mut failing: Vec<_> = failing
             .map(|(action, _)| (action.verb, action.resource))
             .collect();
@@ -108,7 +107,7 @@ impl Collector for Streams {
             "1 if a crashed holder would block the stream for more than a day",
             of_each(&|object| is_blocked(object).then_some(1)),
         )?;
-        let is_paused = |object: &ChangeStreamLeader| object.status.as_ref().map(held_reason) == Some(PAUSED);
+        let is_paused = |object: &ChangeStreamLeader| reason(object, HELD) == Some(Reason::Paused);
         gauge(
             "stream_paused",
             "1 if the stream is paused",
@@ -144,14 +143,14 @@ impl Collector for Streams {
     }
 }
 
-impl Streams {
+impl StreamMetrics {
     fn standbys(&self) -> Standbys {
         let notes: Vec<_> = self
             .scopes
             .iter()
-            .flat_map(|scope| lock(&scope.notes).clone().into_values())
+            .flat_map(|scope| scope.leases.notes())
             .collect();
-        Standbys::of_leases(&notes, self.requests.now())
+        Standbys::of_leases(&notes, self.operator.connection.now())
     }
 }
 
@@ -175,11 +174,18 @@ fn labels(object: &ChangeStreamLeader) -> Vec<(&'static str, String)> {
 /// Whether the last leader released the stream, and nobody wants to lead it. Standbys would have taken over. If a person wrote the
 /// object, the stream should have a leader, so it is not idle.
 fn is_idle(object: &ChangeStreamLeader) -> bool {
-    let reason = object.status.as_ref().map(held_reason);
-    is_discovered(object) && !is_blocked(object) && matches!(reason, Some("LeaseReleased" | "LeaseFree"))
+    is_discovered(object)
+        && !is_blocked(object)
+        && matches!(
+            reason(object, HELD),
+            Some(Reason::LeaseReleased | Reason::LeaseFree)
+        )
 }
 
 fn is_blocked(object: &ChangeStreamLeader) -> bool {
-    let ready = object.status.as_ref().and_then(|status| status.condition(READY));
-    ready.is_some_and(|ready| ready.reason == TTL_TOO_LONG)
+    reason(object, READY) == Some(Reason::TTLTooLong)
+}
+
+fn reason(object: &ChangeStreamLeader, type_: &str) -> Option<Reason> {
+    resource::reason(object.status.as_ref()?, type_)
 }

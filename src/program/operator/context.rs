@@ -12,8 +12,8 @@ use kube::{
 };
 use tokio::sync::Semaphore;
 
-use super::{budget::Budget, exits::Exits, metrics::Metrics};
-use crate::program::{cli::operator::Args, observe::requests::Requests};
+use super::{budget::Budget, exits::Exits, metrics::Metrics, requests::Requests};
+use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const MANAGER: &str = "leasewarden-operator";
 
@@ -24,6 +24,7 @@ pub(crate) const REFRESHES: usize = 2;
 /// The state that all scopes share.
 pub(crate) struct Operator {
     pub(crate) client: Client,
+    pub(crate) connection: Arc<Connection>,
     pub(crate) args: Args,
     pub(crate) requests: Arc<Requests>,
     pub(crate) metrics: Arc<Metrics>,

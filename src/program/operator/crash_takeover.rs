@@ -1,11 +1,12 @@
 //! Watches Pods, and releases each lock whose holder's container has ended. [`exits`](super::exits) decides what proves that.
 
 use std::{
-    future::pending,
+    future::{pending, ready},
     time::{Duration, Instant},
 };
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all};
+use jiff::Timestamp;
 use kube::{
     Api, Resource, ResourceExt,
     runtime::{
@@ -14,11 +15,15 @@ use kube::{
     },
 };
 
-use super::{change::Change, context::Operator, exits::Exit, scope::Scope, watch::watch};
+use super::{change::Change, context::Operator, exits::Exit, scope::Scope};
 use crate::{
     lease::release_crashed,
     program::{
-        observe::{observed::ObservedLease, status::ConditionText},
+        observe::{
+            lease::ObservedLease,
+            state::{Condition, Reason},
+            watch::{Recovery, watch},
+        },
         targets,
     },
     support::mutex::lock,
@@ -43,21 +48,17 @@ pub(crate) async fn watch_pods(scope: &Scope) {
             .label_selector
             .clone_from(&operator.args.crash_takeover_pod_selector);
         let (no_pods, _) = store();
-        let watching = watch(
-            Api::namespaced(operator.client.clone(), namespace),
-            config,
-            &no_pods,
-            |event| {
-                if !lock(exits).apply(&event, Instant::now()) {
-                    return;
-                }
-                for lease in scope.leases.state() {
+        let api = Api::namespaced(operator.client.clone(), namespace);
+        let watching = watch(api, config, Recovery::Resume, no_pods).for_each(|event| {
+            if event.is_ok_and(|event| lock(exits).apply(&event, Instant::now())) {
+                for lease in scope.leases.locks.state() {
                     if exit_of_holder(operator, &lease).is_some() {
                         scope.reconcile_lease(ObjectRef::from_obj(&*lease));
                     }
                 }
-            },
-        );
+            }
+            ready(())
+        });
         tokio::join!(watching, show_refusals(scope, namespace));
     }))
     .await;
@@ -95,7 +96,7 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
     let (Some(exit), Some(container), Some(leader)) = (
         exit_of_holder(operator, lease),
         &lease.container,
-        &lease.leadership,
+        &lease.lock.term,
     ) else {
         return Ok(());
     };
@@ -105,7 +106,7 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
         return Ok(());
     }
     operator.metrics.released_after_crash(&namespace, exit.reason);
-    let change = Change::crash(&leader.holder_identity, &exit);
+    let change = Change::crash(&leader.holder, &exit);
     tracing::info!(
         target: targets::OPERATOR_CRASH_TAKEOVER, stream = lease.stream(),
         namespace,
@@ -124,7 +125,7 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
 }
 
 /// The condition `CrashTakeover`. `None` if the Lease's namespace has no crash takeover.
-pub(crate) fn condition(scope: &Scope, lease: &ObservedLease) -> Option<ConditionText> {
+pub(crate) fn condition(scope: &Scope, lease: &ObservedLease, now: Timestamp) -> Option<Condition> {
     let operator = &scope.operator;
     let namespace = lease
         .meta()
@@ -132,9 +133,13 @@ pub(crate) fn condition(scope: &Scope, lease: &ObservedLease) -> Option<Conditio
         .as_ref()
         .filter(|namespace| operator.exits.contains_key(*namespace))?;
     Some(if let Some(refusal) = refusal(scope, namespace) {
-        ConditionText::new("False", "RequestRefused", refusal)
+        Condition::new(Reason::RequestRefused, refusal, now)
     } else if lease.container.is_none() {
-        ConditionText::new("False", "NotRequested", "No leader has asked for crash takeover.")
+        Condition::new(
+            Reason::NotRequested,
+            "No leader has asked for crash takeover.",
+            now,
+        )
     } else {
         let selector = operator.args.crash_takeover_pod_selector.as_ref();
         let labels = selector
@@ -143,6 +148,6 @@ pub(crate) fn condition(scope: &Scope, lease: &ObservedLease) -> Option<Conditio
         let text = format!(
             "The operator releases the lock when the leader's container ends, if its Pod is in this namespace{labels}."
         );
-        ConditionText::new("True", "InEffect", text)
+        Condition::new(Reason::InEffect, text, now)
     })
 }

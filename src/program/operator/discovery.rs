@@ -20,10 +20,7 @@ use crate::{
     StreamName,
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec},
     program::{
-        observe::{
-            observed::{Holding, ObservedLease},
-            status::lease_name_of,
-        },
+        observe::{lease::ObservedLease, observation::Holding, resource::lease_name_of},
         targets,
     },
 };
@@ -35,7 +32,7 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
     if lease.is_hidden {
         return Ok(Action::await_change());
     }
-    let now = scope.operator.requests.now();
+    let now = scope.operator.connection.now();
     let delete_at = args
         .delete_unused_leases_after
         .and_then(|age| lease.unused_since()?.checked_add(age).ok());
@@ -180,8 +177,8 @@ impl ObservedLease {
             Ok(Some(token)) => u64::try_from(token.get()).is_ok_and(|token| token <= self.version),
             Err(_) => false,
         };
-        let never_expires = self.holding != Holding::Free && self.expiry.is_none();
-        let since = self.expiry.max(self.written);
+        let never_expires = self.lock.holding != Holding::Free && self.lock.expiry.is_none();
+        let since = self.lock.expiry.max(self.lock.written);
         since.filter(|_| token_may_go && !never_expires && !self.is_kept)
     }
 }

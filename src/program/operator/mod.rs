@@ -3,12 +3,13 @@
 //! | file | what it does |
 //! |---|---|
 //! | `reconcile` | compares each object with its Lease, and writes the status |
+//! | `status` | **decides when a status is written** |
 //! | `discovery` | creates an object for each Lease, and deletes unused Leases |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
 //! | `names` | names discovered objects |
 //! | `budget` | limits how many statuses show an `expirationTime` |
-//! | `watch` | lists and watches, also after errors |
+//! | `requests` | counts requests, and remembers which kinds fail |
 //! | `scope` | keeps the latest Leases and objects, and queues what has changed |
 //! | `context` | the settings and the state that all scopes share |
 //! | `change` | reports changes of leadership as Events and in the log |
@@ -16,7 +17,7 @@
 //! | `start` | starts and stops all that |
 //! | `metrics`, `collector` | the counters, and the metrics of streams |
 //!
-//! [`status`] decides what a status says, and when to write it. The command line uses it too.
+//! [`observe`](super::observe) decides what a status says. The command line and the dashboard show the same.
 //!
 //! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
 //! operator grants no locks, so your leaders keep running if it is down.
@@ -32,8 +33,9 @@ mod exits;
 mod metrics;
 mod names;
 mod reconcile;
+mod requests;
 mod scope;
 mod start;
-mod watch;
+mod status;
 
 pub(super) use start::run;

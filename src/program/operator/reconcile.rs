@@ -24,7 +24,9 @@ use super::{
     change,
     context::{Operator, write_params},
     crash_takeover, discovery,
+    requests::LONGEST_PAUSE,
     scope::Scope,
+    status::{WriteReason, reason_to_write, requeue_after, wanted},
 };
 use crate::{
     crd::{CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderStatus},
@@ -32,9 +34,9 @@ use crate::{
     lock::random_below,
     program::{
         observe::{
-            observed::ObservedLease,
-            requests::LONGEST_PAUSE,
-            status::{Reason, escaped, lease_name_of, reason_to_write, requeue_after, wanted},
+            lease::ObservedLease,
+            resource::{self, lease_name_of},
+            timeline::Gap,
         },
         targets,
     },
@@ -73,7 +75,7 @@ pub(crate) async fn run(scope: Arc<Scope>, stop: Stopping) {
     );
     let discovery = apply(
         &scope,
-        scope.leases.clone(),
+        scope.leases.locks.clone(),
         leases.take_until(stop.clone()),
         reconcile_lease,
     );
@@ -98,7 +100,7 @@ async fn apply<K, F>(
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + 'static,
     F: Future<Output = kube::Result<Action>> + Send + 'static,
 {
-    let look = |object: Arc<K>, scope: Arc<Scope>| {
+    let timed = |object: Arc<K>, scope: Arc<Scope>| {
         let (begun, key) = (Instant::now(), ObjectRef::from_obj(&*object).erase());
         let result = reconcile(object, Arc::clone(&scope));
         async move {
@@ -118,7 +120,7 @@ async fn apply<K, F>(
         retry(&scope.operator, ObjectRef::from_obj(&*object).erase())
     };
     let config = Config::default().concurrency(CONCURRENCY);
-    let mut results = pin!(applier(look, pause, Arc::clone(scope), store, queue, config));
+    let mut results = pin!(applier(timed, pause, Arc::clone(scope), store, queue, config));
     let mut logged = LastLogged::default();
     while let Some(result) = results.next().await {
         match result {
@@ -164,22 +166,26 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     let lease_name = lease_name_of(&object);
     let policy = object.spec.status_policy.unwrap_or(operator.args.status_policy());
     let before = object.status.clone().unwrap_or_default();
-    let look = |lease: Option<&ObservedLease>| {
-        let now = operator.requests.now();
-        let mut wanted = escaped(wanted(&object, &lease_name, lease, policy, now));
-        if let Some(text) = lease.and_then(|lease| crash_takeover::condition(&scope, lease)) {
-            text.add_to(&mut wanted, CRASH_TAKEOVER, &before, now);
+    let compare = |lease: &Option<Arc<ObservedLease>>| {
+        let now = operator.connection.now();
+        let mut wanted = wanted(&object, lease.clone(), policy, now);
+        if let Some(condition) = lease
+            .as_ref()
+            .and_then(|lease| crash_takeover::condition(&scope, lease, now))
+        {
+            let condition = condition.after(resource::condition(&before, CRASH_TAKEOVER).as_ref());
+            resource::add_condition(&mut wanted, CRASH_TAKEOVER, &condition);
         }
         let reason = reason_to_write(&before, &wanted, now);
         (wanted, reason)
     };
 
     let key = ObjectRef::new(&lease_name).within(&object.namespace().unwrap_or_default());
-    let mut lease = scope.leases.get(&key);
-    let (mut wanted, mut reason) = look(lease.as_deref());
+    let mut lease = scope.leases.locks.get(&key);
+    let (mut wanted, mut reason) = compare(&lease);
     if lease.is_none() || (reason.is_some() && may_be_outdated(lease.as_deref(), &before, operator)) {
         lease = read(&scope, &object, &lease_name, lease).await?;
-        (wanted, reason) = look(lease.as_deref());
+        (wanted, reason) = compare(&lease);
     }
 
     if discovery::delete_if_obsolete(&object, lease.is_some(), &scope).await? {
@@ -190,23 +196,23 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
         lock(&operator.budget).reserve(&key, &mut wanted);
     }
     // A refresh has nothing to write if the budget leaves the status without an `expirationTime`.
-    let reason =
-        reason.filter(|reason| *reason == Reason::Change || wanted.expiration_time != before.expiration_time);
+    let reason = reason
+        .filter(|reason| *reason == WriteReason::Change || wanted.expiration_time != before.expiration_time);
     let mut shown = before.clone();
     if let Some(reason) = reason {
-        let turn = (reason == Reason::Refresh).then(|| operator.refreshes.try_acquire());
+        let turn = (reason == WriteReason::Refresh).then(|| operator.refreshes.try_acquire());
         if matches!(turn, Some(Err(_))) {
             scope.update_budget(&key);
             return Ok(Action::requeue(random_below(REFRESH_AGAIN)));
         }
         let written = write(&scope, &object, &wanted, reason).await;
         written.inspect_err(|_| scope.update_budget(&key))?;
-        if reason == Reason::Change {
-            change::tell(operator, &object, &before, &wanted).await;
+        if reason == WriteReason::Change {
+            change::report(operator, &object, &before, &wanted).await;
         }
         shown = wanted;
     }
-    let next = requeue_after(&shown, lease.as_deref(), operator.requests.now());
+    let next = requeue_after(&shown, lease.as_deref(), operator.connection.now());
     Ok(next.map_or_else(Action::await_change, Action::requeue))
 }
 
@@ -216,11 +222,10 @@ fn may_be_outdated(
     shown: &ChangeStreamLeaderStatus,
     operator: &Operator,
 ) -> bool {
-    let version = shown
-        .lease_resource_version
-        .as_ref()
-        .and_then(|version| version.parse().ok());
-    lease.is_some_and(|lease| version > Some(lease.version) || lease.has_expired(operator.requests.now()))
+    let version = resource::version(shown);
+    lease.is_some_and(|lease| {
+        version > Some(lease.version) || lease.lock.has_expired(operator.connection.now())
+    })
 }
 
 /// The Lease as it is now. `known` is the version from the watch.
@@ -236,7 +241,7 @@ async fn read(
     Ok(Some(match known {
         Some(known) if known.version == lease.version => known,
         Some(known) => {
-            lease.follow(&known, false);
+            lease.lock.follow(&known.lock, Gap::Unknown);
             Arc::new(lease)
         }
         None => Arc::new(lease),
@@ -247,7 +252,7 @@ async fn write(
     scope: &Scope,
     object: &ChangeStreamLeader,
     status: &ChangeStreamLeaderStatus,
-    reason: Reason,
+    reason: WriteReason,
 ) -> kube::Result<()> {
     // It has the object's resourceVersion. So if another replica has written in the meantime, this fails.
     let mut object = object.clone();

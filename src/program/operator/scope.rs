@@ -5,6 +5,7 @@
 use std::{
     collections::HashMap,
     convert::Infallible,
+    pin::pin,
     sync::{Arc, Mutex},
 };
 
@@ -25,12 +26,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::{
     context::{MANAGER, Operator},
     names::{SUFFIX, is_discovered},
-    watch::watch,
 };
 use crate::{
     crd::ChangeStreamLeader,
     lease::wire::LOCK_AND_NOTE_SELECTOR,
-    program::observe::{observed::ObservedLease, status::lease_name_of},
+    program::observe::{
+        lease::ObservedLease,
+        lease_cache::{LeaseCache, LeaseEvent},
+        resource::lease_name_of,
+        watch::{Recovery, watch},
+    },
     support::mutex::lock,
 };
 
@@ -39,10 +44,8 @@ pub(crate) struct Scope {
     pub(crate) operator: Arc<Operator>,
     /// `None` for all namespaces.
     pub(crate) namespace: Option<String>,
-    pub(crate) leases: Store<ObservedLease>,
+    pub(crate) leases: LeaseCache,
     pub(crate) objects: Store<ChangeStreamLeader>,
-    /// The notes of replicas, by the namespace and the name of their Lease.
-    pub(crate) notes: Mutex<HashMap<ObjectRef<ObservedLease>, ObservedLease>>,
     /// Why crash takeover does not work in a namespace, as the statuses show it.
     pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
     /// The names of `objects`, by the namespace and the name of their Lease.
@@ -61,13 +64,12 @@ pub(crate) struct Stores {
 
 impl Scope {
     pub(crate) fn new(operator: Arc<Operator>, namespace: Option<String>) -> (Self, Stores) {
-        let ((leases, leases_writer), (objects, objects_writer)) = (store(), store());
+        let ((leases, leases_writer), (objects, objects_writer)) = (LeaseCache::new(), store());
         let scope = Self {
             operator,
             namespace,
             leases,
             objects,
-            notes: Mutex::default(),
             refusals: Mutex::default(),
             by_lease: Mutex::default(),
             queues: Mutex::default(),
@@ -95,7 +97,10 @@ impl Scope {
     /// Waits until both stores have a first list. Cancellation safe.
     pub(crate) async fn listed(&self) {
         // An error means that the watches have ended, and the program with them.
-        let _ = tokio::join!(self.leases.wait_until_ready(), self.objects.wait_until_ready());
+        let _ = tokio::join!(
+            self.leases.locks.wait_until_ready(),
+            self.objects.wait_until_ready()
+        );
     }
 
     /// Whether this replica writes the statuses.
@@ -157,7 +162,7 @@ impl Scope {
             self.index(&object);
             self.reconcile_object(&object);
         }
-        for lease in self.leases.state() {
+        for lease in self.leases.locks.state() {
             self.reconcile_lease(ObjectRef::from_obj(&*lease));
         }
     }
@@ -181,66 +186,45 @@ impl Scope {
         );
     }
 
-    async fn watch_leases(&self, mut store: Writer<ObservedLease>) {
+    async fn watch_leases(&self, writer: Writer<ObservedLease>) {
         let config = Config::default().labels(LOCK_AND_NOTE_SELECTOR);
-        watch(
-            self.watched(),
-            config,
-            &self.leases,
-            |mut event: Event<ObservedLease>| {
-                if self.take_if_note(&event) {
-                    return;
+        let mut events = pin!(
+            self.leases
+                .watch(writer, self.watched(), config, Recovery::Resume)
+        );
+        while let Some(event) = events.next().await {
+            let (lease, is_news) = match event {
+                Ok(LeaseEvent::Renewed(lease)) => (lease, false),
+                Ok(LeaseEvent::Changed(lease)) => (lease, true),
+                Ok(LeaseEvent::Listed) => {
+                    self.reconcile_all();
+                    continue;
                 }
-                let mut is_news = true;
-                if let Event::Apply(lease) = &mut event
-                    && let Some(earlier) = self.leases.get(&ObjectRef::from_obj(lease))
-                {
-                    is_news = !lease.only_renews(&earlier);
-                    lease.follow(&earlier, true);
+                // It is logged, and the watch tries again.
+                Err(_) => continue,
+            };
+            for object in self.objects_of(lease.namespace.as_deref().unwrap_or_default(), &lease.name) {
+                // An object that shows a leader has a timer for its expiry. For the others, a late renewal is news.
+                let status = object.status.as_ref();
+                if is_news || status.is_none_or(|status| status.holder_identity.is_none()) {
+                    self.reconcile_object(&object);
                 }
-                store.apply_watcher_event(&event);
-                match &event {
-                    Event::Apply(lease) | Event::Delete(lease) => {
-                        for object in
-                            self.objects_of(&lease.namespace().unwrap_or_default(), &lease.name_any())
-                        {
-                            // An object that shows a leader has a timer for its expiry. For the others, a late renewal is news.
-                            let status = object.status.as_ref();
-                            if is_news || status.is_none_or(|status| status.holder_identity.is_none()) {
-                                self.reconcile_object(&object);
-                            }
-                        }
-                        if is_news {
-                            self.reconcile_lease(ObjectRef::from_obj(lease));
-                        }
-                    }
-                    Event::InitDone => self.reconcile_all(),
-                    _ => {}
-                }
-            },
-        )
-        .await;
-    }
-
-    /// Keeps notes apart from the locks. Returns whether the event was about a note.
-    fn take_if_note(&self, event: &Event<ObservedLease>) -> bool {
-        let mut notes = lock(&self.notes);
-        match event {
-            Event::Apply(lease) | Event::InitApply(lease) if lease.note.is_some() => {
-                notes.insert(ObjectRef::from_obj(lease), lease.clone());
-                true
             }
-            Event::Delete(lease) => notes.remove(&ObjectRef::from_obj(lease)).is_some(),
-            Event::Init => {
-                notes.clear();
-                false
+            if is_news {
+                self.reconcile_lease(lease);
             }
-            _ => false,
         }
     }
 
     async fn watch_objects(&self, mut store: Writer<ChangeStreamLeader>) {
-        watch(self.watched(), Config::default(), &self.objects, |event| {
+        let mut events = pin!(watch(
+            self.watched(),
+            Config::default(),
+            Recovery::Resume,
+            self.objects.clone()
+        ));
+        while let Some(event) = events.next().await {
+            let Ok(event) = event else { continue };
             let event = event.modify(strip);
             let replaced = match &event {
                 Event::Apply(object) => Vec::from_iter(self.objects.get(&ObjectRef::from_obj(object))),
@@ -266,8 +250,7 @@ impl Scope {
                 Event::InitDone => self.reconcile_all(),
                 _ => {}
             }
-        })
-        .await;
+        }
     }
 
     /// After an object was created, adopted or deleted, its Lease may need one object more or less. Another Lease may need its name.

@@ -12,17 +12,18 @@ use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
     budget::Budget,
-    collector::Streams,
+    collector::StreamMetrics,
     context::{MANAGER, Operator, REFRESHES},
     election::elect,
     metrics::Metrics,
     reconcile::{self, Stopping},
+    requests::Requests,
     scope::Scope,
 };
 use crate::program::{
     cli::operator::Args,
     http,
-    observe::requests::Requests,
+    observe::connection::Connection,
     process::{block_on, start_log, stop_signal},
     targets,
     text::shorten,
@@ -49,7 +50,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| MANAGER.to_owned());
     let (requests, metrics) = (Arc::<Requests>::default(), Arc::<Metrics>::default());
-    let client = requests.client(config.clone())?;
+    let connection = Connection::new(config.clone())?;
+    let client = requests.client(&connection);
     let reporter = Reporter {
         controller: MANAGER.to_owned(),
         instance: Some(shorten(&name, INSTANCE_MAX)),
@@ -57,6 +59,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let operator = Arc::new(Operator {
         events: args.events.then(|| Recorder::new(client.clone(), reporter)),
         client,
+        connection,
         budget: Mutex::new(Budget::new(args.status_writes_per_second)),
         requests: Arc::clone(&requests),
         metrics: Arc::clone(&metrics),
@@ -98,8 +101,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     }
     if let Some(address) = &args.metrics_bind_address {
         let listener = address.listen("/metrics", "--metrics-bind-address").await?;
-        let streams = Streams {
-            requests: Arc::clone(&requests),
+        let streams = StreamMetrics {
+            operator: Arc::clone(&operator),
             scopes: Arc::clone(&scopes),
         };
         let routes = http::metrics(metrics.registry(&requests, streams));
@@ -141,7 +144,7 @@ fn state(requests: &Requests, scopes: &[Arc<Scope>]) -> Result<&'static str, Str
     let problems: Vec<_> = requests
         .failing()
         .into_iter()
-        .map(|(_, problem)| problem)
+        .map(|(_, problem)| problem.to_string())
         .collect();
     if !problems.is_empty() {
         return Err(problems.join("\n"));

@@ -54,9 +54,9 @@ impl<T: Serialize> IntoResponse for Json<T> {
 }
 
 /// The `{stream}` of a path.
-pub(super) struct Stream(pub(super) StreamName);
+pub(super) struct StreamPath(pub(super) StreamName);
 
-impl<S: Send + Sync> FromRequestParts<S> for Stream {
+impl<S: Send + Sync> FromRequestParts<S> for StreamPath {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {

@@ -16,7 +16,7 @@ use tokio::{select, sync::watch, time::sleep};
 use super::{
     App,
     held::{Grant, until_now},
-    json::{Json, Stream},
+    json::{Json, StreamPath},
     locks::ttl,
     problem::{Code, Problem},
 };
@@ -80,7 +80,7 @@ impl IntoResponse for Lines {
 
 pub(super) async fn lead(
     State(app): State<Arc<App>>,
-    Stream(stream): Stream,
+    StreamPath(stream): StreamPath,
     Json(lead): Json<Lead>,
 ) -> Result<Lines, Problem> {
     let asked = SystemClock.now();

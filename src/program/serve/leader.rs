@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::{
     App,
     held::{Grant, until_now},
-    json::{Json, Stream},
+    json::{Json, StreamPath},
     problem::{Code, Problem},
 };
 use crate::{
@@ -43,7 +43,7 @@ pub(super) struct Leader {
 
 pub(super) async fn leader(
     State(app): State<Arc<App>>,
-    Stream(stream): Stream,
+    StreamPath(stream): StreamPath,
 ) -> Result<Json<Leader>, Problem> {
     let asked = SystemClock.now();
     let known = lock(&app.leaders).entries.get(&stream).cloned();
@@ -75,7 +75,7 @@ pub(super) async fn leader(
 
 pub(super) async fn is_leader(
     State(app): State<Arc<App>>,
-    Stream(stream): Stream,
+    StreamPath(stream): StreamPath,
 ) -> Result<Json<Grant>, Problem> {
     app.held.get(&stream).map(Json).ok_or_else(|| {
         let text = format!("no client of this server leads {stream}");

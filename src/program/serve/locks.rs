@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     App,
     held::Grant,
-    json::{Json, Stream},
+    json::{Json, StreamPath},
     problem::{Code, Problem},
 };
 use crate::{FencingToken, InstanceId, LockError, LockService, StreamName, Ttl, lock};
@@ -102,7 +102,7 @@ impl App {
 
 pub(super) async fn acquire(
     State(app): State<Arc<App>>,
-    Stream(stream): Stream,
+    StreamPath(stream): StreamPath,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     app.takes_new_locks()?;
@@ -113,7 +113,7 @@ pub(super) async fn acquire(
 
 pub(super) async fn renew(
     State(app): State<Arc<App>>,
-    Stream(stream): Stream,
+    StreamPath(stream): StreamPath,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     let (instance, ttl) = (app.instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
@@ -123,7 +123,7 @@ pub(super) async fn renew(
 
 pub(super) async fn release(
     State(app): State<Arc<App>>,
-    Stream(stream): Stream,
+    StreamPath(stream): StreamPath,
     Json(release): Json<Release>,
 ) -> Result<NoContent, Problem> {
     let instance = app.instance(&stream, release.instance)?;
@@ -132,7 +132,10 @@ pub(super) async fn release(
     Ok(NoContent)
 }
 
-pub(super) async fn read(State(app): State<Arc<App>>, Stream(stream): Stream) -> Result<Json<Lock>, Problem> {
+pub(super) async fn read(
+    State(app): State<Arc<App>>,
+    StreamPath(stream): StreamPath,
+) -> Result<Json<Lock>, Problem> {
     let record = app.locks.record(&stream).await?;
     let time = |at| Timestamp::try_from(at).ok();
     Ok(Json(Lock {

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     App,
-    json::{Json, Stream},
+    json::{Json, StreamPath},
     lead::{Line, Lines},
     problem::Problem,
 };
@@ -69,7 +69,7 @@ impl Api {
     pub(super) fn get<A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
     where
         A: Answer,
-        F: Fn(State<Arc<App>>, Stream) -> R + Clone + Send + Sync + 'static,
+        F: Fn(State<Arc<App>>, StreamPath) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         let operation = self.describe::<A>(summary);
@@ -82,7 +82,7 @@ impl Api {
     where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Answer,
-        F: Fn(State<Arc<App>>, Stream, Json<B>) -> R + Clone + Send + Sync + 'static,
+        F: Fn(State<Arc<App>>, StreamPath, Json<B>) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         let mut operation = self.describe::<A>(summary);

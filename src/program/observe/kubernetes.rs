@@ -16,13 +16,14 @@ use k8s_openapi::{
 };
 use kube::{Api, Client, Resource, ResourceExt, api::ListParams};
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use super::{
-    observed::ObservedLease,
-    requests::Requests,
-    row::{LeaseDetails, Row, Selection, blank_object},
+    connection::{Connection, explain},
+    lease::ObservedLease,
+    resource,
     standbys::Standbys,
-    status::lease_name_of,
+    stream::{ObservedStream, Selection},
 };
 use crate::{
     LockError, StreamName,
@@ -31,7 +32,6 @@ use crate::{
         ConnectError, Prefix, is_namespace, prefixed_lease_name,
         wire::{LABEL_SELECTOR, NOTE_SELECTOR},
     },
-    lock::chain,
 };
 
 /// How many objects a page has.
@@ -43,31 +43,31 @@ const PODS: usize = 16;
 pub(crate) type Nodes<'a> = HashMap<(&'a str, &'a str), Option<String>>;
 
 /// The streams of a cluster.
-pub(crate) struct Leases {
+pub(crate) struct LeaseReader {
     pub(crate) client: Client,
     pub(crate) namespace: String,
     prefix: Option<Prefix>,
-    requests: Arc<Requests>,
+    connection: Arc<Connection>,
 }
 
-impl Leases {
+impl LeaseReader {
     pub(crate) fn new(config: kube::Config, prefix: Option<&str>) -> Result<Self, Box<dyn Error>> {
         let namespace = config.default_namespace.clone();
         if !is_namespace(&namespace) {
             return Err(ConnectError::Namespace(namespace).into());
         }
-        let requests = Arc::<Requests>::default();
+        let connection = Connection::new(config)?;
         Ok(Self {
-            client: requests.client(config)?,
+            client: connection.client(Connection::send),
             namespace,
             prefix: prefix.map(Prefix::new).transpose()?,
-            requests,
+            connection,
         })
     }
 
     /// The time of the API server. The clock of this machine may be wrong.
     pub(crate) fn now(&self) -> Timestamp {
-        self.requests.now()
+        self.connection.now()
     }
 
     pub(crate) fn lease_name(&self, stream: &StreamName) -> String {
@@ -104,19 +104,20 @@ impl Leases {
         }
     }
 
-    pub(super) async fn get(&self, stream: &StreamName) -> Result<Row, LockError> {
+    pub(super) async fn get(&self, stream: &StreamName) -> Result<ObservedStream, LockError> {
         let name = self.lease_name(stream);
         let lease = self.api(false).get_opt(&name).await.map_err(explain)?;
-        let object = blank_object(stream.as_str(), &self.namespace, &name);
-        Ok(Row::of_lease(LeaseDetails::new(
-            object,
+        Ok(ObservedStream::of_lease(
+            stream.as_str(),
+            &self.namespace,
+            &name,
             lease.map(Arc::new),
             self.now(),
-        )))
+        ))
     }
 
     /// Fails if nobody has ever asked for the lock of this stream.
-    pub(crate) async fn require(&self, row: &Row) -> Result<(), LockError> {
+    pub(crate) async fn require(&self, row: &ObservedStream) -> Result<(), LockError> {
         if row.exists() {
             return Ok(());
         }
@@ -124,13 +125,13 @@ impl Leases {
             format!(
                 "there is no stream {:?} in namespace {}. `leasewarden status -A` lists all streams. If your programs set a name prefix, \
                  add --name-prefix",
-                row.stream, self.namespace
+                row.name, self.namespace
             )
         });
         Err(LockError::ActionRequired(problem))
     }
 
-    pub(super) async fn list(&self, selection: &Selection) -> Result<Vec<Row>, LockError> {
+    pub(super) async fn list(&self, selection: &Selection) -> Result<Vec<ObservedStream>, LockError> {
         if let Some(stream) = &selection.stream {
             return Ok(vec![self.get(stream).await?]);
         }
@@ -138,7 +139,7 @@ impl Leases {
         let add = |lease| {
             // All pages show the moment of the first one. By a later time, locks would only seem to have expired.
             let now = *now.get_or_insert_with(|| self.now());
-            rows.extend(self.details(Arc::new(lease), now).map(Row::of_lease));
+            rows.extend(self.stream(Arc::new(lease), now));
         };
         for_each(
             self.api(selection.all_namespaces),
@@ -147,7 +148,7 @@ impl Leases {
         )
         .await
         .map_err(explain)?;
-        rows.sort_by(|a, b| (a.namespace(), &a.stream).cmp(&(b.namespace(), &b.stream)));
+        rows.sort_by(|a, b| (a.namespace(), &a.name).cmp(&(b.namespace(), &b.name)));
         Ok(rows)
     }
 
@@ -161,38 +162,47 @@ impl Leases {
     }
 
     /// `None` if the Lease is not for users, or has another name prefix than the chosen one.
-    pub(super) fn details(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<LeaseDetails> {
+    pub(super) fn stream(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<ObservedStream> {
         let name = lease.name_any();
         let is_chosen = self.prefix.is_none()
             || StreamName::new(lease.stream()).is_ok_and(|stream| self.lease_name(&stream) == name);
-        let object = blank_object(lease.stream(), &lease.namespace()?, &name);
-        (is_chosen && !lease.is_hidden).then(|| LeaseDetails::new(object, Some(lease), now))
+        let (stream, namespace) = (lease.stream().to_owned(), lease.namespace()?);
+        (is_chosen && !lease.is_hidden)
+            .then(|| ObservedStream::of_lease(&stream, &namespace, &name, Some(lease), now))
     }
 
     /// Adds the past leaders that the operator has recorded. After an error, the rows are still right.
-    pub(crate) async fn add_history(&self, everywhere: bool, rows: &mut [Row]) -> Result<(), String> {
+    pub(crate) async fn add_history(
+        &self,
+        everywhere: bool,
+        rows: &mut [ObservedStream],
+    ) -> Result<(), String> {
         let mut params = ListParams::default();
         if let [row] = &*rows {
             let name = row
-                .stream
+                .name
                 .replace('\\', r"\\")
                 .replace(',', r"\,")
                 .replace('=', r"\=");
             params = params.fields(&format!("spec.streamName={name}"));
         }
-        let key = |row: &Row| {
+        let key = |row: &ObservedStream| {
             Some((
-                row.namespace().map(str::to_owned),
-                row.details.as_ref()?.lease_name(),
+                row.namespace()?.to_owned(),
+                row.lease_name()?.to_owned(),
+                row.name.clone(),
             ))
         };
-        let mut rows: HashMap<_, _> = rows.iter_mut().filter_map(|row| Some((key(row)?, row))).collect();
-        let add = |object: ChangeStreamLeader| {
-            if let Some(row) = rows.get_mut(&(object.namespace(), lease_name_of(&object)))
-                && row.stream == object.spec.stream_name
-                && let Some(details) = row.details.take()
+        let mut rows: HashMap<_, _> = rows.iter_mut().map(|row| (key(row), row)).collect();
+        let add = |mut object: ChangeStreamLeader| {
+            let mut recorded = resource::recorded(&object);
+            if let Some(row) = rows.get_mut(&key(&recorded))
+                && let Some((seen, details)) = row.details.take().zip(recorded.details.as_mut())
             {
-                **row = Row::of_lease(LeaseDetails::new(object, details.lease, details.read_at));
+                object.status = None;
+                details.object = Some(json!(object).to_string().as_str().into());
+                recorded.observe_lease(seen.lease, seen.observed_at);
+                **row = recorded;
             }
         };
         for_each(self.api(everywhere), params, add).await.map_err(|error| match error {
@@ -212,7 +222,7 @@ impl Leases {
     }
 
     /// The Pods of the leaders. One is missing if that leader runs elsewhere, or if this user has no permission to read Pods.
-    pub(crate) async fn nodes<'a>(&self, rows: &'a [Row]) -> Nodes<'a> {
+    pub(crate) async fn nodes<'a>(&self, rows: &'a [ObservedStream]) -> Nodes<'a> {
         // A holder can be any text, which must not become a part of the request's path.
         let is_name = |name: &str| {
             name.chars()
@@ -250,20 +260,5 @@ async fn for_each<K: Resource + Clone + DeserializeOwned + Debug>(
         if params.continue_token.is_none() {
             return Ok(());
         }
-    }
-}
-
-/// Says what went wrong, without the details that only a programmer needs.
-pub(crate) fn explain(error: kube::Error) -> LockError {
-    match error {
-        kube::Error::Api(status) if status.code == 403 => LockError::ActionRequired(format!(
-            "missing permission: {}. Ask an administrator for it",
-            status.message
-        )),
-        kube::Error::Api(status) => LockError::Unknown(format!(
-            "the API server answered {}: {}",
-            status.code, status.message
-        )),
-        error => LockError::Unknown(format!("no usable answer from the API server: {}", chain(&error))),
     }
 }

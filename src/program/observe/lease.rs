@@ -1,22 +1,17 @@
-//! A Lease as an observer sees it: who leads, or led last, and how that ended.
+//! A Lease as an observer sees it: the [`Observation`] of its lock, and what else the operator needs.
 
-use std::{
-    borrow::Cow,
-    time::{Duration, SystemTime},
-};
+use std::{borrow::Cow, time::Duration};
 
 use jiff::Timestamp;
 use k8s_openapi::{
-    NamespaceResourceScope,
-    api::coordination::v1::Lease,
-    apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time},
+    NamespaceResourceScope, api::coordination::v1::Lease, apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::Resource;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use super::observation::{HOLDER_MAX, Holding, Observation, Term, timestamp, whole_seconds};
 use crate::{
-    crd::{Ended, PastLeader},
     lease::{mark::MarkHash, wire},
     lock::{FencingToken, LockError, pause_reason},
     program::{
@@ -29,21 +24,8 @@ use crate::{
 /// chart sets it on Leases for instances that have no permission to create them.
 const KEEP: (&str, &str) = ("helm.sh/resource-policy", "keep");
 
-/// How many bytes of a holder's id are shown. Other tools may write an id of any length.
-const HOLDER_MAX: usize = 1024;
-
 /// A longer TTL is reported as a problem. `run --min-hold` of a daily job stays within it.
 pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Whether a Lease has a holder, even if the lock has expired.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Holding {
-    /// The lock was never held, or its holder released it.
-    Free,
-    Held,
-    /// The spec has no holder, but nobody released the lock. Another tool removed the holder, which may still act.
-    Wiped,
-}
 
 /// The parts of a Lease that the operator needs. Thousands of them are kept in memory.
 #[derive(Debug, Clone, Deserialize)]
@@ -54,9 +36,7 @@ pub(crate) struct ObservedLease {
     pub(crate) version: u64,
     /// The stream's name, if Leasewarden wrote the Lease.
     pub(crate) named_stream: Option<String>,
-    /// The present leadership, or else the last one. `None` if the Lease does not tell.
-    pub(crate) leadership: Option<PastLeader>,
-    pub(crate) holding: Holding,
+    pub(crate) lock: Observation,
     /// The holder's container, if it has asked for crash takeover.
     pub(crate) container: Option<MarkHash>,
     pub(crate) transitions: Option<i32>,
@@ -65,18 +45,12 @@ pub(crate) struct ObservedLease {
     pub(crate) ttl: Option<Duration>,
     /// The stored token, or the annotation's text if that is not a usable token.
     pub(crate) token: Result<Option<FencingToken>, String>,
-    /// When the lock expires unless it is renewed.
-    pub(crate) expiry: Option<Timestamp>,
     /// Until when standbys wait, if a holder makes them wait for more than [`LONGEST_TTL`].
     pub(crate) blocked_until: Option<Timestamp>,
-    /// When the API server stored the last change of the spec.
-    pub(crate) written: Option<Timestamp>,
     /// Whether the Lease has the labels by which the operator watches Leases.
     pub(crate) is_labelled: bool,
     pub(crate) is_hidden: bool,
     pub(crate) is_kept: bool,
-    /// The leadership before the present one, if the operator saw how it ended.
-    pub(crate) previous: Option<PastLeader>,
     /// The text of a replica's note. Such a Lease is no lock.
     pub(crate) note: Option<Box<str>>,
 }
@@ -97,28 +71,16 @@ impl TryFrom<wire::Lease> for ObservedLease {
         let blocks = is_held && lease.contender_ttl() > LONGEST_TTL && pause_reason(lease.holder()).is_none();
         Ok(Self {
             version: lease.version(),
-            leadership: leadership(&lease),
+            lock: observation(&lease, takeover),
             container: lease.container().map(Into::into),
-            holding: match lease.holder_who_may_act() {
-                None => Holding::Free,
-                Some(holder) if holder == lease.holder() => Holding::Held,
-                Some(_) => Holding::Wiped,
-            },
             transitions: i32::try_from(lease.transitions()).ok(),
             duration: lease.duration(),
             ttl: lease.shown_ttl(),
             token: lease.token(),
-            // If the holder wrote no TTL, standbys assume the default.
-            expiry: lease
-                .expires_at()
-                .and_then(timestamp)
-                .or(takeover.filter(|_| is_held)),
             blocked_until: blocks.then(|| takeover.unwrap_or(Timestamp::MAX)),
-            written: lease.metadata.written.and_then(timestamp),
             is_labelled: lease.is_labelled(),
             is_hidden: has(&lease.metadata.labels.others, HIDDEN),
             is_kept: has(&lease.metadata.annotations.others, KEEP),
-            previous: None,
             note: lease.note().map(Into::into),
             named_stream: lease.metadata.annotations.stream,
             metadata: ObjectMeta {
@@ -132,22 +94,39 @@ impl TryFrom<wire::Lease> for ObservedLease {
     }
 }
 
-fn leadership(lease: &wire::Lease) -> Option<PastLeader> {
+fn observation(lease: &wire::Lease, takeover: Option<Timestamp>) -> Observation {
     let released = lease.term().filter(|term| term.released);
-    let crash_reason = released.and_then(|term| term.crash.as_deref());
-    let released = released.map(|term| term.holder.as_str());
-    let holder = lease.holder_who_may_act().or(released)?;
+    let acting = lease.holder_who_may_act();
+    let holder = acting.or(released.map(|term| term.holder.as_str()));
     // The leader's own clock may be ahead. Then the API server's time of the write is right.
-    let acquired = lease.acquire_time().into_iter().chain(lease.metadata.written);
-    Some(PastLeader {
-        holder_identity: shorten(holder, HOLDER_MAX),
-        lease_transitions: i32::try_from(lease.transitions()).ok(),
-        fencing_token: lease.shown_token().map(FencingToken::get),
-        from: acquired.min().and_then(timestamp).map(whole_seconds),
-        to: None,
-        ended: Ended::Unknown,
+    let acquired = lease
+        .acquire_time()
+        .into_iter()
+        .chain(lease.metadata.written)
+        .min();
+    let crash_reason = released.and_then(|term| term.crash.as_deref());
+    Observation {
+        term: holder.map(|holder| Term {
+            holder: shorten(holder, HOLDER_MAX),
+            transitions: i32::try_from(lease.transitions()).ok(),
+            token: lease.shown_token().map(FencingToken::get),
+            from: acquired.and_then(timestamp).map(whole_seconds),
+            end: None,
+        }),
+        holding: match acting {
+            None => Holding::Free,
+            Some(holder) if holder == lease.holder() => Holding::Held,
+            Some(_) => Holding::Wiped,
+        },
+        // If the holder wrote no TTL, standbys assume the default.
+        expiry: lease
+            .expires_at()
+            .and_then(timestamp)
+            .or(takeover.filter(|_| acting.is_some())),
+        written: lease.metadata.written.and_then(timestamp),
         crash_reason: crash_reason.map(|reason| shorten(&printable(reason), HOLDER_MAX)),
-    })
+        previous: None,
+    }
 }
 
 impl ObservedLease {
@@ -157,33 +136,9 @@ impl ObservedLease {
         self.named_stream.as_deref().unwrap_or(name)
     }
 
-    /// How and when the [`leadership`](Self::leadership) ended. `None` if the leader still leads at `now`.
-    pub(crate) fn end(&self, now: Timestamp) -> Option<(Ended, Option<Timestamp>)> {
-        match self.holding {
-            Holding::Held if !self.has_expired(now) => None,
-            // Nothing has gone wrong if a pause ends by itself.
-            Holding::Held if self.is_pause() => Some((Ended::Released, self.expiry)),
-            Holding::Held => Some((Ended::Expired, self.expiry)),
-            Holding::Wiped => Some((Ended::Wiped, self.written)),
-            Holding::Free => Some((Ended::Released, self.written)),
-        }
-    }
-
-    /// Why the last leader's container ended, if the operator released the lock for it.
-    pub(crate) fn crash_reason(&self) -> Option<&String> {
-        self.leadership.as_ref()?.crash_reason.as_ref()
-    }
-
-    /// Whether the last holder is a pause, even if that has ended.
-    pub(crate) fn is_pause(&self) -> bool {
-        self.leadership
-            .as_ref()
-            .is_some_and(|last| pause_reason(&last.holder_identity).is_some())
-    }
-
-    /// Whether the lock was not renewed in time.
-    pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
-        self.expiry.is_some_and(|expiry| expiry <= now)
+    /// False if the Lease belongs to another stream.
+    pub(crate) fn may_lock(&self, stream: &str) -> bool {
+        self.named_stream.as_ref().is_none_or(|named| named == stream)
     }
 
     /// Whether standbys wait for a TTL of more than [`LONGEST_TTL`].
@@ -191,40 +146,13 @@ impl ObservedLease {
         self.blocked_until > Some(now)
     }
 
-    /// Learns how the leadership of an earlier version ended. `complete` says that no version was missed in between.
-    pub(crate) fn follow(&mut self, earlier: &Self, complete: bool) {
-        let now = self.leadership.as_ref();
-        let is_over = |last: &&PastLeader| !now.is_some_and(|now| same_leadership(now, last));
-        let Some(last) = earlier.leadership.as_ref().filter(is_over) else {
-            self.previous.clone_from(&earlier.previous);
-            return;
-        };
-        let written = self.written;
-        let replaced = || {
-            // Other tools release a lock by removing the holder.
-            let ended = match self.holding {
-                Holding::Held => Ended::TakenOver,
-                Holding::Free | Holding::Wiped => Ended::Released,
-            };
-            complete.then_some((ended, written))
-        };
-        // The API server's times are rounded down to whole seconds.
-        let latest = written.and_then(|written| written.checked_add(Duration::from_secs(1)).ok());
-        let end = latest.and_then(|latest| earlier.end(latest)).or_else(replaced);
-        self.previous = end.map(|(ended, to)| PastLeader {
-            ended,
-            to: to.map(whole_seconds),
-            ..last.clone()
-        });
-    }
-
     /// Whether this is the same as an earlier version, except for a renewal.
     pub(crate) fn only_renews(&self, earlier: &Self) -> bool {
-        let same_leader = match (&self.leadership, &earlier.leadership) {
-            (Some(now), Some(before)) => same_leadership(now, before),
+        let same_leader = match (&self.lock.term, &earlier.lock.term) {
+            (Some(now), Some(before)) => now.is_same(before),
             (now, before) => now.is_none() && before.is_none(),
         };
-        let lasts_longer = earlier.expiry.is_some() && self.expiry >= earlier.expiry;
+        let lasts_longer = earlier.lock.expiry.is_some() && self.lock.expiry >= earlier.lock.expiry;
         same_leader && lasts_longer && self.rest() == earlier.rest()
     }
 
@@ -233,7 +161,7 @@ impl ObservedLease {
         let flags = (self.is_labelled, self.is_hidden, self.is_kept);
         let times = (self.transitions, self.duration, self.ttl);
         let names = (&self.metadata.uid, &self.named_stream, &self.container);
-        (names, self.holding, times, &self.token, flags)
+        (names, self.lock.holding, times, &self.token, flags)
     }
 }
 
@@ -265,34 +193,6 @@ impl Resource for ObservedLease {
     fn meta_mut(&mut self) -> &mut ObjectMeta {
         &mut self.metadata
     }
-}
-
-/// Whether both are the same leadership. Their ends may differ.
-pub(crate) fn same_leadership(a: &PastLeader, b: &PastLeader) -> bool {
-    let same_acquisition = match (a.lease_transitions, b.lease_transitions) {
-        // Older operators wrote no `leaseTransitions` into the history.
-        (None, Some(_)) | (Some(_), None) => a.fencing_token.is_some() || a.from == b.from,
-        (a, b) => a == b,
-    };
-    // One may come from a Lease, and the other from a status.
-    let same_holder = a.holder_identity == b.holder_identity
-        || escaped_holder(&a.holder_identity) == escaped_holder(&b.holder_identity);
-    same_holder && a.fencing_token == b.fencing_token && same_acquisition
-}
-
-/// A holder's id as the operator writes it. Applying this twice changes nothing more.
-pub(super) fn escaped_holder(holder: &str) -> String {
-    shorten(&printable(holder), HOLDER_MAX)
-}
-
-/// The API server stores times in statuses without fractions of a second.
-pub(crate) fn whole_seconds(at: Timestamp) -> Time {
-    let seconds = at.as_second() - i64::from(at.subsec_nanosecond() < 0);
-    Time(Timestamp::from_second(seconds).unwrap_or(at))
-}
-
-fn timestamp(at: SystemTime) -> Option<Timestamp> {
-    Timestamp::try_from(at).ok()
 }
 
 #[cfg(test)]
@@ -353,47 +253,6 @@ pub(crate) mod tests {
             },
         }))
         .unwrap()
-    }
-
-    #[test]
-    fn the_watch_tells_how_a_leadership_ended() {
-        let table = [
-            ("released", lease("", 1, 5), lease("b", 2, 6), Ended::Released),
-            ("expired", lease("a", 1, 5), lease("b", 2, 20), Ended::Expired),
-            (
-                "overwritten",
-                lease("a", 1, 5),
-                lease("b", 2, 6),
-                Ended::TakenOver,
-            ),
-            (
-                "released by another tool",
-                foreign("a", 1, 5),
-                foreign("", 1, 6),
-                Ended::Released,
-            ),
-        ];
-        for (what, earlier, mut later, ended) in table {
-            later.follow(&earlier, true);
-            let previous = later.previous.unwrap();
-            assert_eq!(
-                (previous.holder_identity.as_str(), previous.ended),
-                ("a", ended),
-                "{what}"
-            );
-        }
-        // The same leadership goes on, and nothing is forgotten.
-        let (mut second, mut third) = (lease("b", 2, 6), lease("b", 2, 9));
-        second.follow(&lease("", 1, 5), true);
-        third.follow(&second, true);
-        assert_eq!(third.previous, second.previous);
-    }
-
-    #[test]
-    fn after_a_missed_version_the_end_is_unknown() {
-        let mut later = lease("b", 2, 6);
-        later.follow(&lease("a", 1, 5), false);
-        assert_eq!(later.previous, None);
     }
 
     #[test]

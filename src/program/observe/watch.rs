@@ -1,8 +1,8 @@
 //! Lists and watches one kind of object. After an error, it decides how long to wait, and whether to list again.
 
-use std::{fmt::Debug, time::Duration};
+use std::{fmt::Debug, future::ready, time::Duration};
 
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt, stream::unfold};
 use kube::{
     Api, Resource, ResourceExt,
     core::DeserializeGuard,
@@ -14,7 +14,9 @@ use kube::{
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
+use super::connection::explain;
 use crate::{
+    LockError,
     program::targets,
     support::{
         backoff::backoff,
@@ -28,41 +30,89 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// After an outage, all statuses may be late by this much.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 
-/// Passes on the events of a watch until dropped. `saw` applies them to `store`.
-pub(crate) async fn watch<K>(
+/// What to do after an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Recovery {
+    /// Go on without a new list where that is possible. The caller does not learn when the watch works again.
+    Resume,
+    /// Always list again, so that [`Event::InitDone`] says when the watch works again.
+    List,
+}
+
+/// The events of a watch, and each of its failures. It never ends. Apply the events to `store`.
+pub(crate) fn watch<K>(
     api: Api<DeserializeGuard<K>>,
     config: Config,
-    store: &Store<K>,
-    mut saw: impl FnMut(Event<K>),
-) where
+    recovery: Recovery,
+    store: Store<K>,
+) -> impl Stream<Item = Result<Event<K>, LockError>>
+where
     K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + 'static,
 {
-    let start = || watcher(api.clone(), config.clone().timeout(WATCH_SECONDS)).boxed();
-    let mut events = start();
-    let (mut failures, mut retried, mut logged) = (0, Instant::now(), LastLogged::default());
-    while let Some(event) = events.next().await {
-        let error = match event {
-            Ok(event) => {
-                readable(event, store).into_iter().for_each(&mut saw);
-                continue;
+    let start = move || watcher(api.clone(), config.clone().timeout(WATCH_SECONDS)).boxed();
+    let state = (start(), start, Retries::default());
+    let events = unfold(state, move |(mut events, start, mut retries)| async move {
+        retries.wait().await;
+        let event = events.next().await?;
+        if let Err(error) = &event {
+            retries.failed(&K::plural(&()), error);
+            if recovery == Recovery::List || !can_resume(error) {
+                events = start();
             }
-            Err(error) => error,
-        };
+        }
+        Some((event, (events, start, retries)))
+    });
+    events.filter_map(move |event| {
+        ready(
+            event
+                .map(|event| readable(event, &store))
+                .map_err(problem)
+                .transpose(),
+        )
+    })
+}
+
+#[derive(Default)]
+struct Retries {
+    failures: u32,
+    /// The pause before the next try, after a failure.
+    pause: Option<Duration>,
+    last_try: Option<Instant>,
+    logged: LastLogged,
+}
+
+impl Retries {
+    fn failed(&mut self, resource: &str, error: &Error) {
         // A list that succeeds does not show that the watch after it works. Only time does.
-        if retried.elapsed().as_secs() >= WATCH_SECONDS.into() {
-            failures = 0;
+        if self
+            .last_try
+            .is_some_and(|at| at.elapsed().as_secs() >= WATCH_SECONDS.into())
+        {
+            self.failures = 0;
         }
-        failures += 1;
-        if is_unexpected(&error) && logged.is_due((), LOG_AGAIN) {
-            tracing::warn!(target: targets::OPERATOR_WATCH, resource = %K::plural(&()), %error, "the watch reported an error. Trying again");
+        self.failures += 1;
+        self.pause = Some(backoff(FIRST_PAUSE, LONGEST_PAUSE, self.failures).max(retry_after(error)));
+        if is_unexpected(error) && self.logged.is_due((), LOG_AGAIN) {
+            tracing::warn!(target: targets::OPERATOR_WATCH, %resource, %error, "the watch reported an error. Trying again");
         } else {
-            tracing::debug!(target: targets::OPERATOR_WATCH, resource = %K::plural(&()), %error, "the watch failed");
+            tracing::debug!(target: targets::OPERATOR_WATCH, %resource, %error, "the watch failed");
         }
-        if !can_resume(&error) {
-            events = start();
+    }
+
+    async fn wait(&mut self) {
+        if let Some(pause) = self.pause.take() {
+            sleep(pause).await;
+            self.last_try = Some(Instant::now());
         }
-        sleep(backoff(FIRST_PAUSE, LONGEST_PAUSE, failures).max(retry_after(&error))).await;
-        retried = Instant::now();
+    }
+}
+
+fn problem(error: Error) -> LockError {
+    match error {
+        Error::InitialListFailed(error) | Error::WatchStartFailed(error) | Error::WatchFailed(error) => {
+            explain(error)
+        }
+        error => LockError::Unknown(error.to_string()),
     }
 }
 

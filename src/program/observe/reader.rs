@@ -5,24 +5,23 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use super::{
-    lease_watch,
-    leases::Leases,
-    records,
-    row::{Row, Selection},
+    kubernetes::LeaseReader,
+    lease_changes, records,
     standbys::Standbys,
+    stream::{ObservedStream, Selection},
 };
 use crate::{LockError, StreamName, program::admin::Admin};
 
 /// The streams of a store.
-pub(crate) enum Streams {
-    Leases(Leases),
+pub(crate) enum Reader {
+    Leases(LeaseReader),
     /// Redis, MongoDB or a file.
     Records(Arc<dyn Admin>),
 }
 
-impl Streams {
+impl Reader {
     /// `None` outside Kubernetes.
-    pub(crate) fn leases(&self) -> Option<&Leases> {
+    pub(crate) fn leases(&self) -> Option<&LeaseReader> {
         match self {
             Self::Leases(leases) => Some(leases),
             Self::Records(_) => None,
@@ -33,15 +32,12 @@ impl Streams {
     pub(crate) async fn now(&self) -> Timestamp {
         match self {
             Self::Leases(leases) => leases.now(),
-            Self::Records(store) => {
-                let now = store.now().await.ok().and_then(|now| now.try_into().ok());
-                now.unwrap_or_else(Timestamp::now)
-            }
+            Self::Records(store) => records::now(&**store).await,
         }
     }
 
     /// One stream. It need not exist.
-    pub(crate) async fn get(&self, stream: &StreamName) -> Result<Row, LockError> {
+    pub(crate) async fn get(&self, stream: &StreamName) -> Result<ObservedStream, LockError> {
         match self {
             Self::Leases(leases) => leases.get(stream).await,
             Self::Records(store) => records::get(&**store, stream).await,
@@ -49,7 +45,7 @@ impl Streams {
     }
 
     /// The selected streams, sorted by namespace and name. It reads them in pages. A stream that is selected by name need not exist.
-    pub(crate) async fn list(&self, selection: &Selection) -> Result<Vec<Row>, LockError> {
+    pub(crate) async fn list(&self, selection: &Selection) -> Result<Vec<ObservedStream>, LockError> {
         match self {
             Self::Leases(leases) => leases.list(selection).await,
             Self::Records(store) => records::list(&**store, selection).await,
@@ -61,11 +57,11 @@ impl Streams {
     pub(crate) async fn watch<E>(
         &self,
         selection: &Selection,
-        listed: Vec<Row>,
-        report: impl AsyncFnMut(Result<Vec<Row>, LockError>) -> Result<(), E>,
+        listed: Vec<ObservedStream>,
+        report: impl AsyncFnMut(Result<Vec<ObservedStream>, LockError>) -> Result<(), E>,
     ) -> Result<(), E> {
         match self {
-            Self::Leases(leases) => lease_watch::watch(leases, selection, listed, report).await,
+            Self::Leases(leases) => lease_changes::watch(leases, selection, listed, report).await,
             Self::Records(store) => records::watch(&**store, selection, listed, report).await,
         }
     }
@@ -80,7 +76,7 @@ impl Streams {
     }
 
     /// Adds the standbys to these rows.
-    pub(crate) async fn standbys(&self, rows: &mut [Row]) {
+    pub(crate) async fn standbys(&self, rows: &mut [ObservedStream]) {
         if rows.is_empty() {
             return;
         }
@@ -89,22 +85,21 @@ impl Streams {
             .all_standbys(rows.iter().any(|row| row.namespace() != namespace))
             .await;
         for row in rows {
-            let lease = row
-                .details
-                .as_ref()
-                .map(|details| details.lease_name())
-                .unwrap_or_default();
-            row.standbys = standbys.of(row.namespace().unwrap_or_default(), &lease, &row.stream);
+            row.standbys = standbys.of(
+                row.namespace().unwrap_or_default(),
+                row.lease_name().unwrap_or_default(),
+                &row.name,
+            );
         }
     }
 
     /// Says why nobody leads this stream.
-    pub(crate) async fn why_no_leader(&self, row: &Row) -> String {
+    pub(crate) async fn why_no_leader(&self, row: &ObservedStream) -> String {
         self.namespace_problem(row).await.unwrap_or_else(|| row.summary())
     }
 
     /// If the stream is missing because its namespace is, this says so.
-    pub(crate) async fn namespace_problem(&self, row: &Row) -> Option<String> {
+    pub(crate) async fn namespace_problem(&self, row: &ObservedStream) -> Option<String> {
         self.leases().filter(|_| !row.exists())?.namespace_problem().await
     }
 }

@@ -1,9 +1,16 @@
 //! Tables of statuses: a Lease, a time, and the status that follows.
 
+use kube::Resource as _;
 use serde_json::{from_value, json};
 
 use super::*;
-use crate::program::observe::observed::tests::{foreign, lease, second, wiped};
+use crate::{
+    crd::READY,
+    program::observe::{
+        lease::tests::{foreign, lease, second, wiped},
+        timeline::Gap,
+    },
+};
 
 fn object(status: ChangeStreamLeaderStatus) -> ChangeStreamLeader {
     let mut object: ChangeStreamLeader = from_value(json!({
@@ -21,7 +28,12 @@ fn after(
     lease: Option<&ObservedLease>,
     now: i64,
 ) -> ChangeStreamLeaderStatus {
-    wanted(&object(before), "orders", lease, StatusPolicy::Full, second(now))
+    wanted(
+        &object(before),
+        lease.cloned().map(Arc::new),
+        StatusPolicy::Full,
+        second(now),
+    )
 }
 
 fn first(lease: &ObservedLease, now: i64) -> ChangeStreamLeaderStatus {
@@ -71,7 +83,7 @@ fn a_status_follows_from_the_lease_and_the_time() {
 fn the_next_status_remembers_the_last_leader() {
     let held = first(&lease("a", 1, 100), 101);
     let seen = |mut later: ObservedLease| {
-        later.follow(&lease("a", 1, 100), true);
+        later.lock.follow(&lease("a", 1, 100).lock, Gap::None);
         later
     };
     let mut other_lease = lease("b", 1, 110);
@@ -144,7 +156,7 @@ fn renewals_are_written_once_for_two_thirds_of_a_ttl() {
         let renewed = lease("a", 1, now / 5 * 5);
         let next = after(status.clone(), Some(&renewed), now);
         if let Some(reason) = reason_to_write(&status, &next, second(now)) {
-            assert_eq!(reason, Reason::Refresh);
+            assert_eq!(reason, WriteReason::Refresh);
             writes.push(now);
             status = next;
         }
@@ -185,8 +197,7 @@ fn with_transitions_only_no_expiry_is_shown() {
     let lease = lease("a", 1, 100);
     let status = wanted(
         &object,
-        "orders",
-        Some(&lease),
+        Some(Arc::new(lease)),
         StatusPolicy::TransitionsOnly,
         second(100),
     );

@@ -1,0 +1,112 @@
+//! Sends the requests of those who observe Leases, each with a time limit, and learns the API server's time from the replies.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use http::{Request, Response};
+use jiff::Timestamp;
+use kube::{Client, Config, client::Body};
+use tokio::time::{Instant, timeout};
+use tower::{BoxError, service_fn};
+
+use crate::{
+    LockError,
+    cluster::{self, ClusterError},
+    lease::server_time,
+    lock::chain,
+    support::{mutex::lock, retry_after::obeying_retry_after},
+};
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// How long to wait for the beginning of a reply.
+const REPLY_LIMIT: Duration = Duration::from_secs(10);
+/// How long a reply may pause. A watch ends earlier.
+const READ_LIMIT: Duration = Duration::from_secs(75);
+
+pub(crate) struct Connection {
+    client: Client,
+    /// The time in the last reply, and when that reply came.
+    server_time: Mutex<Option<(Timestamp, Instant)>>,
+}
+
+impl Connection {
+    pub(crate) fn new(mut config: Config) -> Result<Arc<Self>, ClusterError> {
+        config.connect_timeout = Some(CONNECT_LIMIT);
+        config.read_timeout = Some(READ_LIMIT);
+        Ok(Arc::new(Self {
+            client: cluster::client(&config)?,
+            server_time: Mutex::default(),
+        }))
+    }
+
+    /// A client that calls `send` for each request, after the pause that the API server has asked for.
+    pub(crate) fn client<F>(
+        self: &Arc<Self>,
+        send: impl Fn(Arc<Self>, Request<Body>) -> F + Send + 'static,
+    ) -> Client
+    where
+        F: Future<Output = Result<Response<Body>, BoxError>> + Send + 'static,
+    {
+        let connection = Arc::clone(self);
+        let service = service_fn(move |request| send(Arc::clone(&connection), request));
+        obeying_retry_after(Client::new(service, self.client.default_namespace()))
+    }
+
+    pub(crate) async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        let reply = timeout(REPLY_LIMIT, self.client.send(request)).await;
+        let reply = reply.map_err(|_| format!("no reply within {REPLY_LIMIT:?}"))??;
+        if let Some(date) = server_time(reply.headers())
+            && let Ok(date) = Timestamp::try_from(date)
+        {
+            *lock(&self.server_time) = Some((date, Instant::now()));
+        }
+        Ok(reply)
+    }
+
+    /// The time of the API server. It may be up to a second behind, but is never ahead.
+    pub(crate) fn now(&self) -> Timestamp {
+        match *lock(&self.server_time) {
+            Some((said, at)) => said.checked_add(at.elapsed()).unwrap_or(Timestamp::MAX),
+            None => Timestamp::now(),
+        }
+    }
+}
+
+/// Says what went wrong, without the details that only a programmer needs.
+pub(crate) fn explain(error: kube::Error) -> LockError {
+    match error {
+        kube::Error::Api(status) if status.code == 403 => LockError::ActionRequired(format!(
+            "missing permission: {}. Ask an administrator for it",
+            status.message
+        )),
+        kube::Error::Api(status) => LockError::Unknown(format!(
+            "the API server answered {}: {}",
+            status.code, status.message
+        )),
+        error => LockError::Unknown(format!("no usable answer from the API server: {}", chain(&error))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_time_comes_from_the_api_server() {
+        let reply = |_: Request<Body>| async {
+            let reply = Response::builder().header("date", "Fri, 01 Jan 2100 00:00:00 GMT");
+            reply.body(Body::empty())
+        };
+        let client = Client::new(service_fn(reply), "default");
+        let connection = Arc::new(Connection {
+            client,
+            server_time: Mutex::default(),
+        });
+        let version = Request::get("/version").body(Body::empty()).unwrap();
+        Arc::clone(&connection).send(version).await.unwrap();
+        let said: Timestamp = "2100-01-01T00:00:00Z".parse().unwrap();
+        assert!((said..said + Duration::from_secs(600)).contains(&connection.now()));
+    }
+}

@@ -1,0 +1,111 @@
+//! Reports the streams whose leadership changes in the [`LeaseCache`], or by the time that passes.
+
+use std::{collections::HashSet, pin::pin, time::Duration};
+
+use futures_util::StreamExt;
+use kube::runtime::{reflector::ObjectRef, watcher::Config};
+use tokio::time::interval;
+
+use super::{
+    kubernetes::LeaseReader,
+    lease::ObservedLease,
+    lease_cache::{LeaseCache, LeaseEvent},
+    stream::{ObservedStream, Selection},
+    watch::Recovery,
+};
+use crate::LockError;
+
+/// How often to look for changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) async fn watch<E>(
+    leases: &LeaseReader,
+    selection: &Selection,
+    mut known: Vec<ObservedStream>,
+    mut report: impl AsyncFnMut(Result<Vec<ObservedStream>, LockError>) -> Result<(), E>,
+) -> Result<(), E> {
+    let params = leases.list_params(selection);
+    let config = Config {
+        label_selector: params.label_selector,
+        field_selector: params.field_selector,
+        ..Config::default()
+    };
+    let (cache, writer) = LeaseCache::new();
+    let mut events = pin!(cache.watch(
+        writer,
+        leases.api(selection.all_namespaces),
+        config,
+        Recovery::List
+    ));
+    let mut ticks = interval(POLL_INTERVAL);
+    let mut is_listed = false;
+    loop {
+        tokio::select! {
+            Some(event) = events.next() => match event {
+                // Report a list at once, because the watch that follows it may fail.
+                Ok(LeaseEvent::Listed) => is_listed = true,
+                Ok(_) => continue,
+                Err(error) => {
+                    // Until the new list is there, locks would only seem to expire.
+                    is_listed = false;
+                    report(Err(error)).await?;
+                    continue;
+                }
+            },
+            // Not only after an event, because there is none when a lock expires.
+            _ = ticks.tick(), if is_listed => {}
+        }
+        report(Ok(changes(leases, &cache, &mut known, selection.renewals))).await?;
+        // With many streams, that takes a while. The events need their turn.
+        ticks.reset();
+    }
+}
+
+/// Brings `known` up to date, and returns what has changed.
+fn changes(
+    leases: &LeaseReader,
+    cache: &LeaseCache,
+    known: &mut Vec<ObservedStream>,
+    renewals: bool,
+) -> Vec<ObservedStream> {
+    let mut changed = Vec::new();
+    known.retain_mut(|stream| {
+        let before = news(stream, renewals);
+        stream.observe_lease(cache.locks.get(&lease_ref(stream)), leases.now());
+        if news(stream, renewals) != before {
+            changed.push(stream.clone());
+        }
+        stream.exists()
+    });
+    let names: HashSet<_> = known.iter().map(lease_ref).collect();
+    let new = cache
+        .locks
+        .state()
+        .into_iter()
+        .filter(|lease| !names.contains(&ObjectRef::from_obj(&**lease)));
+    for stream in new.filter_map(|lease| leases.stream(lease, leases.now())) {
+        changed.push(stream.clone());
+        known.push(stream);
+    }
+    changed
+}
+
+/// Everything whose change is reported.
+fn news(stream: &ObservedStream, renewals: bool) -> impl PartialEq + use<> {
+    let conditions = stream
+        .details
+        .as_ref()
+        .map(|details| (details.ready.clone(), details.held.clone()));
+    let lease = stream.lease().map(|lease| {
+        (
+            lease.duration,
+            lease.transitions,
+            lease.lock.expiry.filter(|_| renewals),
+        )
+    });
+    (stream.timeline.clone(), conditions, lease)
+}
+
+fn lease_ref(stream: &ObservedStream) -> ObjectRef<ObservedLease> {
+    ObjectRef::new(stream.lease_name().unwrap_or_default()).within(stream.namespace().unwrap_or_default())
+}

@@ -1,0 +1,167 @@
+//! What one read of a store says about a lock, in the same form for all stores. [`timeline`](super::timeline) draws the conclusions.
+
+use std::{fmt, time::SystemTime};
+
+use jiff::Timestamp;
+
+use crate::{
+    FencingToken, LockState,
+    crd::Ended,
+    lock::{pause_reason, replica_name},
+    program::text::{printable, shorten},
+};
+
+/// How many bytes of a holder's id are shown. Other tools may write an id of any length.
+pub(super) const HOLDER_MAX: usize = 1024;
+
+/// One version of a lock's record. The default stands for no record. All times are on the store's clock.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observation {
+    /// The present leadership, or else the last one, without its end. `None` if the record does not tell.
+    pub(crate) term: Option<Term>,
+    pub(crate) holding: Holding,
+    /// When the lock expires unless it is renewed.
+    pub(crate) expiry: Option<Timestamp>,
+    /// When the store wrote this version.
+    pub(crate) written: Option<Timestamp>,
+    /// Why the last leader's container ended, if the operator released the lock for it.
+    pub(crate) crash_reason: Option<String>,
+    /// The leadership before [`term`](Self::term), if an earlier version has shown how it ended.
+    pub(crate) previous: Option<Box<Term>>,
+}
+
+/// Whether a record has a holder, even if the lock has expired.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Holding {
+    /// The lock was never held, or its holder released it.
+    #[default]
+    Free,
+    Held,
+    /// The record has no holder, but nobody released the lock. Another tool removed the holder, which may still act.
+    Wiped,
+}
+
+/// A leadership, or a pause.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Term {
+    /// As others wrote it, so escape it for your output.
+    pub(crate) holder: String,
+    /// How often the lock had been acquired. Only Leases count that.
+    pub(crate) transitions: Option<i32>,
+    pub(crate) token: Option<i64>,
+    pub(crate) from: Option<Timestamp>,
+    /// `None` while it lasts.
+    pub(crate) end: Option<End>,
+}
+
+/// The end of a leadership. It is displayed as one word.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct End {
+    pub(crate) how: Ended,
+    pub(crate) at: Option<Timestamp>,
+    pub(crate) crash_reason: Option<String>,
+}
+
+impl Observation {
+    /// A record of Redis, MongoDB or a file. One that has expired counts as none, as the store says.
+    pub(super) fn of_record(record: Option<LockState>) -> Self {
+        let Some(record) = record.filter(|record| !record.expired) else {
+            return Self::default();
+        };
+        let term = Term {
+            transitions: None,
+            token: record.token.map(FencingToken::get),
+            from: record.acquired_at.and_then(timestamp),
+            holder: record.holder,
+            end: None,
+        };
+        Self::held(term, record.expires_at.and_then(timestamp))
+    }
+
+    pub(super) fn held(term: Term, expiry: Option<Timestamp>) -> Self {
+        Self {
+            term: Some(term),
+            holding: Holding::Held,
+            expiry,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the last holder is a pause, even if that has ended.
+    pub(crate) fn is_pause(&self) -> bool {
+        self.term.as_ref().and_then(Term::pause).is_some()
+    }
+
+    /// Whether the lock was not renewed in time.
+    pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
+        self.expiry.is_some_and(|expiry| expiry <= now)
+    }
+}
+
+impl Term {
+    /// Why the stream is paused, and by whom, if this is a pause.
+    pub(crate) fn pause(&self) -> Option<&str> {
+        pause_reason(&self.holder)
+    }
+
+    /// The Pod or host, as the standbys name it. `None` for a pause.
+    pub(crate) fn replica(&self) -> Option<&str> {
+        self.pause().is_none().then(|| replica_name(&self.holder))
+    }
+
+    /// When it ended, if that is known.
+    pub(crate) fn to(&self) -> Option<Timestamp> {
+        self.end.as_ref()?.at
+    }
+
+    pub(crate) fn ended(&self) -> Option<Ended> {
+        self.end.as_ref().map(|end| end.how)
+    }
+
+    /// Whether both are the same leadership. Their ends may differ.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let same_acquisition = match (self.transitions, other.transitions) {
+            (Some(own), Some(other)) => own == other,
+            // Other stores than Kubernetes count no transitions, and older operators wrote none into the history.
+            _ => self.token.is_some() || self.from == other.from,
+        };
+        // One may come from a Lease, and the other from a status.
+        let same_holder =
+            || self.holder == other.holder || escaped_holder(&self.holder) == escaped_holder(&other.holder);
+        self.token == other.token && same_acquisition && same_holder()
+    }
+}
+
+impl End {
+    pub(crate) fn new(how: Ended, at: Option<Timestamp>) -> Self {
+        Self {
+            how,
+            at,
+            crash_reason: None,
+        }
+    }
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.crash_reason {
+            Some(reason) => write!(f, "Crashed({reason})"),
+            None => write!(f, "{:?}", self.how),
+        }
+    }
+}
+
+/// A holder's id as the operator writes it. Applying this twice changes nothing more.
+pub(crate) fn escaped_holder(holder: &str) -> String {
+    shorten(&printable(holder), HOLDER_MAX)
+}
+
+/// The API server stores times in statuses without fractions of a second.
+pub(super) fn whole_seconds(at: Timestamp) -> Timestamp {
+    let seconds = at.as_second() - i64::from(at.subsec_nanosecond() < 0);
+    Timestamp::from_second(seconds).unwrap_or(at)
+}
+
+pub(super) fn timestamp(at: SystemTime) -> Option<Timestamp> {
+    Timestamp::try_from(at).ok()
+}

@@ -1,0 +1,193 @@
+//! Writes a stream as a `ChangeStreamLeader`, for the operator and for `status -o json`, and reads back what an operator has recorded.
+//! It decides nothing.
+
+use std::time::Duration;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, Time};
+use kube::ResourceExt;
+use serde::{
+    Deserialize,
+    de::value::{Error, StrDeserializer},
+};
+
+use super::{
+    observation::{End, Term, whole_seconds},
+    state::{Condition, Reason},
+    stream::{LeaseDetails, ObservedStream},
+    timeline::Timeline,
+};
+use crate::crd::{
+    ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
+    StatusPolicy,
+};
+
+/// Below this TTL, a status has no `expirationTime`. It would have to be written every second or two.
+const SHORTEST_TTL: Duration = Duration::from_secs(3);
+
+/// The name of the Lease that an object is about.
+pub(crate) fn lease_name_of(object: &ChangeStreamLeader) -> String {
+    let spec = &object.spec;
+    spec.lease_name
+        .clone()
+        .unwrap_or_else(|| crate::lease::lease_name(&spec.stream_name))
+}
+
+/// The stream as the status of its object shows it. Let it [observe](ObservedStream::observe_lease) the Lease next.
+pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
+    let none = ChangeStreamLeaderStatus::default();
+    let status = object.status.as_ref().unwrap_or(&none);
+    let leader = status.holder_identity.clone().map(|holder| Term {
+        holder,
+        transitions: status.lease_transitions,
+        token: status.fencing_token,
+        from: status.acquire_time.as_ref().map(|time| time.0),
+        end: None,
+    });
+    ObservedStream {
+        name: object.spec.stream_name.clone(),
+        timeline: Timeline {
+            leader,
+            past: status.history.iter().map(term).collect(),
+            record: status.lease_uid.clone(),
+        },
+        details: Some(Box::new(LeaseDetails {
+            namespace: object.namespace().unwrap_or_default(),
+            lease_name: lease_name_of(object),
+            version: version(status),
+            ready: condition(status, READY),
+            held: condition(status, HELD),
+            ..LeaseDetails::default()
+        })),
+        ..ObservedStream::default()
+    }
+}
+
+/// The resourceVersion of the Lease that a status shows.
+pub(crate) fn version(status: &ChangeStreamLeaderStatus) -> Option<u64> {
+    status.lease_resource_version.as_ref()?.parse().ok()
+}
+
+/// The reason of the condition with this type.
+pub(crate) fn reason(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Reason> {
+    Reason::deserialize(StrDeserializer::<Error>::new(&status.condition(type_)?.reason)).ok()
+}
+
+pub(crate) fn condition(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Condition> {
+    let stored = status.condition(type_)?;
+    Some(Condition {
+        is_true: [true, false]
+            .into_iter()
+            .find(|is_true| stored.status == truth(Some(*is_true))),
+        reason: reason(status, type_),
+        message: stored.message.clone().into(),
+        since: stored.last_transition_time.0,
+    })
+}
+
+fn term(past: &PastLeader) -> Term {
+    Term {
+        holder: past.holder_identity.clone(),
+        transitions: past.lease_transitions,
+        token: past.fencing_token,
+        from: past.from.as_ref().map(|time| time.0),
+        end: Some(End {
+            how: past.ended,
+            at: past.to.as_ref().map(|time| time.0),
+            crash_reason: past.crash_reason.clone(),
+        }),
+    }
+}
+
+/// The object that `kubectl get csleaders` would show if an operator had just updated it. `None` outside Kubernetes.
+pub(crate) fn object(stream: &ObservedStream) -> serde_json::Result<Option<ChangeStreamLeader>> {
+    let Some(details) = &stream.details else {
+        return Ok(None);
+    };
+    let mut object = match &details.object {
+        Some(stored) => serde_json::from_str(stored)?,
+        None => {
+            let mut spec = ChangeStreamLeaderSpec::new(&stream.name);
+            spec.lease_name = Some(details.lease_name.clone());
+            let mut object = ChangeStreamLeader::new(&details.lease_name, spec);
+            object.metadata.namespace = Some(details.namespace.clone());
+            object
+        }
+    };
+    object.status = Some(status(stream, object.metadata.generation, StatusPolicy::Full));
+    Ok(Some(object))
+}
+
+/// The status of an object with this generation. Its holders are not escaped.
+pub(crate) fn status(
+    stream: &ObservedStream,
+    generation: Option<i64>,
+    policy: StatusPolicy,
+) -> ChangeStreamLeaderStatus {
+    let (leader, lease) = (stream.leader(), stream.lease());
+    let own_lease = lease.filter(|lease| lease.may_lock(&stream.name));
+    let shows_expiry = policy == StatusPolicy::Full
+        && lease.is_some_and(|lease| lease.ttl >= Some(SHORTEST_TTL) && lease.is_labelled);
+    let mut status = ChangeStreamLeaderStatus {
+        observed_generation: generation,
+        lease_name: stream.lease_name().map(str::to_owned),
+        holder_identity: stream.holder().map(str::to_owned),
+        acquire_time: leader.and_then(|leader| leader.from).map(time),
+        lease_duration_seconds: own_lease.and_then(|lease| lease.duration?.as_secs().try_into().ok()),
+        lease_transitions: own_lease.and_then(|lease| lease.transitions),
+        expiration_time: stream.expires_at.filter(|_| shows_expiry).map(time),
+        fencing_token: stream.token(),
+        lease_uid: lease.and_then(ResourceExt::uid),
+        lease_resource_version: lease.map(|lease| lease.version.to_string()),
+        history: stream.timeline.past.iter().map(past_leader).collect(),
+        conditions: Vec::new(),
+    };
+    for (type_, condition) in stream
+        .details
+        .iter()
+        .flat_map(|details| [(READY, &details.ready), (HELD, &details.held)])
+    {
+        if let Some(condition) = condition {
+            add_condition(&mut status, type_, condition);
+        }
+    }
+    status
+}
+
+pub(crate) fn add_condition(status: &mut ChangeStreamLeaderStatus, type_: &str, condition: &Condition) {
+    status.conditions.push(meta::Condition {
+        type_: type_.to_owned(),
+        status: truth(condition.is_true).to_owned(),
+        reason: condition
+            .reason
+            .as_ref()
+            .map(Reason::to_string)
+            .unwrap_or_default(),
+        message: condition.message.to_string(),
+        observed_generation: status.observed_generation,
+        last_transition_time: Time(condition.since),
+    });
+}
+
+fn past_leader(term: &Term) -> PastLeader {
+    PastLeader {
+        holder_identity: term.holder.clone(),
+        lease_transitions: term.transitions,
+        fencing_token: term.token,
+        from: term.from.map(time),
+        to: term.to().map(time),
+        ended: term.ended().unwrap_or(Ended::Unknown),
+        crash_reason: term.end.as_ref().and_then(|end| end.crash_reason.clone()),
+    }
+}
+
+fn truth(is_true: Option<bool>) -> &'static str {
+    match is_true {
+        Some(true) => "True",
+        Some(false) => "False",
+        None => "Unknown",
+    }
+}
+
+fn time(at: jiff::Timestamp) -> Time {
+    Time(whole_seconds(at))
+}

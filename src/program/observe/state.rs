@@ -1,0 +1,194 @@
+//! The state of a stream on Kubernetes: whether its Lease can be used, whether somebody leads, and why. All of it is pure.
+
+use std::{borrow::Cow, fmt, time::Duration};
+
+use jiff::Timestamp;
+use serde::Deserialize;
+
+use super::{
+    lease::ObservedLease,
+    observation::{Holding, whole_seconds},
+};
+use crate::program::text::shorten;
+
+/// Above this TTL, a lock that has not expired is no sign that its holder still runs.
+const LONG_TTL: Duration = Duration::from_secs(300);
+
+/// The reason of a condition. Users read these names in a status, so they never change. `docs/status.md` explains them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(crate) enum Reason {
+    // Of `Ready`.
+    UpToDate,
+    TTLTooLong,
+    LeaseNotLabelled,
+    FencingTokenUnusable,
+    // Of `Ready` and `Held`.
+    LeaseConflict,
+    // Of `Held`.
+    LeaseHeld,
+    Paused,
+    LeaseReleased,
+    LeaseExpired,
+    LeaderCrashed,
+    HolderWiped,
+    LeaseFree,
+    LeaseNotFound,
+    // Of `CrashTakeover`.
+    InEffect,
+    NotRequested,
+    RequestRefused,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// A condition, as Kubernetes has them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// `None` if that is unknown.
+    pub(crate) is_true: Option<bool>,
+    /// `None` if a newer operator has written a reason that this version does not know.
+    pub(crate) reason: Option<Reason>,
+    /// Only for people.
+    pub(crate) message: Cow<'static, str>,
+    /// Since when `is_true` has been the same.
+    pub(crate) since: Timestamp,
+}
+
+impl Condition {
+    pub(crate) fn new(reason: Reason, message: impl Into<Cow<'static, str>>, now: Timestamp) -> Self {
+        use Reason::{HolderWiped, InEffect, LeaseHeld, Paused, UpToDate};
+        Self {
+            is_true: (reason != HolderWiped)
+                .then_some(matches!(reason, UpToDate | LeaseHeld | Paused | InEffect)),
+            reason: Some(reason),
+            message: message.into(),
+            since: whole_seconds(now),
+        }
+    }
+
+    /// The same, as the successor of the condition `before`.
+    pub(crate) fn after(self, before: Option<&Self>) -> Self {
+        let same = before.filter(|before| before.is_true == self.is_true);
+        Self {
+            since: same.map_or(self.since, |same| same.since),
+            ..self
+        }
+    }
+}
+
+/// The conditions `Ready` and `Held`. `lease` is `None` if it does not exist. Expiry is judged at `judged_at`.
+pub(super) fn conditions(
+    stream: &str,
+    lease_name: &str,
+    lease: Option<&ObservedLease>,
+    judged_at: Timestamp,
+    now: Timestamp,
+) -> (Condition, Condition) {
+    let condition = |(reason, message): Verdict| Condition::new(reason, message, now);
+    let Some(lease) = lease else {
+        let text = format!(
+            "Nobody leads. Lease {lease_name} does not exist. The first instance that wants to lead stream {stream:?} creates it."
+        );
+        return (
+            condition(up_to_date()),
+            Condition::new(Reason::LeaseNotFound, text, now),
+        );
+    };
+    if !lease.may_lock(stream) {
+        let text = format!(
+            "Lease {lease_name} belongs to stream {:?}, not to {stream:?}. Delete this object, and create it again with another \
+             leaseName or streamName.",
+            shorten(lease.stream(), 200)
+        );
+        let ready = Condition::new(Reason::LeaseConflict, text, now);
+        let held = Condition {
+            is_true: None,
+            ..ready.clone()
+        };
+        return (ready, held);
+    }
+    let (reason, message) = held(lease, judged_at);
+    (
+        condition(ready(lease, lease_name, judged_at)),
+        Condition::new(reason, message, now),
+    )
+}
+
+type Verdict = (Reason, Cow<'static, str>);
+
+fn up_to_date() -> Verdict {
+    (Reason::UpToDate, "The status shows the Lease as it is.".into())
+}
+
+fn ready(lease: &ObservedLease, lease_name: &str, now: Timestamp) -> Verdict {
+    if lease.is_blocked(now) {
+        let text = format!(
+            "The TTL of Lease {lease_name} is longer than a day. If its holder has crashed, no instance takes over until the TTL has \
+             passed. If you are sure that the holder no longer runs, delete the Lease."
+        );
+        return (Reason::TTLTooLong, text.into());
+    }
+    if !lease.is_labelled {
+        let labels = "app.kubernetes.io/managed-by=leasewarden app.kubernetes.io/component=stream-lock";
+        let text = format!(
+            "Lease {lease_name} has no labels of Leasewarden, so changes show up to 15 seconds late. The leader's next renewal adds \
+             them. To add them now, run: kubectl label lease {lease_name} {labels}"
+        );
+        return (Reason::LeaseNotLabelled, text.into());
+    }
+    if let Err(token) = &lease.token {
+        let text = format!(
+            "No instance can become the leader, because the annotation leasewarden.dev/fencing-token of Lease {lease_name} is \
+             {token:?}. Set it to the highest token that your database has seen."
+        );
+        return (Reason::FencingTokenUnusable, text.into());
+    }
+    up_to_date()
+}
+
+// The messages have nothing that changes while the reason stays the same. Otherwise, the status would be written again and again.
+fn held(lease: &ObservedLease, now: Timestamp) -> (Reason, &'static str) {
+    let expired = lease.lock.has_expired(now);
+    match lease.lock.holding {
+        Holding::Held if !expired && lease.lock.is_pause() => (
+            Reason::Paused,
+            "The stream is paused, so nobody leads. The holder says why. `leasewarden resume` ends the pause.",
+        ),
+        Holding::Held if lease.lock.is_pause() => {
+            (Reason::LeaseReleased, "Nobody leads. The pause has ended.")
+        }
+        Holding::Held if !expired && lease.ttl > Some(LONG_TTL) => (
+            Reason::LeaseHeld,
+            "An instance holds the lock. Its TTL is so long that the Lease does not tell whether the instance still runs.",
+        ),
+        Holding::Held if expired && lease.is_blocked(now) => (
+            Reason::LeaseExpired,
+            "Nobody leads. The last leader did not renew the lock in time, but others wait until leaseDurationSeconds has passed.",
+        ),
+        Holding::Held if !expired => (
+            Reason::LeaseHeld,
+            "An instance leads, and renews the lock in time.",
+        ),
+        Holding::Held => (
+            Reason::LeaseExpired,
+            "Nobody leads. The last leader did not renew the lock in time. Any instance can take over.",
+        ),
+        Holding::Wiped if !expired => (
+            Reason::HolderWiped,
+            "Somebody removed the leader from the Lease. The leader may not know that, so others wait until the TTL has passed.",
+        ),
+        Holding::Free if lease.lock.crash_reason.is_some() => (
+            Reason::LeaderCrashed,
+            "Nobody leads. The last leader crashed, and the operator released the lock.",
+        ),
+        Holding::Free if lease.lock.term.is_some() => (
+            Reason::LeaseReleased,
+            "Nobody leads. The last leader released the lock.",
+        ),
+        Holding::Wiped | Holding::Free => (Reason::LeaseFree, "Nobody leads."),
+    }
+}

@@ -1,0 +1,194 @@
+//! A stream as its observers see it, in the same form for all stores.
+
+use std::{sync::Arc, time::Duration};
+
+use jiff::Timestamp;
+use kube::Resource as _;
+
+use super::{
+    lease::ObservedLease,
+    observation::{Observation, Term},
+    state::{Condition, conditions},
+    timeline::Timeline,
+};
+use crate::StreamName;
+
+/// How far the time of another replica of the operator may be ahead of ours. The clocks of API servers differ too.
+const CLOCK_SKEW: Duration = Duration::from_secs(5);
+
+/// Which streams to read. The default is all of the store, or of the namespace.
+#[derive(Default)]
+pub(crate) struct Selection {
+    pub(crate) stream: Option<StreamName>,
+    /// Only for Leases.
+    pub(crate) all_namespaces: bool,
+    /// A label selector. Only for Leases.
+    pub(crate) labels: Option<String>,
+    /// Whether a watch also reports renewals.
+    pub(crate) renewals: bool,
+}
+
+/// A stream and its leaders. Names are as others wrote them, so escape them for your output.
+#[derive(Clone, Default)]
+pub(crate) struct ObservedStream {
+    pub(crate) name: String,
+    pub(crate) timeline: Timeline,
+    /// When the lock of the present leader expires, on the store's clock.
+    pub(crate) expires_at: Option<Timestamp>,
+    /// Their names. `None` if no replica of the stream spreads, and until [`Reader::standbys`](super::Reader::standbys) was called.
+    pub(crate) standbys: Option<Vec<String>>,
+    /// `None` outside Kubernetes.
+    pub(crate) details: Option<Box<LeaseDetails>>,
+}
+
+/// The details of a stream that only Kubernetes has.
+#[derive(Clone, Default)]
+pub(crate) struct LeaseDetails {
+    pub(crate) namespace: String,
+    pub(crate) lease_name: String,
+    /// `None` if there is no Lease.
+    pub(crate) lease: Option<Arc<ObservedLease>>,
+    /// The resourceVersion that the conditions are about.
+    pub(super) version: Option<u64>,
+    pub(super) ready: Option<Condition>,
+    pub(super) held: Option<Condition>,
+    pub(super) observed_at: Timestamp,
+    /// The stream's `ChangeStreamLeader` without its status, as JSON. Parsed, it needs more memory than all the rest.
+    pub(super) object: Option<Box<str>>,
+}
+
+impl ObservedStream {
+    /// A stream outside Kubernetes.
+    pub(super) fn of_record(name: &str, seen: &Observation) -> Self {
+        let mut stream = Self {
+            name: name.to_owned(),
+            ..Self::default()
+        };
+        stream.observe_record(seen);
+        stream
+    }
+
+    /// A stream on Kubernetes.
+    pub(super) fn of_lease(
+        name: &str,
+        namespace: &str,
+        lease_name: &str,
+        lease: Option<Arc<ObservedLease>>,
+        now: Timestamp,
+    ) -> Self {
+        let details = LeaseDetails {
+            namespace: namespace.to_owned(),
+            lease_name: lease_name.to_owned(),
+            ..LeaseDetails::default()
+        };
+        let mut stream = Self {
+            name: name.to_owned(),
+            details: Some(Box::new(details)),
+            ..Self::default()
+        };
+        stream.observe_lease(lease, now);
+        stream
+    }
+
+    pub(super) fn observe_record(&mut self, seen: &Observation) {
+        // The store has already judged by its own clock that the lock has not expired.
+        self.timeline.observe(None, seen, Timestamp::MIN);
+        self.expires_at = seen.expiry;
+    }
+
+    /// Takes the Lease as it is now, or `None` if there is none.
+    pub(crate) fn observe_lease(&mut self, lease: Option<Arc<ObservedLease>>, now: Timestamp) {
+        let Some(details) = &mut self.details else { return };
+        let version = lease.as_ref().map(|lease| lease.version);
+        // Another replica may have found this version expired. It must not come back to life by our clock.
+        let was_free = details.version == version
+            && details
+                .held
+                .as_ref()
+                .is_some_and(|held| held.is_true == Some(false));
+        let judged_at = now
+            .checked_add(CLOCK_SKEW)
+            .ok()
+            .filter(|_| was_free)
+            .unwrap_or(now);
+        match &lease {
+            None => self.timeline.observe(None, &Observation::default(), now),
+            Some(lease) if lease.may_lock(&self.name) => {
+                self.timeline
+                    .observe(lease.meta().uid.as_deref(), &lease.lock, judged_at);
+            }
+            Some(_) => self.timeline.lose_track(),
+        }
+        self.expires_at = self
+            .timeline
+            .leader
+            .as_ref()
+            .and(lease.as_ref())
+            .and_then(|lease| lease.lock.expiry);
+        let (ready, held) = conditions(&self.name, &details.lease_name, lease.as_deref(), judged_at, now);
+        details.ready = Some(ready.after(details.ready.as_ref()));
+        details.held = Some(held.after(details.held.as_ref()));
+        (details.lease, details.version, details.observed_at) = (lease, version, now);
+    }
+
+    /// The present term, which may be a [`pause`](Self::pause).
+    pub(crate) fn leader(&self) -> Option<&Term> {
+        self.timeline.leader.as_ref()
+    }
+
+    /// The instance that leads, or the pause.
+    pub(crate) fn holder(&self) -> Option<&str> {
+        Some(&self.leader()?.holder)
+    }
+
+    /// The instance that leads. `None` during a pause.
+    pub(crate) fn working_holder(&self) -> Option<&str> {
+        self.holder().filter(|_| self.pause().is_none())
+    }
+
+    /// Why the stream is paused, and by whom.
+    pub(crate) fn pause(&self) -> Option<&str> {
+        self.leader()?.pause()
+    }
+
+    /// The Pod or host of the leader.
+    pub(crate) fn pod(&self) -> Option<&str> {
+        self.leader()?.replica()
+    }
+
+    pub(crate) fn token(&self) -> Option<i64> {
+        self.leader()?.token
+    }
+
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        Some(&self.details.as_ref()?.namespace)
+    }
+
+    pub(crate) fn lease_name(&self) -> Option<&str> {
+        Some(&self.details.as_ref()?.lease_name)
+    }
+
+    pub(crate) fn lease(&self) -> Option<&ObservedLease> {
+        self.details.as_ref()?.lease.as_deref()
+    }
+
+    /// Whether the store has a record of the stream. A Lease outlives a release, but the records of other stores do not.
+    pub(crate) fn exists(&self) -> bool {
+        self.leader().is_some() || self.lease().is_some()
+    }
+
+    /// Says in a sentence who leads, or why nobody does.
+    pub(crate) fn summary(&self) -> String {
+        if let Some(reason) = self.pause() {
+            return format!("The stream is paused: {reason}.");
+        }
+        match (
+            self.holder(),
+            self.details.as_ref().and_then(|details| details.held.as_ref()),
+        ) {
+            (Some(holder), _) => format!("{holder} leads."),
+            (None, Some(held)) => held.message.to_string(),
+            (None, None) => "Nobody leads.".to_owned(),
+        }
+    }
+}
