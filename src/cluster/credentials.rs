@@ -238,6 +238,36 @@ fn read_files(
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn credentials_are_shared_and_end_with_their_last_client() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let user = AuthInfo {
+            token_file: Some(file.path().display().to_string()),
+            ..AuthInfo::default()
+        };
+        let client = |token: &str| {
+            std::fs::write(file.path(), token).unwrap();
+            credentials(&user).unwrap()
+        };
+        let (first, second) = (client("old"), client("old"));
+        assert!(first.now.same_channel(&second.now));
+        // Besides the clients, only the task that replaces the credentials has this.
+        let task = Arc::downgrade(&first.refused);
+        drop((first, second));
+        let ended = async {
+            while task.strong_count() > 0 {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), ended)
+            .await
+            .expect("the task ends");
+        assert_eq!(
+            client("new").now.borrow().authorization.as_ref().unwrap(),
+            "Bearer new"
+        );
+    }
+
     #[test]
     fn a_plugin_that_returns_the_same_token_until_it_expires_is_asked_again_right_then() {
         for (minutes, takes) in [(5, 1), (15, 2), (60, 3), (60, 5)] {

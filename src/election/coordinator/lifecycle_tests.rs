@@ -7,7 +7,10 @@ use tokio::{
 };
 
 use super::*;
-use crate::election::simulation::{Store, secs};
+use crate::election::{
+    StopReason, WorkEnd,
+    simulation::{Outage, Store, secs},
+};
 
 fn coordinator() -> LeaderElectionCoordinator {
     fastrand::seed(1);
@@ -148,5 +151,44 @@ async fn a_coordinator_inherits_crash_takeover_unless_there_is_a_minimum_hold() 
         sleep(secs(1.0)).await;
         assert_eq!(coordinator.status("a").unwrap().role, Role::Leader);
         assert_eq!(store.state().crash_takeovers, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_role_changes_when_the_work_ends_even_if_the_release_gets_no_reply() {
+    for reason in [StopReason::Moved, StopReason::Released, StopReason::Shutdown] {
+        let store = Store::new();
+        let coordinator = LeaderElectionCoordinator::new(store.elector(15));
+        let (began, mut begins) = unbounded_channel();
+        let work = move |leadership: Leadership| {
+            let _ = began.send(Arc::clone(leadership.stop()));
+            async move { leadership.stop_requested().await }
+        };
+        coordinator
+            .register("a", DeploymentMode::SingleLeader, work)
+            .unwrap();
+        coordinator.start_all().unwrap();
+        let stop = begins.recv().await.unwrap();
+        assert_eq!(coordinator.status("a").unwrap().role, Role::Leader);
+
+        store.state().next_outage = Some((Outage::Vanishes, secs(60.0)));
+        if reason == StopReason::Shutdown {
+            assert!(coordinator.stop("a").now_or_never().is_none());
+        } else {
+            stop.request(reason);
+        }
+        sleep(secs(0.1)).await;
+        let status = coordinator.status("a").unwrap();
+        assert_eq!((status.role, status.token), (Role::Standby, None), "{reason:?}");
+        let end = match reason {
+            StopReason::Moved => WorkEnd::Moved,
+            StopReason::Shutdown => WorkEnd::Stopped,
+            _ => WorkEnd::Returned,
+        };
+        assert_eq!(status.last_end, Some(end));
+        assert!(
+            coordinator.leader("a").await.unwrap().is_some(),
+            "the release was answered"
+        );
     }
 }
