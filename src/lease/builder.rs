@@ -9,34 +9,41 @@ use super::{
     admission::Admission,
     api::Api,
     by_name::NamedWatches,
+    error::ConnectError,
     name::{Prefix, is_namespace},
     notes::NoteLeases,
     service::{ACQUISITIONS, LeaseLockService},
     watch::watch,
 };
 use crate::{
-    cluster::{ClusterError, clients},
+    cluster::clients,
     lock::{Clock, SystemClock},
     support::runtime::runtime,
 };
 
-/// Why a [`LeaseLockService`] could not be set up. The text says what to do.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConnectError {
-    /// There is no cluster, or its certificates, proxy or credentials cannot be used.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The namespace cannot exist.
-    #[error(
-        "{0:?} cannot be a namespace: use 1 to 63 of the characters a-z, 0-9 and -, with a letter or digit at both ends"
-    )]
-    Namespace(String),
-    /// The name prefix cannot be used.
-    #[error(
-        "the name prefix {0:?} is not a DNS label: use 1 to 63 of the characters a-z, 0-9 and -, with a letter or digit at both ends"
-    )]
-    Prefix(String),
+impl LeaseLockService {
+    /// Uses the cluster and the namespace that kubectl would use: see [`cluster::config`](crate::cluster::config).
+    ///
+    /// # Errors
+    /// [`ConnectError`] if there is no cluster, or if it cannot be used. This sends no request to the API server
+    /// yet, so a wrong address causes an error only when you use the service.
+    pub async fn connect() -> Result<Self, ConnectError> {
+        Self::builder(crate::cluster::config().await?).build()
+    }
+
+    /// Sets up a service for another cluster, namespace or prefix.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use leasewarden::{LeaseLockService, cluster};
+    ///
+    /// let config = cluster::config().await?; // or your own `leasewarden::kube::Config`
+    /// let locks = LeaseLockService::builder(config).namespace("shop").name_prefix("billing").build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn builder(config: kube::Config) -> LeaseLockServiceBuilder {
+        LeaseLockServiceBuilder::new(config)
+    }
 }
 
 /// Sets up a [`LeaseLockService`]. Create one with [`LeaseLockService::builder`], which has an example.
@@ -58,7 +65,7 @@ impl fmt::Debug for LeaseLockServiceBuilder {
 }
 
 impl LeaseLockServiceBuilder {
-    pub(super) fn new(config: kube::Config) -> Self {
+    fn new(config: kube::Config) -> Self {
         Self {
             config,
             prefix: None,

@@ -10,7 +10,7 @@
 //
 // | file | what it does |
 // |---|---|
-// | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up |
+// | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
 // | `known` | remembers what it has seen of a Lease and what was granted, and decides what to do next |
 // | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
 // | `evidence` | decides whether clocks prove an expiry |
@@ -27,6 +27,7 @@ mod admission;
 mod api;
 mod builder;
 mod by_name;
+mod error;
 mod evidence;
 mod known;
 pub(crate) mod mark;
@@ -46,6 +47,7 @@ mod write;
 
 pub(crate) use abandoned::{Abandoned, release_crashed};
 pub(crate) use api::{is_admission_error, is_terminating, server_time};
-pub use builder::{ConnectError, LeaseLockServiceBuilder};
+pub use builder::LeaseLockServiceBuilder;
+pub use error::ConnectError;
 pub(crate) use name::{Prefix, is_namespace, lease_name, prefix_of, prefixed_lease_name};
 pub use service::LeaseLockService;

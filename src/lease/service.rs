@@ -21,7 +21,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     admission::{Admission, Call, wait_out},
     api::Api,
-    builder::LeaseLockServiceBuilder,
     by_name::NamedWatches,
     known::{InstanceState, Known, Step},
     mark::{self, MarkHash},
@@ -96,29 +95,6 @@ pub struct LeaseLockService {
 }
 
 impl LeaseLockService {
-    /// Uses the cluster and the namespace that kubectl would use: see [`cluster::config`](crate::cluster::config).
-    ///
-    /// # Errors
-    /// [`ConnectError`](super::ConnectError) if there is no cluster, or if it cannot be used. This sends no request to the API server
-    /// yet, so a wrong address causes an error only when you use the service.
-    pub async fn connect() -> Result<Self, super::ConnectError> {
-        Self::builder(crate::cluster::config().await?).build()
-    }
-
-    /// Sets up a service for another cluster, namespace or prefix.
-    ///
-    /// ```no_run
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-    /// use leasewarden::{LeaseLockService, cluster};
-    ///
-    /// let config = cluster::config().await?; // or your own `leasewarden::kube::Config`
-    /// let locks = LeaseLockService::builder(config).namespace("shop").name_prefix("billing").build()?;
-    /// # Ok(()) }
-    /// ```
-    pub fn builder(config: kube::Config) -> LeaseLockServiceBuilder {
-        LeaseLockServiceBuilder::new(config)
-    }
-
     /// The namespace of the Leases.
     pub fn namespace(&self) -> &str {
         &self.api.namespace

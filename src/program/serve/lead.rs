@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{select, sync::watch, time::sleep};
 
 use super::{
-    App,
+    app::App,
     held::{Grant, until_now},
     json::{Json, StreamPath},
     locks::ttl,

@@ -3,19 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::extract::State;
-use schemars::JsonSchema;
-use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{
-    App,
-    held::{Grant, until_now},
+    app::{App, Leader},
+    held::Grant,
     json::{Json, StreamPath},
     problem::{Code, Problem},
 };
 use crate::{
-    FencingToken, LockService,
-    lock::{Clock, Moment, SystemClock, pause_reason},
+    LockService,
+    lock::{Clock, SystemClock, pause_reason},
     support::mutex::lock,
 };
 
@@ -25,21 +23,6 @@ const FRESH: Duration = Duration::from_secs(1);
 const TRUSTED: Duration = Duration::from_secs(15);
 /// How long to wait for the API server. Many probes fail after a second.
 const TIMEOUT: Duration = Duration::from_millis(800);
-
-/// The leader of a stream.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-pub(super) struct Leader {
-    /// The instance that leads, or null if there is none.
-    #[serde(rename = "leader")]
-    holder: Option<String>,
-    /// Its fencing token.
-    #[schemars(with = "Option<i64>")]
-    token: Option<FencingToken>,
-    /// How old this answer is, in milliseconds.
-    #[serde(rename = "age_ms", serialize_with = "until_now")]
-    #[schemars(with = "u64")]
-    seen: Moment,
-}
 
 pub(super) async fn leader(
     State(app): State<Arc<App>>,

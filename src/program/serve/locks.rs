@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    App,
+    app::App,
     held::Grant,
     json::{Json, StreamPath},
     problem::{Code, Problem},

@@ -13,7 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
 use super::{
-    App,
+    app::App,
     json::{Json, StreamPath},
     lead::{Line, Lines},
     problem::Problem,

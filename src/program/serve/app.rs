@@ -1,0 +1,70 @@
+//! The state that all requests share.
+
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use tokio::sync::Semaphore;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    expiring::Expiring,
+    held::{Held, until_now},
+};
+use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
+
+/// How many callers may lead or wait at the same time.
+const CALLERS: usize = 1000;
+
+/// The leader of a stream.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub(super) struct Leader {
+    /// The instance that leads, or null if there is none.
+    #[serde(rename = "leader")]
+    pub(super) holder: Option<String>,
+    /// Its fencing token.
+    #[schemars(with = "Option<i64>")]
+    pub(super) token: Option<FencingToken>,
+    /// How old this answer is, in milliseconds.
+    #[serde(rename = "age_ms", serialize_with = "until_now")]
+    #[schemars(with = "u64")]
+    pub(super) seen: Moment,
+}
+
+pub(super) struct App {
+    pub(super) locks: Arc<dyn LockService>,
+    pub(super) elector: LeaderElector,
+    pub(super) held: Held,
+    /// The streams and instance ids of the locks that `lead` holds.
+    pub(super) led: Mutex<HashSet<(StreamName, String)>>,
+    /// Whether all callers run on this machine.
+    pub(super) is_local: bool,
+    /// The last known leader of each stream.
+    pub(super) leaders: Mutex<Expiring<Leader>>,
+    pub(super) callers: Arc<Semaphore>,
+    pub(super) leads: TaskTracker,
+    pub(super) stop: CancellationToken,
+}
+
+impl App {
+    pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
+        Self {
+            elector: LeaderElector::new(locks.clone()).obeying_claims(),
+            locks,
+            held: Held::default(),
+            led: Mutex::default(),
+            is_local,
+            leaders: Mutex::default(),
+            callers: Arc::new(Semaphore::new(CALLERS)),
+            leads: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    pub(super) fn led(&self) -> MutexGuard<'_, HashSet<(StreamName, String)>> {
+        lock(&self.led)
+    }
+}

@@ -1,0 +1,64 @@
+//! All routes of the server.
+
+use std::sync::Arc;
+
+use axum::{Router, middleware::from_fn_with_state};
+use prometheus_client::registry::Registry;
+
+use super::{
+    app::App,
+    guard::{self, Guard},
+    lead, leader, locks,
+    openapi::Api,
+    problem::Problem,
+};
+use crate::program::http::{StandbysMetric, metrics, probes};
+
+pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
+    let mut registry = Registry::with_prefix("leasewarden");
+    guard.register(&mut registry);
+    registry.register_collector(Box::new(app.held.clone()));
+    registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
+    let stop = app.stop.clone();
+    let state = move || {
+        if stop.is_cancelled() {
+            Err("stopping".to_owned())
+        } else {
+            Ok("serving")
+        }
+    };
+    Api::new()
+        .get("/v1/streams/{stream}", "Read the lock of a stream", locks::read)
+        .post(
+            "/v1/streams/{stream}/lead",
+            "Wait until you lead the stream, and lead it until you close the connection",
+            lead::lead,
+        )
+        .post(
+            "/v1/streams/{stream}/acquire",
+            "Take the lock, if it is free, expired or already yours",
+            locks::acquire,
+        )
+        .post("/v1/streams/{stream}/renew", "Extend your lock", locks::renew)
+        .post(
+            "/v1/streams/{stream}/release",
+            "Release the lock, if it is yours",
+            locks::release,
+        )
+        .get(
+            "/leader/{stream}",
+            "Who leads the stream. The answer may be up to 15 seconds old if the API server does not respond",
+            leader::leader,
+        )
+        .get(
+            "/is-leader/{stream}",
+            "Whether a client of this server leads the stream",
+            leader::is_leader,
+        )
+        .router(Arc::clone(app))
+        .merge(metrics(registry))
+        .layer(from_fn_with_state(Arc::new(guard), guard::check))
+        .merge(probes(state))
+        .fallback(|| async { Problem::not_found() })
+        .method_not_allowed_fallback(|| async { Problem::wrong_method() })
+}
