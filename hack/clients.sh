@@ -104,7 +104,7 @@ cached() { # name, inputs, command...
 lint() {
     local files
     cached python-linters "$(python3 --version && cat hack/lint-requirements.txt)" install_python_linters
-    mapfile -t files < <(sources '*.py' ':!hack/recording.py' ':!tests/integration/run/recorder.py')
+    mapfile -t files < <(sources '*.py' ':!hack/recording.py')
     "$folder/bin/ruff" check --no-cache "${files[@]}"
     "$folder/bin/ruff" format --no-cache --diff "${files[@]}"
     PYTHONPATH=$folder python3 -m mypy --strict --cache-dir "$work/mypy" "${files[@]}"

@@ -10,17 +10,15 @@ use std::{
         Arc, LazyLock, Mutex,
         mpsc::{Receiver, channel},
     },
-    time::Duration,
 };
 
 use leasewarden::{LeaderElector, LeaseLockService, LockService, StreamName, Ttl, lock::InMemoryLockService};
+use leasewarden_harness::eventually;
 use tracing::{Event, Subscriber, field::Field, field::Visit};
 use tracing_subscriber::{
     layer::{Context, Layer, SubscriberExt},
     registry,
 };
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 struct Seen {
@@ -88,17 +86,6 @@ impl Capture {
     }
 }
 
-async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let wait = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    tokio::time::timeout(LIMIT, wait)
-        .await
-        .unwrap_or_else(|_| panic!("never: {what}"));
-}
-
 #[tokio::test]
 async fn events_have_the_listed_targets_and_fields() {
     let capture = &*CAPTURE;
@@ -118,7 +105,7 @@ async fn events_have_the_listed_targets_and_fields() {
         seen
     };
     for message in ["this process leads", "no longer leads", "cannot lead yet"] {
-        eventually(message, || !of(message).is_empty()).await;
+        eventually(message, async || !of(message).is_empty()).await;
     }
     standby.abort();
     let leads = &of("this process leads")[0];
@@ -149,7 +136,10 @@ async fn a_subscriber_that_blocks_delays_no_renewal() {
     let ttl = Ttl::from_secs(4).unwrap();
     let elector = LeaderElector::new(InMemoryLockService::new()).ttl(ttl);
     let leadership = elector.lead("blocks").await.unwrap();
-    eventually("the log hangs", || capture.blocked.lock().unwrap().is_none()).await;
+    eventually("the log hangs", async || {
+        capture.blocked.lock().unwrap().is_none()
+    })
+    .await;
     // Without renewals it would end by then.
     tokio::time::sleep(2 * ttl.as_duration()).await;
     assert!(leadership.is_valid());

@@ -12,7 +12,7 @@ use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, StatusCode};
 use tokio::time;
 
 use crate::support::{
-    LIMIT, Replica, STEADY_TTL, Store, World, acquire, granted, instance, is_watch, is_write, refused_by,
+    LIMIT, Namespace, Replica, STEADY_TTL, Store, acquire, granted, instance, is_watch, is_write, refused_by,
     release, secs, stream,
 };
 
@@ -25,11 +25,11 @@ fn requests(proxy: &FaultProxy) -> usize {
 
 #[tokio::test]
 async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
-    let world = World::new("idle").await;
-    let (of_leader, of_standby) = (world.proxy(), world.proxy());
-    let leader = Replica::new(world.locks_behind(&of_leader), "a", STEADY_TTL);
+    let ns = Namespace::new("idle").await;
+    let (of_leader, of_standby) = (ns.proxy(), ns.proxy());
+    let leader = Replica::new(ns.locks_behind(&of_leader), "a", STEADY_TTL);
     let leadership = leader.leads().await;
-    let standby = Replica::new(world.locks_behind(&of_standby), "b", HOUR)
+    let standby = Replica::new(ns.locks_behind(&of_standby), "b", HOUR)
         .stands_by()
         .await;
     leader.renews(1).await;
@@ -54,13 +54,13 @@ async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
 async fn a_release_before_forty_standbys_that_have_lost_races_causes_a_handful_of_writes() {
     /// How long it takes until the others know the winner. The test pauses its clock, so the speed of the machine does not matter.
     const RACE: Duration = Duration::from_millis(10);
-    let world = World::new("forty").await;
-    let (leader, orders, ttl) = (world.locks(), &stream("orders"), secs(HOUR));
+    let ns = Namespace::new("forty").await;
+    let (leader, orders, ttl) = (ns.locks(), &stream("orders"), secs(HOUR));
     granted(&leader, "orders", "leader", ttl).await;
     release(&leader, "orders", "leader").await;
     // One proxy counts for all. Each standby has connections of its own.
-    let proxy = world.proxy();
-    let standby = |n| (world.locks_behind(&proxy), format!("standby-{n}"));
+    let proxy = ns.proxy();
+    let standby = |n| (ns.locks_behind(&proxy), format!("standby-{n}"));
     let standbys: Vec<_> = (0..40).map(standby).collect();
     let all_read = async || {
         try_join_all(standbys.iter().map(|(locks, _)| locks.lock_state(orders)))
@@ -69,7 +69,7 @@ async fn a_release_before_forty_standbys_that_have_lost_races_causes_a_handful_o
     };
 
     let conflict = Fault::Respond(Canned::status(StatusCode::CONFLICT, "Conflict"));
-    let lost_races = proxy.rule(Match::put(world.path("orders")), conflict);
+    let lost_races = proxy.rule(Match::put(ns.path("orders")), conflict);
     join_all(
         standbys
             .iter()
@@ -117,9 +117,9 @@ async fn a_release_before_forty_standbys_that_have_lost_races_causes_a_handful_o
 
 #[tokio::test]
 async fn one_watch_serves_all_streams_of_a_process() {
-    let world = World::new("one-watch").await;
-    let proxy = world.proxy();
-    let locks = world.locks_behind(&proxy);
+    let ns = Namespace::new("one-watch").await;
+    let proxy = ns.proxy();
+    let locks = ns.locks_behind(&proxy);
     let mut leaderships = Vec::new();
     for n in 0..30 {
         leaderships.push(
@@ -135,12 +135,12 @@ async fn one_watch_serves_all_streams_of_a_process() {
 
 #[tokio::test]
 async fn a_stream_whose_requests_are_not_answered_delays_no_other_streams_renewals() {
-    let world = World::new("one-slow").await;
-    let proxy = world.proxy();
-    let locks = world.locks_behind(&proxy);
+    let ns = Namespace::new("one-slow").await;
+    let proxy = ns.proxy();
+    let locks = ns.locks_behind(&proxy);
     let [slow, orders] = ["slow", "orders"].map(|stream| Replica::of(stream, locks.clone(), "a", STEADY_TTL));
     let (lost, kept) = (slow.leads().await, orders.leads().await);
-    let held = proxy.rule(Match::any().path(world.path("slow")), Fault::Hold);
+    let held = proxy.rule(Match::any().path(ns.path("slow")), Fault::Hold);
     held.wait_fired(1, LIMIT).await.unwrap();
     orders.renews(3).await;
     lost.lost().await;
@@ -149,9 +149,9 @@ async fn a_stream_whose_requests_are_not_answered_delays_no_other_streams_renewa
 
 #[tokio::test]
 async fn a_leader_notices_at_once_that_its_lease_was_deleted() {
-    let world = World::new("hears").await;
-    let leadership = Replica::new(world.locks(), "a", HOUR).leads().await;
-    world.delete("orders").await;
+    let ns = Namespace::new("hears").await;
+    let leadership = Replica::new(ns.locks(), "a", HOUR).leads().await;
+    ns.delete("orders").await;
     let lost = time::timeout(LIMIT, leadership.lost()).await;
     assert_eq!(
         lost.expect("the leader notices").reason,
@@ -162,10 +162,10 @@ async fn a_leader_notices_at_once_that_its_lease_was_deleted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_dropped_calls_of_lead_leave_no_overlap_and_no_lock_behind() {
     const PROCESSES: u64 = 4;
-    let (world, store) = (World::new("dropped-calls").await, Arc::<Store>::default());
+    let (ns, store) = (Namespace::new("dropped-calls").await, Arc::<Store>::default());
     let mut processes = tokio::task::JoinSet::new();
     for process in 0..PROCESSES {
-        let replica = Replica::new(world.locks(), &format!("process-{process}"), HOUR);
+        let replica = Replica::new(ns.locks(), &format!("process-{process}"), HOUR);
         let store = Arc::clone(&store);
         processes.spawn(async move {
             for call in 0..2000 / PROCESSES {
@@ -189,8 +189,8 @@ async fn two_thousand_dropped_calls_of_lead_leave_no_overlap_and_no_lock_behind(
         });
     }
     processes.join_all().await;
-    let last = Replica::new(world.locks(), "last", HOUR).leads().await;
+    let last = Replica::new(ns.locks(), "last", HOUR).leads().await;
     assert!(store.write(&last));
     last.release().await;
-    assert!(world.is_free().await);
+    assert!(ns.is_free("orders").await);
 }

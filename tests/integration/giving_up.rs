@@ -4,18 +4,16 @@ use std::future::pending;
 
 use leasewarden::election::{DeploymentMode, LeaderElectionCoordinator};
 use leasewarden_faultproxy::{Fault, Match};
+use leasewarden_harness::log;
 
-use crate::{
-    log,
-    support::{LIMIT, Replica, World, eventually},
-};
+use crate::support::{LIMIT, Namespace, Replica, eventually};
 
 #[tokio::test]
 async fn a_standby_that_has_written_nothing_stops_without_the_api_server() {
-    let world = World::new("standby-stops").await;
-    let _leadership = Replica::new(world.locks(), "a", 3600).leads().await;
-    let proxy = world.proxy();
-    let standby = Replica::new(world.locks_behind(&proxy), "b", 3600);
+    let ns = Namespace::new("standby-stops").await;
+    let _leadership = Replica::new(ns.locks(), "a", 3600).leads().await;
+    let proxy = ns.proxy();
+    let standby = Replica::new(ns.locks_behind(&proxy), "b", 3600);
     let coordinator = LeaderElectionCoordinator::new(standby.elector.clone());
     // `orders` knows its leader. Of the others, some wait for a read, and some for their turn to send one.
     let start = |stream: &str| {
@@ -26,7 +24,7 @@ async fn a_standby_that_has_written_nothing_stops_without_the_api_server() {
     };
     start("orders");
     standby.was_refused().await;
-    let paused = proxy.rule(Match::any().path(world.path("")), Fault::Hold);
+    let paused = proxy.rule(Match::any().path(ns.path("")), Fault::Hold);
     (0..50).for_each(|n| start(&format!("stream-{n}")));
     paused.wait_fired(1, LIMIT).await.unwrap();
     // With this TTL, a request would be waited for until the limit.
@@ -36,8 +34,8 @@ async fn a_standby_that_has_written_nothing_stops_without_the_api_server() {
 #[tokio::test]
 async fn a_release_that_waits_for_a_clone_logs_why() {
     log::begin();
-    let world = World::new("forgotten").await;
-    let leadership = Replica::of("forgotten-clone", world.locks(), "a", 3600)
+    let ns = Namespace::new("forgotten").await;
+    let leadership = Replica::of("forgotten-clone", ns.locks(), "a", 3600)
         .leads()
         .await;
     let released = tokio::spawn(leadership.clone().release());

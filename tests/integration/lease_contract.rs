@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use leasewarden::{InstanceId, LockService, StreamName, Ttl, testkit::Contract};
 
-use crate::support::World;
+use crate::support::Namespace;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_keep_the_contract() {
-    let world = Arc::new(World::new("contract").await);
-    let (one, another) = (world.locks(), world.locks());
-    let (names, deleting) = (one.clone(), Arc::clone(&world));
+    let ns = Arc::new(Namespace::new("contract").await);
+    let (one, another) = (ns.locks(), ns.locks());
+    let (names, deleting) = (one.clone(), Arc::clone(&ns));
     let delete = move |stream| {
-        let (world, name) = (Arc::clone(&deleting), names.lease_name(&stream));
-        async move { world.delete(&name).await }
+        let (ns, name) = (Arc::clone(&deleting), names.lease_name(&stream));
+        async move { ns.delete(&name).await }
     };
     let report = Contract::new(one, another).delete(delete).run().await;
     report.assert_all_passed();
@@ -22,8 +22,8 @@ async fn leases_keep_the_contract() {
 /// They share the lock, but a store that checks tokens can tell them apart.
 #[tokio::test]
 async fn two_processes_with_one_id_have_two_tokens() {
-    let world = World::new("one-id").await;
-    let (one, another) = (world.locks(), world.locks());
+    let ns = Namespace::new("one-id").await;
+    let (one, another) = (ns.locks(), ns.locks());
     let (stream, id, ttl) = (
         StreamName::new("orders").unwrap(),
         InstanceId::new("same").unwrap(),

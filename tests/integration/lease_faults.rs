@@ -4,30 +4,30 @@ use leasewarden::{LeaseLockService, LockError, LockService};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, StatusCode};
 
 use crate::support::{
-    STEADY_TTL, World, acquire, eventually, granted, granted_at_last, is_conflict, refused_by, release,
+    Namespace, STEADY_TTL, acquire, eventually, granted, granted_at_last, is_conflict, refused_by, release,
     renew, secs, stream,
 };
 
 struct Faulty {
-    world: World,
+    ns: Namespace,
     proxy: FaultProxy,
     locks: LeaseLockService,
 }
 
 async fn faulty(prefix: &str) -> Faulty {
-    let world = World::new(prefix).await;
-    let proxy = world.proxy();
-    let locks = world.locks_behind(&proxy);
-    Faulty { world, proxy, locks }
+    let ns = Namespace::new(prefix).await;
+    let proxy = ns.proxy();
+    let locks = ns.locks_behind(&proxy);
+    Faulty { ns, proxy, locks }
 }
 
 #[tokio::test]
 async fn an_acquisition_whose_reply_is_lost_is_confirmed_by_the_lease() {
-    let Faulty { world, proxy, locks } = faulty("lost-reply").await;
-    let lost = proxy.rule(Match::put(world.path("orders")).nth(1), Fault::DropReply);
+    let Faulty { ns, proxy, locks } = faulty("lost-reply").await;
+    let lost = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::DropReply);
     let grant = granted_at_last(&locks, "orders", "a", secs(60)).await;
     assert_eq!(lost.fired(), 1);
-    let lease = world.lease("orders").await;
+    let lease = ns.lease("orders").await;
     assert_eq!(lease["spec"]["leaseTransitions"], 1, "it was acquired once");
     let token = &lease["metadata"]["annotations"]["leasewarden.dev/fencing-token"];
     assert_eq!(*token, grant.token.unwrap().to_string());
@@ -35,10 +35,10 @@ async fn an_acquisition_whose_reply_is_lost_is_confirmed_by_the_lease() {
 
 #[tokio::test]
 async fn a_plain_404_from_a_proxy_does_not_count_as_a_deletion() {
-    let Faulty { world, proxy, locks } = faulty("plain-404").await;
+    let Faulty { ns, proxy, locks } = faulty("plain-404").await;
     let first = granted(&locks, "orders", "a", secs(60)).await;
     let plain = Fault::Respond(Canned::plain(StatusCode::NOT_FOUND, "no such backend"));
-    let refused = proxy.rule(Match::any().path(world.path("orders")), plain);
+    let refused = proxy.rule(Match::any().path(ns.path("orders")), plain);
     let error = renew(&locks, "orders", "a", secs(60)).await.unwrap_err();
     assert!(matches!(error, LockError::Unknown(_)), "{error}");
     assert!(locks.lock_state(&stream("orders")).await.is_err());
@@ -51,7 +51,7 @@ async fn a_plain_404_from_a_proxy_does_not_count_as_a_deletion() {
 #[tokio::test]
 async fn a_grant_expires_for_good_if_no_renewal_gets_a_reply() {
     let Faulty {
-        world: _world,
+        ns: _world,
         proxy,
         locks,
     } = faulty("dark").await;
@@ -69,10 +69,10 @@ async fn a_grant_expires_for_good_if_no_renewal_gets_a_reply() {
 
 #[tokio::test]
 async fn a_release_wins_against_an_acquisition_that_was_never_answered() {
-    let Faulty { world, proxy, locks } = faulty("settle").await;
+    let Faulty { ns, proxy, locks } = faulty("settle").await;
     granted(&locks, "orders", "a", secs(STEADY_TTL)).await;
     release(&locks, "orders", "a").await;
-    let held = proxy.rule(Match::put(world.path("orders")), Fault::Hold);
+    let held = proxy.rule(Match::put(ns.path("orders")), Fault::Hold);
     let error = acquire(&locks, "orders", "a", secs(STEADY_TTL))
         .await
         .unwrap_err();
@@ -80,19 +80,19 @@ async fn a_release_wins_against_an_acquisition_that_was_never_answered() {
     held.remove();
     release(&locks, "orders", "a").await;
     held.release();
-    eventually("the late writes were refused", || async {
-        (proxy.count(is_conflict) as u64 >= held.fired()).then_some(())
+    eventually("the late writes were refused", async || {
+        proxy.count(is_conflict) as u64 >= held.fired()
     })
     .await;
-    assert!(held.fired() >= 1 && world.is_free().await);
+    assert!(held.fired() >= 1 && ns.is_free("orders").await);
 }
 
 #[tokio::test]
 async fn a_date_header_that_is_wrong_or_missing_proves_no_expiry() {
     for fault in [Fault::ShiftDate(3600), Fault::NoDate] {
-        let Faulty { world, proxy, locks } = faulty("date").await;
-        granted(&world.locks(), "orders", "dead", secs(600)).await;
-        let date = proxy.rule(Match::get(world.path("orders")), fault);
+        let Faulty { ns, proxy, locks } = faulty("date").await;
+        granted(&ns.locks(), "orders", "dead", secs(600)).await;
+        let date = proxy.rule(Match::get(ns.path("orders")), fault);
         assert_eq!(refused_by(&locks, "orders", "b", secs(1)).await, "dead");
         assert!(date.fired() >= 1);
     }
@@ -101,7 +101,7 @@ async fn a_date_header_that_is_wrong_or_missing_proves_no_expiry() {
 #[tokio::test]
 async fn a_lock_that_cannot_be_read_is_an_error_and_not_free() {
     let Faulty {
-        world: _world,
+        ns: _world,
         proxy,
         locks,
     } = faulty("unread").await;

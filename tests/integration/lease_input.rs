@@ -2,7 +2,7 @@
 
 use leasewarden::{LeaseLockService, LockError, LockService};
 
-use crate::support::{World, acquire, granted, renew, secs, stream};
+use crate::support::{Namespace, acquire, granted, renew, secs, stream};
 
 fn nowhere() -> kube::Config {
     // Nobody listens on port 1 of loopback, so the connection is refused at once.
@@ -28,8 +28,8 @@ async fn without_an_api_server_each_call_says_so() {
 
 #[tokio::test]
 async fn a_namespace_that_does_not_exist_is_named() {
-    let world = World::new("exists").await;
-    let builder = LeaseLockService::builder(world.config.clone()).namespace("does-not-exist");
+    let ns = Namespace::new("exists").await;
+    let builder = LeaseLockService::builder(ns.config.clone()).namespace("does-not-exist");
     let error = acquire(&builder.build().unwrap(), "s", "a", secs(15))
         .await
         .unwrap_err();
@@ -55,12 +55,12 @@ async fn a_namespace_or_prefix_that_cannot_exist_is_refused_before_anything_is_s
 
 #[tokio::test]
 async fn prefixes_separate_applications_in_one_namespace() {
-    let world = World::new("prefix").await;
+    let ns = Namespace::new("prefix").await;
     for prefix in ["shop", "bank"] {
-        let builder = LeaseLockService::builder(world.config.clone()).namespace(world.ns());
+        let builder = LeaseLockService::builder(ns.config.clone()).namespace(ns.name());
         let locks = builder.name_prefix(prefix).build().unwrap();
         granted(&locks, "orders", prefix, secs(60)).await;
     }
-    assert_eq!(world.lease("shop.orders").await["spec"]["holderIdentity"], "shop");
-    assert_eq!(world.lease("bank.orders").await["spec"]["holderIdentity"], "bank");
+    assert_eq!(ns.lease("shop.orders").await["spec"]["holderIdentity"], "shop");
+    assert_eq!(ns.lease("bank.orders").await["spec"]["holderIdentity"], "bank");
 }

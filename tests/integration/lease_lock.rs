@@ -10,14 +10,14 @@ use leasewarden_controlplane::ControlPlane;
 use serde_json::json;
 
 use crate::support::{
-    World, acquire, eventually, granted, granted_at_last, refused_by, release, renew, secs, stream,
+    Namespace, acquire, eventually, granted, granted_at_last, refused_by, release, renew, secs, stream,
 };
 
 #[tokio::test]
 async fn other_tools_can_read_an_acquired_lease() {
-    let world = World::new("wire").await;
-    let grant = granted(&world.locks(), "orders", "host:app:1", secs(15)).await;
-    let lease = world.lease("orders").await;
+    let ns = Namespace::new("wire").await;
+    let grant = granted(&ns.locks(), "orders", "host:app:1", secs(15)).await;
+    let lease = ns.lease("orders").await;
     let (meta, spec) = (&lease["metadata"], &lease["spec"]);
     assert_eq!(spec["holderIdentity"], "host:app:1");
     assert_eq!(spec["leaseDurationSeconds"], 15);
@@ -37,12 +37,12 @@ async fn other_tools_can_read_an_acquired_lease() {
 
 #[tokio::test]
 async fn a_renewal_changes_only_the_renew_time() {
-    let world = World::new("renew").await;
-    let locks = world.locks();
+    let ns = Namespace::new("renew").await;
+    let locks = ns.locks();
     granted(&locks, "orders", "a", secs(15)).await;
-    let before = world.lease("orders").await;
+    let before = ns.lease("orders").await;
     renew(&locks, "orders", "a", secs(15)).await.unwrap();
-    let after = world.lease("orders").await;
+    let after = ns.lease("orders").await;
     assert_ne!(before["spec"]["renewTime"], after["spec"]["renewTime"]);
     let mut expected = before.clone();
     for path in [
@@ -57,12 +57,12 @@ async fn a_renewal_changes_only_the_renew_time() {
 
 #[tokio::test]
 async fn scenario_21_the_same_owner_acquires_again_and_keeps_time_transitions_and_token() {
-    let world = World::new("again").await;
-    let locks = world.locks();
+    let ns = Namespace::new("again").await;
+    let locks = ns.locks();
     let first = granted(&locks, "orders", "a", secs(15)).await;
-    let before = world.lease("orders").await;
+    let before = ns.lease("orders").await;
     let second = granted(&locks, "orders", "a", secs(15)).await;
-    let after = world.lease("orders").await;
+    let after = ns.lease("orders").await;
     assert_eq!(first.token, second.token);
     for field in ["acquireTime", "leaseTransitions"] {
         assert_eq!(before["spec"][field], after["spec"][field]);
@@ -72,13 +72,13 @@ async fn scenario_21_the_same_owner_acquires_again_and_keeps_time_transitions_an
 
 #[tokio::test]
 async fn a_release_keeps_the_lease_and_the_next_holder_gets_a_higher_token() {
-    let world = World::new("release").await;
-    let (a, b) = (world.locks(), world.locks());
+    let ns = Namespace::new("release").await;
+    let (a, b) = (ns.locks(), ns.locks());
     let first = granted(&a, "orders", "a", secs(15)).await;
-    let uid = world.lease("orders").await["metadata"]["uid"].clone();
+    let uid = ns.lease("orders").await["metadata"]["uid"].clone();
     assert_eq!(refused_by(&b, "orders", "b", secs(15)).await, "a");
     release(&a, "orders", "a").await;
-    let free = world.lease("orders").await;
+    let free = ns.lease("orders").await;
     assert_eq!(free["spec"].get("holderIdentity"), None);
     assert!(
         free["metadata"]["annotations"]["leasewarden.dev/term"]
@@ -89,27 +89,26 @@ async fn a_release_keeps_the_lease_and_the_next_holder_gets_a_higher_token() {
     assert_eq!(b.lock_state(&stream("orders")).await.unwrap(), None);
     let second = granted(&b, "orders", "b", secs(15)).await;
     assert!(second.token > first.token);
-    assert_eq!(world.lease("orders").await["metadata"]["uid"], uid);
-    assert_eq!(world.lease("orders").await["spec"]["leaseTransitions"], 2);
+    assert_eq!(ns.lease("orders").await["metadata"]["uid"], uid);
+    assert_eq!(ns.lease("orders").await["spec"]["leaseTransitions"], 2);
 }
 
 #[tokio::test]
 async fn fields_of_others_in_a_lease_are_kept() {
-    let world = World::new("foreign").await;
+    let ns = Namespace::new("foreign").await;
     let body = json!({"metadata": {"finalizers": ["example.com/keep"], "labels": {"team": "payments"}}});
-    world
-        .create(
-            "orders",
-            json!({"team": "payments"}),
-            json!({"leaseDurationSeconds": 7}),
-        )
-        .await;
-    world.patch("orders", body).await;
-    let locks = world.locks();
+    ns.create(
+        "orders",
+        json!({"team": "payments"}),
+        json!({"leaseDurationSeconds": 7}),
+    )
+    .await;
+    ns.patch("orders", body).await;
+    let locks = ns.locks();
     granted(&locks, "orders", "a", secs(15)).await;
     renew(&locks, "orders", "a", secs(15)).await.unwrap();
     release(&locks, "orders", "a").await;
-    let lease = world.lease("orders").await;
+    let lease = ns.lease("orders").await;
     assert_eq!(lease["metadata"]["annotations"]["team"], "payments");
     assert_eq!(lease["metadata"]["labels"]["team"], "payments");
     assert_eq!(lease["metadata"]["finalizers"], json!(["example.com/keep"]));
@@ -121,8 +120,7 @@ async fn fields_of_others_in_a_lease_are_kept() {
         lease["metadata"]["labels"]["app.kubernetes.io/managed-by"],
         "leasewarden"
     );
-    world
-        .patch("orders", json!({"metadata": {"finalizers": null}}))
+    ns.patch("orders", json!({"metadata": {"finalizers": null}}))
         .await;
 }
 
@@ -168,22 +166,22 @@ async fn fields_that_a_client_library_may_not_know_are_kept() {
 
 #[tokio::test]
 async fn labels_that_somebody_removed_are_put_back_by_the_next_write() {
-    let world = World::new("labels").await;
-    let locks = world.locks();
+    let ns = Namespace::new("labels").await;
+    let locks = ns.locks();
     granted(&locks, "orders", "a", secs(15)).await;
-    world.patch("orders", json!({"metadata": {"labels": null}})).await;
+    ns.patch("orders", json!({"metadata": {"labels": null}})).await;
     renew(&locks, "orders", "a", secs(15)).await.unwrap();
     assert_eq!(
-        world.lease("orders").await["metadata"]["labels"]["app.kubernetes.io/component"],
+        ns.lease("orders").await["metadata"]["labels"]["app.kubernetes.io/component"],
         "stream-lock"
     );
 }
 
 #[tokio::test]
 async fn scenario_25_two_renewals_within_a_millisecond_both_succeed() {
-    let world = World::new("twice").await;
+    let ns = Namespace::new("twice").await;
     // This clock stands still, so all calls have the same time.
-    let builder = LeaseLockService::builder(world.config.clone()).namespace(world.ns());
+    let builder = LeaseLockService::builder(ns.config.clone()).namespace(ns.name());
     let locks = builder.clock(ManualClock::new()).build().unwrap();
     granted(&locks, "orders", "a", secs(600)).await;
     for _ in 0..5 {
@@ -197,10 +195,10 @@ async fn scenario_25_two_renewals_within_a_millisecond_both_succeed() {
 
 #[tokio::test]
 async fn a_deletion_ends_the_grant_and_the_next_token_is_higher() {
-    let world = World::new("deleted").await;
-    let (a, b) = (world.locks(), world.locks());
+    let ns = Namespace::new("deleted").await;
+    let (a, b) = (ns.locks(), ns.locks());
     let first = granted(&a, "orders", "a", secs(15)).await;
-    world.delete("orders").await;
+    ns.delete("orders").await;
     let error = renew(&a, "orders", "a", secs(15)).await.unwrap_err();
     assert_eq!(error, LockError::NotHeld(NotHeld::Deleted));
     // `b` never saw that `a` held the lock, so it may acquire it at once. The higher token protects the data.
@@ -210,21 +208,21 @@ async fn a_deletion_ends_the_grant_and_the_next_token_is_higher() {
 
 #[tokio::test]
 async fn a_release_of_a_deleted_lease_does_not_create_it() {
-    let world = World::new("no-create").await;
-    let a = world.locks();
+    let ns = Namespace::new("no-create").await;
+    let a = ns.locks();
     granted(&a, "orders", "a", secs(15)).await;
-    world.delete("orders").await;
+    ns.delete("orders").await;
     release(&a, "orders", "a").await;
-    assert_eq!(world.lease_if_any("orders").await, None);
+    assert_eq!(ns.lease_if_any("orders").await, None);
 }
 
 #[tokio::test]
 async fn an_expired_lock_cannot_be_renewed_and_its_next_token_is_higher() {
-    let world = World::new("revive").await;
-    let locks = world.locks();
+    let ns = Namespace::new("revive").await;
+    let locks = ns.locks();
     let first = granted(&locks, "orders", "a", secs(1)).await;
-    eventually("it has expired", || async {
-        (locks.clock().now() >= first.valid_until).then_some(())
+    eventually("it has expired", async || {
+        locks.clock().now() >= first.valid_until
     })
     .await;
     let error = renew(&locks, "orders", "a", secs(15)).await.unwrap_err();
@@ -235,8 +233,8 @@ async fn an_expired_lock_cannot_be_renewed_and_its_next_token_is_higher() {
 
 #[tokio::test]
 async fn a_release_frees_the_lock_after_a_dropped_acquisition() {
-    let world = World::new("dropped").await;
-    let locks = world.locks();
+    let ns = Namespace::new("dropped").await;
+    let locks = ns.locks();
     for millis in 0..20 {
         // Drop the call before it sends anything, between its requests, or just before its answer arrives.
         let dropped = acquire(&locks, "orders", "a", secs(600));

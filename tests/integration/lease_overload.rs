@@ -5,12 +5,10 @@ use std::time::Duration;
 use futures_util::{StreamExt, future::join_all, stream};
 use leasewarden::{LeaseLockService, LockError};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Seen, StatusCode};
+use leasewarden_harness::log;
 
-use crate::{
-    log,
-    support::{
-        LIMIT, Replica, World, acquire, eventually, granted, is_list, is_watch, is_write, renew, secs,
-    },
+use crate::support::{
+    LIMIT, Namespace, Replica, acquire, eventually, granted, is_list, is_watch, is_write, renew, secs,
 };
 
 /// Acquires locks with a TTL of 60 s, a few at a time, so that the window keeps its smallest size.
@@ -32,9 +30,9 @@ async fn renew_all(locks: &LeaseLockService, streams: usize) {
 #[tokio::test]
 async fn renewals_that_queue_up_are_not_multiplied_and_the_log_says_to_raise_the_ttl() {
     log::begin();
-    let world = World::new("overload").await;
-    let proxy = world.proxy();
-    let locks = world.locks_behind(&proxy);
+    let ns = Namespace::new("overload").await;
+    let proxy = ns.proxy();
+    let locks = ns.locks_behind(&proxy);
     hold(&locks, 80).await;
     let requests = proxy.rule(Match::any(), Fault::Capacity(4));
     // This takes 20 s, and a copy is due after 10 s.
@@ -48,9 +46,9 @@ async fn renewals_that_queue_up_are_not_multiplied_and_the_log_says_to_raise_the
 
 #[tokio::test]
 async fn a_server_that_does_not_answer_gets_each_renewal_but_few_copies() {
-    let world = World::new("stalled").await;
-    let proxy = world.proxy();
-    let locks = world.locks_behind(&proxy);
+    let ns = Namespace::new("stalled").await;
+    let proxy = ns.proxy();
+    let locks = ns.locks_behind(&proxy);
     hold(&locks, 40).await;
     let held = proxy.rule(Match::put("/leases"), Fault::Hold);
     tokio::join!(renew_all(&locks, 40), async {
@@ -92,11 +90,11 @@ async fn pause(proxy: &FaultProxy, such: fn(&Seen) -> bool) -> Duration {
 
 #[tokio::test]
 async fn calls_and_the_watch_obey_retry_after_and_nothing_is_listed_again() {
-    let world = World::new("retry-after").await;
-    let proxy = world.proxy();
+    let ns = Namespace::new("retry-after").await;
+    let proxy = ns.proxy();
     proxy.rule(Match::watch("/leases").nth(1), busy("3"));
     proxy.rule(Match::post("/leases").nth(1), busy("3"));
-    let leadership = Replica::new(world.locks_behind(&proxy), "a", 30).leads().await;
+    let leadership = Replica::new(ns.locks_behind(&proxy), "a", 30).leads().await;
     assert!(pause(&proxy, is_write).await >= Duration::from_secs(3));
     assert!(pause(&proxy, is_watch).await >= Duration::from_secs(3));
     assert_eq!(proxy.count(is_list), 1);
@@ -109,10 +107,10 @@ async fn calls_and_the_watch_obey_retry_after_and_nothing_is_listed_again() {
 
 #[tokio::test]
 async fn a_renewal_obeys_retry_after_and_a_long_pause_delays_no_other_stream() {
-    let world = World::new("paused").await;
-    let proxy = world.proxy();
-    let locks = world.locks_behind(&proxy);
-    let refused = proxy.rule(Match::get(world.path("other")), busy("60"));
+    let ns = Namespace::new("paused").await;
+    let proxy = ns.proxy();
+    let locks = ns.locks_behind(&proxy);
+    let refused = proxy.rule(Match::get(ns.path("other")), busy("60"));
     for reason in ["429", "Retry-After"] {
         let error = acquire(&locks, "other", "a", secs(30)).await.unwrap_err();
         assert!(

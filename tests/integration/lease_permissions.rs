@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use leasewarden::{LockError, election::ElectionEvent};
+use leasewarden_harness::log;
 
-use crate::{
-    log,
-    support::{Replica, STEADY_TTL, World, acquire, eventually, granted, secs},
-};
+use crate::support::{Namespace, Replica, STEADY_TTL, acquire, eventually, granted, secs};
 
 const ALL: [&str; 5] = ["get", "create", "update", "list", "watch"];
 
@@ -23,18 +21,18 @@ fn is_missing_permission(event: &ElectionEvent) -> bool {
 
 #[tokio::test]
 async fn each_missing_verb_is_named_with_the_resource() {
-    let world = World::new("forbidden").await;
-    granted(&world.locks(), "fresh", "holder", secs(1)).await;
+    let ns = Namespace::new("forbidden").await;
+    granted(&ns.locks(), "fresh", "holder", secs(1)).await;
     let cases: [(&str, &[&str], &str); 3] = [
         ("get", &["create", "update"], "new"),
         ("create", &["get", "update"], "new"),
         ("update", &["get", "create"], "fresh"),
     ];
     for (missing, verbs, name) in cases {
-        let locks = world.locks_with(world.user(&format!("lacks-{missing}"), verbs).await);
+        let locks = ns.locks_with(ns.user(&format!("lacks-{missing}"), verbs).await);
         let expected = format!(
             "403): {missing} leases.coordination.k8s.io in namespace {}",
-            world.ns()
+            ns.name()
         );
         // The authorizer learns of a new Role through a watch of its own.
         eventually(("the missing verb is named", missing), || async {
@@ -47,13 +45,11 @@ async fn each_missing_verb_is_named_with_the_resource() {
 
 #[tokio::test]
 async fn without_list_and_watch_a_standby_polls() {
-    let world = World::new("no-watch").await;
+    let ns = Namespace::new("no-watch").await;
     // The test is over long before this TTL.
-    let leadership = Replica::new(world.locks(), "a", 3600).leads().await;
-    let config = world.user("least", &["get", "create", "update"]).await;
-    let standby = Replica::new(world.locks_with(config), "b", 3600)
-        .stands_by()
-        .await;
+    let leadership = Replica::new(ns.locks(), "a", 3600).leads().await;
+    let config = ns.user("least", &["get", "create", "update"]).await;
+    let standby = Replica::new(ns.locks_with(config), "b", 3600).stands_by().await;
     leadership.release().await;
     drop(standby.leads().await);
 }
@@ -61,18 +57,15 @@ async fn without_list_and_watch_a_standby_polls() {
 #[tokio::test]
 async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
     log::begin();
-    let (world, stream) = (World::new("unpermitted").await, "nobody-may-lock-this");
-    let config = world.user("reader", &["get", "list", "watch"]).await;
-    let replica = Replica::of(stream, world.locks_with(config), "a", 8);
+    let (ns, stream) = (Namespace::new("unpermitted").await, "nobody-may-lock-this");
+    let config = ns.user("reader", &["get", "list", "watch"]).await;
+    let replica = Replica::of(stream, ns.locks_with(config), "a", 8);
     let leading = tokio::spawn({
         let elector = replica.elector.clone();
         async move { elector.lead(stream).await }
     });
     let named = ["WARN", stream, "missing permission (403): create leases"];
-    eventually("it is logged", || async {
-        (!log::lines(&named).is_empty()).then_some(())
-    })
-    .await;
+    eventually("it is logged", async || !log::lines(&named).is_empty()).await;
     assert!(!leading.is_finished(), "it is tried for a TTL");
     let error = leading.await.unwrap().unwrap_err();
     assert!(matches!(error, LockError::ActionRequired(_)), "{error}");
@@ -80,8 +73,8 @@ async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
 
 #[tokio::test]
 async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
-    let world = World::new("replaced").await;
-    let locks = world.locks_with(world.user("worker", &ALL).await);
+    let ns = Namespace::new("replaced").await;
+    let locks = ns.locks_with(ns.user("worker", &ALL).await);
     let leader = Replica::new(locks.clone(), "a", 30);
     let leadership = eventually("the role is in force", || async {
         let leading = tokio::time::timeout(Duration::from_secs(5), leader.elector.lead("orders"));
@@ -89,19 +82,16 @@ async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
     })
     .await;
     let standby = Replica::new(locks.clone(), "b", 30).stands_by().await;
-    world.permit("worker", &["list"]).await;
-    eventually("a renewal is refused", || async {
-        (leader.told(is_missing_permission) > 0).then_some(())
+    ns.permit("worker", &["list"]).await;
+    eventually("a renewal is refused", async || {
+        leader.told(is_missing_permission) > 0
     })
     .await;
     // A standby that starts while the permission is missing.
     let late = Replica::new(locks, "c", 30);
     let late_standby = late.competes();
-    eventually("it is refused", || async {
-        (late.told(is_missing_permission) > 0).then_some(())
-    })
-    .await;
-    world.permit("worker", &ALL).await;
+    eventually("it is refused", async || late.told(is_missing_permission) > 0).await;
+    ns.permit("worker", &ALL).await;
     leader.renews(1).await;
     assert!(leadership.is_valid() && standby.is_waiting() && late_standby.is_waiting());
     leadership.release().await;
@@ -113,15 +103,15 @@ async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
 
 #[tokio::test]
 async fn a_quota_that_is_exceeded_is_not_called_a_missing_permission() {
-    let world = World::new("quota").await;
+    let ns = Namespace::new("quota").await;
     let none = "count/leases.coordination.k8s.io";
     let quota = format!(
         "apiVersion: v1\nkind: ResourceQuota\nmetadata: {{name: none, namespace: {}}}\nspec: {{hard: {{{none}: 0}}}}\n",
-        world.ns()
+        ns.name()
     );
     let plane = leasewarden_controlplane::ControlPlane::shared().await;
     plane.apply_yaml(&quota).await.unwrap();
-    let (locks, mut n) = (world.locks(), 0);
+    let (locks, mut n) = (ns.locks(), 0);
     // The quota only works after a controller has seen it.
     let error = eventually("the quota counts", || {
         n += 1;
@@ -138,16 +128,16 @@ async fn a_quota_that_is_exceeded_is_not_called_a_missing_permission() {
 
 #[tokio::test]
 async fn a_namespace_that_is_deleted_under_a_leader_ends_its_leadership_and_is_named() {
-    let world = World::new("vanishes").await;
-    let replica = Replica::new(world.locks(), "a", STEADY_TTL);
+    let ns = Namespace::new("vanishes").await;
+    let replica = Replica::new(ns.locks(), "a", STEADY_TTL);
     let leadership = replica.leads().await;
-    let uri = format!("/api/v1/namespaces/{}", world.ns());
+    let uri = format!("/api/v1/namespaces/{}", ns.name());
     let delete = http::Request::delete(&uri).body(Vec::new()).unwrap();
-    world.client.request::<serde_json::Value>(delete).await.unwrap();
+    ns.client.request::<serde_json::Value>(delete).await.unwrap();
     leadership.lost().await;
     let error = replica.elector.lead("orders").await.unwrap_err().to_string();
     assert!(
-        error.contains("namespace") && error.contains(world.ns()),
+        error.contains("namespace") && error.contains(ns.name()),
         "{error}"
     );
 }

@@ -9,7 +9,6 @@
     missing_docs
 )]
 
-mod log;
 mod support;
 
 #[cfg(feature = "cli")]
@@ -18,8 +17,10 @@ mod cluster;
 mod command_line;
 mod controller;
 mod election;
+#[cfg(feature = "cli")]
+mod environment;
 mod giving_up;
-mod interop;
+mod kubectl_edits;
 mod lease_contract;
 mod lease_expiry;
 mod lease_faults;

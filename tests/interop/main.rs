@@ -9,7 +9,7 @@
     missing_docs
 )]
 
-#[cfg(feature = "cli")]
+mod client_go;
 mod flowwarden;
-#[cfg(feature = "cli")]
 mod follower;
+mod gunicorn;

@@ -60,7 +60,7 @@ fn version_1(user: &str, key: &KeyPair, ca: &KeyPair) -> String {
 async fn a_client_certificate_of_version_1_works_as_with_kubectl() {
     let access = Access::new("x509-v1").await;
     access
-        .world
+        .ns
         .user("jane", &["get", "list", "watch", "create", "update"])
         .await;
     let ca = KeyPair::from_pem(&std::fs::read_to_string(access.pki("ca.key")).unwrap()).unwrap();

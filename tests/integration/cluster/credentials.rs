@@ -1,6 +1,7 @@
 //! Tokens, files and impersonation.
 
 use leasewarden::LeaseLockService;
+use leasewarden_harness::{kubectl, output};
 use serde_json::{Value, json};
 
 use super::Access;
@@ -9,7 +10,7 @@ use crate::support::{acquire, eventually, granted, secs};
 impl Access {
     /// Creates a service account that may use Leases, and returns a token of it.
     pub(super) async fn token(&self, account: &str) -> String {
-        let ns = self.world.ns();
+        let ns = self.ns.name();
         let yaml = format!(
             "apiVersion: v1\nkind: ServiceAccount\nmetadata: {{name: {account}, namespace: {ns}}}\n---\n\
              apiVersion: rbac.authorization.k8s.io/v1\nkind: Role\nmetadata: {{name: {account}, namespace: {ns}}}\nrules:\n\
@@ -27,22 +28,15 @@ impl Access {
 
     /// Runs kubectl as the administrator, in the namespace.
     pub(super) async fn kubectl(&self, args: &[&str]) -> String {
-        let mut command = tokio::process::Command::from(self.plane.kubectl());
-        let output = command
-            .args(["--namespace", self.world.ns()])
-            .args(args)
-            .output()
-            .await
-            .unwrap();
-        super::result(&output).unwrap();
-        String::from_utf8(output.stdout).unwrap()
+        let mut kubectl = kubectl(self.plane, &["--namespace", self.ns.name()]);
+        output(kubectl.args(args)).await.success()
     }
 
     /// A lock service for a user with only these credentials.
     pub(super) async fn locks(&self, user: &Value) -> LeaseLockService {
         let kubeconfig = serde_json::from_value(self.kubeconfig(&only(user))).unwrap();
         let config = kube::Config::from_custom_kubeconfig(kubeconfig, &Default::default()).await;
-        self.world.locks_with(config.unwrap())
+        self.ns.locks_with(config.unwrap())
     }
 }
 
@@ -117,11 +111,8 @@ async fn a_token_file_is_read_again_when_its_token_is_replaced() {
     std::fs::write(&file, new).unwrap();
     // Its tokens are invalid now.
     access.kubectl(&["delete", "serviceaccount", "old"]).await;
-    eventually("the old token is refused", || async {
-        acquire(&locks, "payments", "a", secs(60))
-            .await
-            .is_err()
-            .then_some(())
+    eventually("the old token is refused", async || {
+        acquire(&locks, "payments", "a", secs(60)).await.is_err()
     })
     .await;
     eventually("the new token is used", || async {

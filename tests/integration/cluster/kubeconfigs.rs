@@ -133,7 +133,7 @@ async fn paths_are_relative_to_their_kubeconfig() {
         },
     });
     access.works("relative paths", changes.clone(), &[]).await;
-    std::fs::remove_file(access.folder.path().join("pki/me.key")).unwrap();
+    std::fs::remove_file(access.ns.folder().join("pki/me.key")).unwrap();
     access
         .fails("a missing key", changes, &[], "pki/me.key: No such file")
         .await;

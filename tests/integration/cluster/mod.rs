@@ -12,24 +12,19 @@ mod proxy;
 
 use std::{
     path::{Path, PathBuf},
-    process::{Output, Stdio},
-};
-
-use leasewarden_controlplane::ControlPlane;
-use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     process::Command,
 };
 
-use crate::support::World;
+use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::{Output, built, command, eventually_within, kubectl, output_within};
+use serde_json::{Value, json};
 
-/// A namespace, the administrator's kubeconfig, and a folder that is the home of both programs.
+use crate::support::{LIMIT, Namespace, Process, output};
+
+/// A namespace, whose folder is the home of both programs, and the administrator's kubeconfig.
 struct Access {
-    world: World,
+    ns: Namespace,
     plane: &'static ControlPlane,
-    folder: TempDir,
     /// `cluster`, `user` and `context` of the kubeconfig.
     admin: Value,
 }
@@ -45,12 +40,10 @@ impl Access {
             "--flatten",
             "--output=json",
         ];
-        let view = Command::from(plane.kubectl()).args(view).output().await.unwrap();
-        let config: Value = serde_json::from_slice(&view.stdout).unwrap();
+        let config = output(&mut kubectl(plane, &view)).await.json();
         Self {
-            world: World::new(prefix).await,
+            ns: Namespace::new(prefix).await,
             plane,
-            folder: tempfile::tempdir().unwrap(),
             admin: json!({
                 "cluster": config["clusters"][0]["cluster"],
                 "user": config["users"][0]["user"],
@@ -74,7 +67,7 @@ impl Access {
     }
 
     fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
-        let file = self.folder.path().join(name);
+        let file = self.ns.folder().join(name);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, content).unwrap();
         file
@@ -121,70 +114,53 @@ impl Access {
     /// Runs both programs. An error is what they printed.
     async fn both(&self, environment: &[(&str, &str)]) -> (Result<(), String>, Result<(), String>) {
         let kubectl = self.plane.kubectl().get_program().to_owned();
-        let kubectl = self
-            .command(Path::new(&kubectl), environment)
-            .args([
-                "get",
-                "leases",
-                "--request-timeout=20s",
-                "--namespace",
-                self.world.ns(),
-            ])
-            .output()
-            .await
-            .unwrap();
-        let ours = Path::new(env!("CARGO_BIN_EXE_leasewarden"));
-        let ours = self.command(ours, environment).arg("selftest").spawn().unwrap();
-        (result(&kubectl), selftest(ours).await)
+        let mut kubectl = self.command(Path::new(&kubectl), environment);
+        kubectl.args([
+            "get",
+            "leases",
+            "--request-timeout=20s",
+            "--namespace",
+            self.ns.name(),
+        ]);
+        // kubectl repeats some requests that time out.
+        let kubectl = output_within(3 * LIMIT, &mut kubectl).await;
+        let ours = Process::start(self.command(&built("leasewarden"), environment).arg("selftest"));
+        (result(kubectl), selftest(ours).await)
     }
 
     /// A program with this environment, and nothing else from ours that matters.
     fn command(&self, program: &Path, environment: &[(&str, &str)]) -> Command {
-        let mut command = Command::new(program);
+        let mut command = command(program);
         command
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap())
-            .env("HOME", self.folder.path())
+            .env("HOME", self.ns.folder())
             .envs(environment.iter().copied())
-            .env("LEASEWARDEN_NAMESPACE", self.world.ns())
-            .current_dir("/")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
+            .env("LEASEWARDEN_NAMESPACE", self.ns.name())
+            .current_dir("/");
         command
     }
 }
 
-fn result(output: &Output) -> Result<(), String> {
-    let printed = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(printed.into_owned())
-    }
+fn result(output: Output) -> Result<(), String> {
+    output.status.success().then_some(()).ok_or(output.stderr)
 }
 
 /// It tries again for a minute while there is no reply. Three times are enough here. Once is not: the API server sometimes closes the
 /// connection of a user without credentials, and then has no reply for the first request.
-async fn selftest(mut program: tokio::process::Child) -> Result<(), String> {
-    let mut lines = BufReader::new(program.stdout.take().unwrap()).lines();
-    let mut problems = Vec::new();
-    while let Some(line) = lines.next_line().await.unwrap() {
-        if line.starts_with("waiting: ") {
-            problems.push(line);
-        }
-        if problems.len() == 3 {
-            return Err(problems.join("\n"));
-        }
-    }
-    let mut printed = String::new();
-    let mut errors = program.stderr.take().unwrap();
-    errors.read_to_string(&mut printed).await.unwrap();
-    if program.wait().await.unwrap().success() {
-        Ok(())
-    } else {
-        Err(printed)
+async fn selftest(mut program: Process) -> Result<(), String> {
+    let problems = |program: &Process| {
+        let printed = program.stdout();
+        let problems = printed.lines().filter(|line| line.starts_with("waiting: "));
+        problems.map(str::to_owned).collect::<Vec<_>>()
+    };
+    eventually_within(2 * LIMIT, "selftest has a result", async || {
+        !program.is_running() || problems(&program).len() >= 3
+    })
+    .await;
+    match problems(&program).get(..3) {
+        Some(three) => Err(three.join("\n")),
+        None => result(program.output().await),
     }
 }
 

@@ -17,6 +17,7 @@ use axum_server::{
     Server,
     tls_rustls::{RustlsAcceptor, RustlsConfig},
 };
+use leasewarden_harness::{Process, built};
 use serde_json::json;
 
 use super::{Access, credentials::only};
@@ -76,12 +77,9 @@ async fn an_expired_token_is_refreshed_and_kubectl_stays_logged_in() {
             std::fs::write(&file, text.replace(&token, EXPIRED)).unwrap();
         };
         // Of several processes, only one spends the refresh token.
-        let ours = [(); 3].map(|()| {
-            let mut ours = access.command(env!("CARGO_BIN_EXE_leasewarden").as_ref(), &[]);
-            ours.arg("status").spawn().unwrap()
-        });
-        for process in ours {
-            super::result(&process.wait_with_output().await.unwrap()).unwrap();
+        let ours = [(); 3].map(|()| Process::start(access.command(&built("leasewarden"), &[]).arg("status")));
+        for mut process in ours {
+            process.output().await.success();
         }
         assert_eq!(file.metadata().unwrap().permissions(), permissions);
         assert_eq!(refreshes.load(SeqCst), round + 1);

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use leasewarden_harness::{Process, built, install_crd};
 use serde_json::{Value, json};
 
 use super::{Access, credentials::only};
@@ -27,7 +28,7 @@ impl Access {
     }
 
     fn runs_file(&self) -> PathBuf {
-        self.folder.path().join("runs")
+        self.ns.folder().join("runs")
     }
 
     fn runs(&self) -> usize {
@@ -96,8 +97,8 @@ async fn plugins_work_as_with_kubectl() {
             &[],
         )
         .await;
-    std::fs::create_dir(access.folder.path().join("bin")).unwrap();
-    std::os::unix::fs::symlink("/bin/sh", access.folder.path().join("bin/plugin")).unwrap();
+    std::fs::create_dir(access.ns.folder().join("bin")).unwrap();
+    std::os::unix::fs::symlink("/bin/sh", access.ns.folder().join("bin/plugin")).unwrap();
     access
         .works(
             "a relative path",
@@ -144,38 +145,18 @@ async fn plugins_work_as_with_kubectl() {
 #[tokio::test]
 async fn a_slow_plugin_runs_once_for_all_clients_of_the_operator() {
     let access = Access::new("slow-plugin").await;
-    let crd = std::process::Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-        .arg("crd")
-        .output()
-        .unwrap();
-    access
-        .plane
-        .apply_yaml(&String::from_utf8(crd.stdout).unwrap())
-        .await
-        .unwrap();
+    install_crd(&access.ns.client).await;
     let token = access.token("operator").await;
     let plugin = access.plugin(&format!("sleep 2\n{}", prints(&json!({"token": token}), 3600)));
     let file = access.write_kubeconfig(&only(&plugin));
     let environment = [("KUBECONFIG", file.to_str().unwrap())];
-    let operator = std::path::Path::new(env!("CARGO_BIN_EXE_leasewarden"));
-    let mut operator = access.command(operator, &environment);
+    let mut operator = access.command(&built("leasewarden"), &environment);
     let lease = "leasewarden-operator";
-    operator.args(["operator", "--leader-election-namespace", access.world.ns()]);
+    operator.args(["operator", "--leader-election-namespace", access.ns.name()]);
     operator.args(["--leader-election-lease-name", lease]);
     operator.args(["--metrics-bind-address=", "--health-probe-bind-address="]);
-    let _operator = operator
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .unwrap();
-    eventually("the operator leads", || async {
-        let lease = access.world.lease_if_any(lease).await?;
-        lease["spec"]["holderIdentity"]
-            .as_str()
-            .filter(|holder| !holder.is_empty())
-            .map(drop)
-    })
-    .await;
+    let _operator = Process::start(&mut operator);
+    eventually("the operator leads", || access.ns.is_held(lease)).await;
     assert_eq!(access.runs(), 1);
 }
 
@@ -185,8 +166,8 @@ async fn a_client_certificate_is_replaced_before_it_expires() {
     let verbs = ["get", "list", "watch", "create", "update"];
     let mut scripts = Vec::new();
     for user in ["first", "second"] {
-        access.world.user(user, &verbs).await;
-        let file = access.folder.path().join(user);
+        access.ns.user(user, &verbs).await;
+        let file = access.ns.folder().join(user);
         access.plane.write_kubeconfig_for_user(&file, user, &[]).unwrap();
         let config: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
         let pem = |key: &str| {
@@ -200,10 +181,7 @@ async fn a_client_certificate_is_replaced_before_it_expires() {
     let script = format!("if [ $RUN = 1 ]; then {}; else {}; fi", scripts[0], scripts[1]);
     let locks = access.locks(&access.plugin(&script)).await;
     granted(&locks, "orders", "a", secs(60)).await;
-    eventually("the plugin runs again", || async {
-        (access.runs() == 2).then_some(())
-    })
-    .await;
+    eventually("the plugin runs again", async || access.runs() == 2).await;
     // Now only the second certificate has permissions.
     access.kubectl(&["delete", "rolebinding", "first"]).await;
     eventually("the second certificate is used", || async {
@@ -222,15 +200,9 @@ async fn a_plugin_that_hangs_delays_no_renewal_and_is_ended() {
     let locks = access.locks(&access.plugin(&script)).await;
     let replica = Replica::new(locks.clone(), "a", 15);
     let leadership = replica.leads().await;
-    eventually("the plugin hangs", || async {
-        (access.runs() == 2).then_some(())
-    })
-    .await;
+    eventually("the plugin hangs", async || access.runs() == 2).await;
     replica.renews(3).await;
-    eventually("it is ended, and runs again", || async {
-        (access.runs() == 3).then_some(())
-    })
-    .await;
+    eventually("it is ended, and runs again", async || access.runs() == 3).await;
     replica.renews(1).await;
     assert!(leadership.is_valid());
     leadership.release().await;

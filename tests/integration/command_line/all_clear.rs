@@ -1,7 +1,6 @@
 //! No subcommand reports that all is well when it is not, and `doctor` raises no false alarm.
 
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
 
@@ -9,7 +8,7 @@ async fn doctor(place: &Place, args: &[&str], code: i32, says: &str) {
     let _missing = place.without_operator();
     let printed = place.run(&[&["doctor", "--ttl=1h"], args].concat()).await;
     assert!(
-        printed.code == Some(code) && printed.out.contains(says),
+        printed.code() == Some(code) && printed.stdout.contains(says),
         "{says}: {printed:?}"
     );
 }
@@ -23,7 +22,10 @@ async fn a_missing_namespace_is_reported() {
         &["wait", "orders", "--for=free", "-nprodd"],
     ] {
         let printed = place.run(args).await;
-        assert!(printed.err.contains("there is no namespace prodd"), "{printed:?}");
+        assert!(
+            printed.stderr.contains("there is no namespace prodd"),
+            "{printed:?}"
+        );
     }
     let forbidden = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
     let _rule = place
@@ -49,14 +51,14 @@ async fn doctor_fails_if_its_requests_do() {
 #[tokio::test]
 async fn doctor_finds_a_lock_that_never_expires() {
     let place = Place::new("doctor-stuck").await;
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     granted(&locks, "orders", "dead", secs(600)).await;
     granted(&locks, "weekly", "a", secs(6 * 86_400)).await;
     granted(&locks, "released", "a", leasewarden::Ttl::MAX).await;
     release(&locks, "released", "a").await;
     doctor(&place, &[], 0, "hint  a holds the Lease weekly").await;
     let spec = json!({"leaseDurationSeconds": i32::MAX});
-    place.world.patch("orders", json!({"spec": spec})).await;
+    place.ns.patch("orders", json!({"spec": spec})).await;
     for args in [&[][..], &["orders"]] {
         doctor(&place, args, 1, "fix   dead holds the Lease orders").await;
     }
@@ -65,9 +67,9 @@ async fn doctor_finds_a_lock_that_never_expires() {
 #[tokio::test]
 async fn doctor_accepts_a_role_that_lists_leases_by_name() {
     let place = Place::new("doctor-names").await;
-    let user = place.world.user("named", &["delete"]).await;
+    let user = place.ns.user("named", &["delete"]).await;
     let role = json!({
-        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "named", "namespace": place.world.ns()},
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "named", "namespace": place.ns.name()},
         "rules": [{
             "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "resourceNames": ["orders"],
             "verbs": ["get", "update", "list", "watch"],
@@ -78,7 +80,7 @@ async fn doctor_accepts_a_role_that_lists_leases_by_name() {
         .apply_yaml(&role.to_string())
         .await
         .unwrap();
-    let locks = place.world.locks_with(user);
+    let locks = place.ns.locks_with(user);
     eventually("the Role is in force", || async {
         leasewarden::LockService::lock_state(&locks, &stream("orders"))
             .await
@@ -92,7 +94,7 @@ async fn doctor_accepts_a_role_that_lists_leases_by_name() {
         "the Lease orders, which does not exist",
     )
     .await;
-    place.world.create("orders", json!({}), json!({})).await;
+    place.ns.create("orders", json!({}), json!({})).await;
     doctor(&place, &["--as=named"], 0, "ok    all permissions").await;
     doctor(&place, &["--as=named", "orders"], 0, "ok    all permissions").await;
     doctor(&place, &["--as=named", "payments"], 1, "missing permission: get,").await;
@@ -106,11 +108,8 @@ async fn a_watch_lists_again_after_an_error_event() {
     }});
     let reply = Canned::plain(StatusCode::OK, &format!("{event}\n"));
     let broken = place.proxy.rule(Match::watch("/leases"), Fault::Respond(reply));
-    let mut watch = place.command(&["status", "--watch", "-oname"]);
-    let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
+    let mut watch = place.start(&["status", "--watch", "-oname"]);
     broken.wait_fired(1, LIMIT).await.unwrap();
-    granted(&place.world.locks(), "orders", "a", secs(600)).await;
-    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
-    let line = tokio::time::timeout(LIMIT, lines.next_line()).await.unwrap();
-    assert_eq!(line.unwrap().unwrap(), "lease.coordination.k8s.io/orders");
+    granted(&place.ns.locks(), "orders", "a", secs(600)).await;
+    assert_eq!(watch.line().await, "lease.coordination.k8s.io/orders");
 }

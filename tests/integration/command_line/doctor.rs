@@ -12,21 +12,25 @@ async fn a_healthy_cluster_needs_no_fix() {
     let place = Place::new("doctor").await;
     let _missing = place.without_operator();
     let printed = place.run(&["doctor", "--ttl", TTL]).await;
-    assert_eq!((printed.code, printed.err.as_str()), (Some(0), ""), "{printed:?}");
+    assert_eq!(
+        (printed.code(), printed.stderr.as_str()),
+        (Some(0), ""),
+        "{printed:?}"
+    );
     for line in [
         "ok    all permissions",
         "ok    no webhook",
         "hint  the operator is not installed",
     ] {
-        assert!(printed.out.contains(line), "{line}: {printed:?}");
+        assert!(printed.stdout.contains(line), "{line}: {printed:?}");
     }
 }
 
 #[tokio::test]
 async fn each_problem_is_reported_with_its_solution() {
     let place = Place::new("doctor-problems").await;
-    let user = format!("worker-of-{}", place.world.ns());
-    place.world.user(&user, &["get", "update"]).await;
+    let user = format!("worker-of-{}", place.ns.name());
+    place.ns.user(&user, &["get", "update"]).await;
     let webhook = json!({
         "kind": "ValidatingWebhookConfigurationList", "apiVersion": "admissionregistration.k8s.io/v1", "metadata": {},
         "items": [{"metadata": {"name": "w"}, "webhooks": [{
@@ -42,13 +46,13 @@ async fn each_problem_is_reported_with_its_solution() {
         Fault::Respond(reply),
     );
     let printed = place.run(&["doctor", "--ttl", TTL, "--as", &user]).await;
-    assert_eq!(printed.code, Some(1), "{printed:?}");
+    assert_eq!(printed.code(), Some(1), "{printed:?}");
     for line in [
         "hint  the clock of this machine is ",
         "fix   missing permission: create, list, watch leases.coordination.k8s.io in namespace ",
         "fix   the validating webhook check.example.com is called for each renewal. While it is down, ",
     ] {
-        assert!(printed.out.contains(line), "{line}: {printed:?}");
+        assert!(printed.stdout.contains(line), "{line}: {printed:?}");
     }
 }
 
@@ -57,10 +61,13 @@ async fn an_unreachable_cluster_is_a_finding() {
     let place = Place::new("doctor-unreachable").await;
     place.proxy.cut_all();
     let printed = place.run(&["doctor"]).await;
-    assert_eq!(printed.code, Some(1), "{printed:?}");
-    assert!(printed.out.starts_with("fix   http://127.0.0.1:"), "{printed:?}");
+    assert_eq!(printed.code(), Some(1), "{printed:?}");
     assert!(
-        printed.out.contains("Does `kubectl get leases` work?"),
+        printed.stdout.starts_with("fix   http://127.0.0.1:"),
+        "{printed:?}"
+    );
+    assert!(
+        printed.stdout.contains("Does `kubectl get leases` work?"),
         "{printed:?}"
     );
 }

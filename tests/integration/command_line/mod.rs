@@ -8,42 +8,25 @@ mod output;
 mod release;
 mod streams;
 
-use std::{path::PathBuf, process::Stdio};
+use std::process::Stdio;
 
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Rule, StatusCode};
-use tokio::process::{Child, Command};
+use leasewarden_harness::{Output, install_crd};
 
 use crate::support::*;
 
-/// A namespace, and a kubeconfig for it that leads through a proxy.
+/// A namespace whose commands reach the API server through a proxy.
 struct Place {
-    world: World,
+    ns: Namespace,
     proxy: FaultProxy,
-    folder: tempfile::TempDir,
-    kubeconfig: PathBuf,
-}
-
-/// The output of a command, and its exit code.
-#[derive(Debug)]
-struct Printed {
-    code: Option<i32>,
-    out: String,
-    err: String,
 }
 
 impl Place {
     async fn new(name: &str) -> Self {
-        let world = World::new(name).await;
-        let (proxy, folder) = (world.proxy(), tempfile::tempdir().unwrap());
-        let kubeconfig = folder.path().join("config");
-        proxy.write_kubeconfig(&kubeconfig).unwrap();
-        Self {
-            world,
-            proxy,
-            folder,
-            kubeconfig,
-        }
+        let mut ns = Namespace::new(name).await;
+        let proxy = ns.behind_proxy();
+        Self { ns, proxy }
     }
 
     /// Hides the CRD from now on, as if it was not installed. Other tests need it, so it is not deleted.
@@ -53,41 +36,23 @@ impl Place {
             .rule(Match::any().path("/changestreamleaders"), Fault::Respond(missing))
     }
 
-    fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasewarden"));
-        command
-            .args(args)
-            .env("KUBECONFIG", &self.kubeconfig)
-            .env("LEASEWARDEN_NAMESPACE", self.world.ns())
-            .stdin(Stdio::null())
-            .kill_on_drop(true);
-        command
+    fn start(&self, args: &[&str]) -> Process {
+        Process::start(&mut self.ns.command(args))
     }
 
-    async fn run(&self, args: &[&str]) -> Printed {
-        print(self.command(args)).await
+    async fn run(&self, args: &[&str]) -> Output {
+        output(&mut self.ns.command(args)).await
     }
 
-    /// Starts an operator for this namespace. It ends when this is dropped.
-    async fn operator(&self) -> Child {
-        crate::operator::install_crd(&self.world.client).await;
-        let mut command = self.command(&[
+    /// Starts an operator for this namespace.
+    async fn operator(&self) -> Process {
+        install_crd(&self.ns.client).await;
+        let mut command = self.ns.command(&[
             "operator",
             "--metrics-bind-address=",
             "--health-probe-bind-address=",
         ]);
         command.env("KUBECONFIG", ControlPlane::shared().await.kubeconfig_path());
-        command.env("LEASEWARDEN_LEADER_ELECTION_NAMESPACE", self.world.ns());
-        command.stderr(Stdio::null()).spawn().unwrap()
-    }
-}
-
-async fn print(mut command: Command) -> Printed {
-    let output = command.output().await.unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Printed {
-        code: output.status.code(),
-        out: text(output.stdout),
-        err: text(output.stderr),
+        Process::start(command.env("LEASEWARDEN_LEADER_ELECTION_NAMESPACE", self.ns.name()))
     }
 }

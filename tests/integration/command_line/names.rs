@@ -2,12 +2,14 @@
 
 use std::os::unix::fs::symlink;
 
+use leasewarden_harness::{built, kubectl};
+
 use super::*;
 
 #[tokio::test]
 async fn bad_input_is_explained() {
     let place = Place::new("bad-input").await;
-    let nobody = place.folder.path().join("nobody");
+    let nobody = place.ns.folder().join("nobody");
     let plane = ControlPlane::shared().await;
     plane.write_kubeconfig_for_user(&nobody, "nobody", &[]).unwrap();
     let nobody = nobody.to_str().unwrap();
@@ -39,18 +41,18 @@ async fn bad_input_is_explained() {
     ] {
         let printed = place.run(args).await;
         assert_eq!(
-            (printed.code, printed.out.as_str()),
+            (printed.code(), printed.stdout.as_str()),
             (Some(code), ""),
             "{args:?}: {printed:?}"
         );
-        assert!(printed.err.contains(says), "{args:?}: {printed:?}");
+        assert!(printed.stderr.contains(says), "{args:?}: {printed:?}");
     }
 }
 
 #[tokio::test]
 async fn a_closed_pipe_ends_it_quietly() {
     let place = Place::new("closed-pipe").await;
-    granted(&place.world.locks(), "orders", "a", secs(600)).await;
+    granted(&place.ns.locks(), "orders", "a", secs(600)).await;
     let _operator = place.without_operator();
     for args in [
         &["status", "-o", "name"][..],
@@ -62,37 +64,33 @@ async fn a_closed_pipe_ends_it_quietly() {
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let mut command = place.command(args);
-        let output = command.stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
-        let output = output.wait_with_output().await.unwrap();
-        assert_eq!(
-            (output.status.code(), output.stderr),
-            (Some(0), Vec::new()),
-            "{args:?}"
-        );
+        let stderr = tempfile::NamedTempFile::new().unwrap();
+        let mut command = place.ns.command(args);
+        command.stdout(writer).stderr(stderr.reopen().unwrap());
+        let code = Process::start_uncaptured(&mut command).code().await;
+        let said = std::fs::read_to_string(&stderr).unwrap();
+        assert_eq!((code, &*said), (Some(0), ""), "{args:?}");
     }
 }
 
 #[tokio::test]
 async fn kubectl_runs_and_completes_it_as_a_plugin() {
     let place = Place::new("plugin").await;
-    granted(&place.world.locks(), "orders", "a", secs(600)).await;
+    granted(&place.ns.locks(), "orders", "a", secs(600)).await;
     for name in ["kubectl-leasewarden", "kubectl_complete-leasewarden"] {
-        symlink(env!("CARGO_BIN_EXE_leasewarden"), place.folder.path().join(name)).unwrap();
+        symlink(built("leasewarden"), place.ns.folder().join(name)).unwrap();
     }
     let kubectl = async |args: &[&str]| {
-        let mut kubectl = Command::from(ControlPlane::shared().await.kubectl());
-        kubectl.env("PATH", place.folder.path()).args(args);
-        print(kubectl).await
+        output(kubectl(ControlPlane::shared().await, args).env("PATH", place.ns.folder())).await
     };
-    let who = kubectl(&["leasewarden", "who", "orders", "-n", place.world.ns()]).await;
-    assert_eq!((who.code, who.out.as_str()), (Some(0), "a\n"), "{who:?}");
+    let who = kubectl(&["leasewarden", "who", "orders", "-n", place.ns.name()]).await;
+    assert_eq!((who.code(), who.stdout.as_str()), (Some(0), "a\n"), "{who:?}");
     let help = kubectl(&["leasewarden", "who", "--help"]).await;
     for line in [
         "Usage: kubectl leasewarden who ",
         "\n  kubectl leasewarden who orders\n",
     ] {
-        assert!(help.out.contains(line), "{help:?}");
+        assert!(help.stdout.contains(line), "{help:?}");
     }
     for (typed, offered, not) in [
         (&["st"][..], "status\t", "--"),
@@ -101,7 +99,7 @@ async fn kubectl_runs_and_completes_it_as_a_plugin() {
     ] {
         let completion = kubectl(&[&["__complete", "leasewarden"], typed].concat()).await;
         assert!(
-            completion.out.contains(offered) && !completion.out.contains(not),
+            completion.stdout.contains(offered) && !completion.stdout.contains(not),
             "{typed:?}: {completion:?}"
         );
     }

@@ -3,7 +3,6 @@
 #![cfg(target_os = "linux")]
 
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
 
@@ -20,15 +19,15 @@ async fn a_stream_name_with_a_typo_gets_a_warning_and_stays_as_it_is() {
         let run = place
             .run(&["run", name, "--", "printenv", "LEASEWARDEN_STREAM"])
             .await;
-        assert_eq!(run.out, format!("{name}\n"));
-        let first = run.err.lines().next().unwrap();
+        assert_eq!(run.stdout, format!("{name}\n"));
+        let first = run.stderr.lines().next().unwrap();
         assert!(
-            first.contains(&place.proxy.url()) && first.contains(place.world.ns()),
+            first.contains(&place.proxy.url()) && first.contains(place.ns.name()),
             "{first}"
         );
         for printed in [run, place.run(&["who", name]).await] {
             assert_eq!(
-                printed.err.contains("use another lock"),
+                printed.stderr.contains("use another lock"),
                 warns,
                 "{name:?}: {printed:?}"
             );
@@ -67,32 +66,19 @@ async fn the_first_line_names_the_store_and_the_second_warns_of_a_near_miss() {
         ("mongodb://HOST/shop", "", "mongodb://HOST/shop", "serving"),
         ("redis://:secret@HOST/3", "", "redis://HOST/3", "serving"),
     ] {
-        let mut serve = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-            .args([
-                "serve",
-                "--listen=localhost:0",
-                "--log-format=json",
-                "--store",
-                &fill(store),
-            ])
-            .env("HOME", &home)
-            .env("XDG_STATE_HOME", fill(state))
-            .current_dir(&home)
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(serve.stderr.take().unwrap()).lines();
-        let mut next = async || {
-            tokio::time::timeout(LIMIT, lines.next_line())
-                .await
-                .unwrap()
-                .unwrap()
-                .unwrap()
-        };
-        let first: Value = serde_json::from_str(&next().await).unwrap();
+        let mut serve = leasewarden_harness::leasewarden(&[
+            "serve",
+            "--listen=localhost:0",
+            "--log-format=json",
+            "--store",
+        ]);
+        serve.arg(fill(store)).current_dir(&home);
+        let serve = Process::start(serve.env("HOME", &home).env("XDG_STATE_HOME", fill(state)));
+        eventually("it logs two lines", async || serve.events().len() >= 2).await;
+        let log = serve.stderr();
+        let lines: Vec<_> = log.lines().collect();
+        let first: Value = serde_json::from_str(lines[0]).unwrap();
         assert_eq!(first["store"], fill(shown));
-        let line = next().await;
-        assert!(line.contains(second), "{store}: {line}");
+        assert!(lines[1].contains(second), "{store}: {log}");
     }
 }

@@ -2,8 +2,8 @@
 
 #![cfg(target_os = "linux")]
 
+use leasewarden_harness::http::Request;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
 
@@ -24,13 +24,8 @@ async fn a_closed_output_changes_no_exit_code() {
         (&["who", "orders"], 1),
         (&["verify", "orders", "1"], 1),
     ] {
-        let status = place
-            .command(args)
-            .stdout(closed())
-            .stderr(closed())
-            .status()
-            .await;
-        assert_eq!(status.unwrap().code(), Some(code), "{args:?}");
+        let mut process = Process::start_uncaptured(place.ns.command(args).stdout(closed()).stderr(closed()));
+        assert_eq!(process.code().await, Some(code), "{args:?}");
     }
 }
 
@@ -38,24 +33,15 @@ async fn a_closed_output_changes_no_exit_code() {
 async fn serve_works_with_a_closed_standard_error() {
     let place = Place::new("closed-log").await;
     for format in ["text", "json"] {
-        let socket = place.folder.path().join(format);
+        let socket = place.ns.folder().join(format);
         let listen = format!("--listen=unix:{}", socket.display());
-        let _serve = place
-            .command(&["serve", &listen, "--log-format", format])
-            .stderr(closed())
-            .spawn()
-            .unwrap();
-        let mut connection = eventually("it serves", || async {
-            tokio::net::UnixStream::connect(&socket).await.ok()
-        })
-        .await;
-        connection
-            .write_all(b"GET /healthz HTTP/1.0\r\n\r\n")
-            .await
-            .unwrap();
-        let mut reply = String::new();
-        connection.read_to_string(&mut reply).await.unwrap();
-        assert!(reply.contains("200 OK"), "{reply}");
+        let mut serve = place.ns.command(&["serve", &listen, "--log-format", format]);
+        let _serve = Process::start_uncaptured(serve.stderr(closed()));
+        let connection = eventually("it serves", || tokio::net::UnixStream::connect(&socket)).await;
+        let reply = Request::new("GET", "http://localhost/healthz")
+            .open_on(connection)
+            .await;
+        assert_eq!(reply.unwrap().status, 200);
     }
 }
 
@@ -88,7 +74,7 @@ async fn names_that_others_wrote_are_escaped_everywhere() {
     // YAML would quote only the second one by itself.
     for (name, holder) in [("a", "é\u{202e}b"), ("b", "\u{202e}\u{1b}[2J\u{9b}\r\nZ")] {
         let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": i32::MAX, "renewTime": format!("{:.6}", jiff::Timestamp::now())});
-        place.world.create(name, json!({}), spec).await;
+        place.ns.create(name, json!({}), spec).await;
         for args in [
             &["status", name, "-owide"][..],
             &["history", name],
@@ -100,29 +86,24 @@ async fn names_that_others_wrote_are_escaped_everywhere() {
             &["run", name, "--no-wait", "--", "true"],
         ] {
             let printed = place.run(args).await;
-            is_escaped(&(printed.out + &printed.err));
+            is_escaped(&(printed.stdout + &printed.stderr));
         }
         for format in ["-ojson", "-oyaml"] {
-            let text = place.run(&["status", name, format]).await.out;
+            let text = place.run(&["status", name, format]).await.stdout;
             is_escaped(&text);
             let object: Value = serde_saphyr::from_str(&text).unwrap();
             assert_eq!(object["status"]["holderIdentity"], holder);
         }
         for format in ["--log-format=text", "--log-format=json"] {
-            let mut standby = place
-                .command(&["run", name, format, "--", "true"])
-                .stderr(Stdio::piped())
-                .spawn()
-                .unwrap();
-            let mut lines = BufReader::new(standby.stderr.take().unwrap()).lines();
-            let mut line = String::new();
-            while !line.contains(['é', 'J']) {
-                line = tokio::time::timeout(LIMIT, lines.next_line())
-                    .await
-                    .unwrap()
-                    .unwrap()
-                    .unwrap();
-            }
+            let standby = place.start(&["run", name, format, "--", "true"]);
+            let line = eventually("it logs the holder", async || {
+                let log = standby.stderr();
+                let mut lines = log.split_inclusive('\n');
+                lines
+                    .find(|line| line.contains(['é', 'J']) && line.ends_with('\n'))
+                    .map(str::to_owned)
+            })
+            .await;
             is_escaped(&line);
         }
     }

@@ -11,16 +11,16 @@ const RELEASE: [&str; 3] = ["release", "orders", "--yes"];
 #[tokio::test]
 async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
     let place = Place::new("release").await;
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     let old = granted(&locks, "orders", "gone", secs(6)).await;
     let printed = place.run(&RELEASE).await;
     assert_eq!(
-        (printed.code, printed.out.as_str()),
+        (printed.code(), printed.stdout.as_str()),
         (Some(0), "released the lock of gone\n"),
         "{printed:?}"
     );
-    assert!(printed.err.contains("it may still be running"), "{printed:?}");
-    assert!(place.world.is_free().await);
+    assert!(printed.stderr.contains("it may still be running"), "{printed:?}");
+    assert!(place.ns.is_free("orders").await);
     // The former leader learns that it has lost the lock.
     let lost = renew(&locks, "orders", "gone", secs(6)).await.unwrap_err();
     assert!(lost.is_definite(), "{lost}");
@@ -30,7 +30,7 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
     release(&locks, "orders", "new").await;
     let printed = place.run(&RELEASE).await;
     assert_eq!(
-        (printed.code, printed.out.as_str()),
+        (printed.code(), printed.stdout.as_str()),
         (Some(0), "nothing to release: nobody holds the lock\n")
     );
 }
@@ -38,42 +38,40 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
 #[tokio::test]
 async fn a_leader_that_renews_keeps_its_lock() {
     let place = Place::new("release-alive").await;
-    let leadership = Replica::new(place.world.locks(), "alive", 30).leads().await;
+    let leadership = Replica::new(place.ns.locks(), "alive", 30).leads().await;
     let printed = place.run(&RELEASE).await;
-    assert_eq!((printed.code, printed.out.as_str()), (Some(1), ""), "{printed:?}");
-    assert!(printed.err.contains("still renews the lock"), "{printed:?}");
+    assert_eq!(
+        (printed.code(), printed.stdout.as_str()),
+        (Some(1), ""),
+        "{printed:?}"
+    );
+    assert!(printed.stderr.contains("still renews the lock"), "{printed:?}");
     assert!(leadership.is_valid());
 }
 
 #[tokio::test]
 async fn a_renewal_in_the_last_moment_wins() {
     let place = Place::new("release-race").await;
-    granted(&place.world.locks(), "orders", "slow", secs(4)).await;
+    granted(&place.ns.locks(), "orders", "slow", secs(4)).await;
     let held = place.proxy.rule(Match::put("/leases/orders"), Fault::Hold);
-    let mut release = place.command(&RELEASE);
-    let release = release
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut release = place.start(&RELEASE);
     held.wait_fired(1, LIMIT).await.unwrap();
     let now = jiff::Timestamp::try_from(SystemTime::now() + Duration::from_secs(1)).unwrap();
     place
-        .world
+        .ns
         .patch("orders", json!({"spec": {"renewTime": format!("{now:.6}")}}))
         .await;
     held.release();
-    let output = release.wait_with_output().await.unwrap();
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(!place.world.is_free().await);
+    assert_eq!(release.code().await, Some(1));
+    assert!(!place.ns.is_free("orders").await);
 }
 
 #[tokio::test]
 async fn without_a_terminal_the_option_yes_is_required() {
     let place = Place::new("release-ask").await;
-    granted(&place.world.locks(), "orders", "gone", secs(1)).await;
+    granted(&place.ns.locks(), "orders", "gone", secs(1)).await;
     let printed = place.run(&["release", "orders"]).await;
-    assert_eq!(printed.code, Some(1));
-    assert!(printed.err.contains("add --yes"), "{printed:?}");
-    assert!(!place.world.is_free().await);
+    assert_eq!(printed.code(), Some(1));
+    assert!(printed.stderr.contains("add --yes"), "{printed:?}");
+    assert!(!place.ns.is_free("orders").await);
 }

@@ -1,7 +1,7 @@
 //! `status`, `history`, `who`, `wait` and `verify`.
 
+use leasewarden::crd::ChangeStreamLeader;
 use serde_json::Value;
-use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
 
@@ -11,21 +11,21 @@ const HOLDER: &str = "orders-with-a-long-name-6c9f8d7b55-b7wnq_6b398be920b2";
 async fn status_shows_the_leader_without_an_operator() {
     let place = Place::new("status").await;
     let _missing = place.without_operator();
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     let grant = granted(&locks, "orders", HOLDER, secs(600)).await;
     let token = grant.token.unwrap().to_string();
     granted(&locks, "Payments", "p", secs(600)).await;
     release(&locks, "Payments", "p").await;
 
     let table = place.run(&["status"]).await;
-    assert_eq!(table.code, Some(0), "{table:?}");
+    assert_eq!(table.code(), Some(0), "{table:?}");
     assert!(
         table
-            .err
+            .stderr
             .contains("the operator records them, and it is not installed"),
         "{table:?}"
     );
-    let lines: Vec<_> = table.out.lines().collect();
+    let lines: Vec<_> = table.stdout.lines().collect();
     assert!(lines.iter().all(|line| line.chars().count() <= 80), "{table:?}");
     let [header, payments, orders] = lines[..] else {
         panic!("{table:?}")
@@ -44,12 +44,15 @@ async fn status_shows_the_leader_without_an_operator() {
     );
 
     let wide = place.run(&["status", "orders", "-o", "wide"]).await;
-    assert!(wide.out.contains(HOLDER) && wide.out.contains("600s"), "{wide:?}");
+    assert!(
+        wide.stdout.contains(HOLDER) && wide.stdout.contains("600s"),
+        "{wide:?}"
+    );
     let json = place.run(&["status", "orders", "-o", "json"]).await;
-    let object: Value = serde_json::from_str(&json.out).unwrap();
+    let object: Value = serde_json::from_str(&json.stdout).unwrap();
     assert_eq!(object["status"]["holderIdentity"], HOLDER);
     let yaml = place.run(&["status", "-o", "yaml"]).await;
-    let list: Value = serde_saphyr::from_str(&yaml.out).unwrap();
+    let list: Value = serde_saphyr::from_str(&yaml.stdout).unwrap();
     // Without the operator, nobody knows since when the conditions are true. So these times are those of each call.
     let without_times = |mut object: Value| {
         for condition in object["status"]["conditions"].as_array_mut().unwrap() {
@@ -60,7 +63,7 @@ async fn status_shows_the_leader_without_an_operator() {
     assert_eq!(without_times(list["items"][1].clone()), without_times(object));
     let name = place.run(&["status", "orders", "-o", "name"]).await;
     assert_eq!(
-        (name.out.as_str(), name.err.as_str()),
+        (name.stdout.as_str(), name.stderr.as_str()),
         ("lease.coordination.k8s.io/orders\n", "")
     );
 }
@@ -69,49 +72,36 @@ async fn status_shows_the_leader_without_an_operator() {
 async fn with_an_operator_the_earlier_leaders_are_known() {
     let place = Place::new("history").await;
     let _operator = place.operator().await;
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     granted(&locks, "orders", "first", secs(600)).await;
     let shows = async |args: &[&str], texts: &[&str]| {
         eventually((args, "shows", texts), || async {
             let printed = place.run(args).await;
             texts
                 .iter()
-                .all(|text| printed.out.contains(text))
+                .all(|text| printed.stdout.contains(text))
                 .then_some(printed)
         })
         .await
     };
     // The operator has seen the first leader once its object says so.
-    let kubectl = [
-        "get",
-        "csleaders",
-        "orders",
-        "-o",
-        "jsonpath={.status.holderIdentity}",
-        "-n",
-        place.world.ns(),
-    ];
-    eventually("the operator sees the first leader", || async {
-        let output = Command::from(ControlPlane::shared().await.kubectl())
-            .args(kubectl)
-            .output()
-            .await
-            .unwrap();
-        (output.stdout == b"first").then_some(())
+    eventually("the operator sees the first leader", async || {
+        let object = place.ns.api::<ChangeStreamLeader>().get("orders").await.ok()?;
+        object.status?.holder_identity.filter(|holder| holder == "first")
     })
     .await;
     release(&locks, "orders", "first").await;
     granted(&locks, "orders", "second", secs(600)).await;
 
     let history = shows(&["history", "orders"], &["first", "Released"]).await;
-    let lines: Vec<_> = history.out.lines().collect();
+    let lines: Vec<_> = history.stdout.lines().collect();
     assert!(
         lines[1].starts_with("second ") && lines[2].starts_with("first "),
         "{history:?}"
     );
-    assert_eq!(history.err, "");
+    assert_eq!(history.stderr, "");
     shows(&["status", "orders"], &["second", "Released"]).await;
-    let runs = format!("ok    the operator runs in namespace {}\n", place.world.ns());
+    let runs = format!("ok    the operator runs in namespace {}\n", place.ns.name());
     shows(&["doctor"], &[&runs]).await;
 }
 
@@ -119,27 +109,17 @@ async fn with_an_operator_the_earlier_leaders_are_known() {
 async fn a_watch_shows_each_change_and_why() {
     let place = Place::new("status-watch").await;
     let _missing = place.without_operator();
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     granted(&locks, "orders", "first", secs(600)).await;
-    let mut watch = place.command(&["status", "--watch"]);
-    let mut watch = watch
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
+    let mut watch = place.start(&["status", "--watch"]);
     let mut next = async |texts: &[&str]| {
-        let line = tokio::time::timeout(LIMIT, lines.next_line()).await;
-        let line = line.expect(texts[0]).unwrap().unwrap();
+        let line = watch.line().await;
         assert!(texts.iter().all(|text| line.contains(text)), "{line}: {texts:?}");
     };
     next(&["HOLDER"]).await;
     next(&["orders", "first"]).await;
     // Wait until it watches, because it may miss what happens before.
-    eventually("it watches", || async {
-        (place.proxy.count(is_watch) > 0).then_some(())
-    })
-    .await;
+    eventually("it watches", async || place.proxy.count(is_watch) > 0).await;
     release(&locks, "orders", "first").await;
     next(&["orders", "<none>", "Released"]).await;
     granted(&locks, "orders", "second", secs(600)).await;
@@ -151,21 +131,21 @@ async fn a_watch_shows_each_change_and_why() {
 #[tokio::test]
 async fn scripts_learn_from_the_exit_code_who_leads() {
     let place = Place::new("who").await;
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     let is = async |args: &[&str], code: i32, out: &str| {
         let printed = place.run(args).await;
         assert_eq!(
-            (printed.code, printed.out.trim()),
+            (printed.code(), printed.stdout.trim()),
             (Some(code), out),
             "{args:?}: {printed:?}"
         );
-        assert_eq!(printed.err.is_empty(), code == 0, "{args:?}: {printed:?}");
+        assert_eq!(printed.stderr.is_empty(), code == 0, "{args:?}: {printed:?}");
     };
     is(&["who", "orders"], 1, "").await;
     is(
         &["wait", "orders", "--for", "free"],
         0,
-        place.run(&["who", "orders"]).await.err["leasewarden: ".len()..].trim(),
+        place.run(&["who", "orders"]).await.stderr["leasewarden: ".len()..].trim(),
     )
     .await;
 
@@ -192,17 +172,12 @@ async fn scripts_learn_from_the_exit_code_who_leads() {
         is(&["wait", "orders", "--for", state, "--timeout", "0s"], code, out).await;
     }
 
-    let mut waits = place.command(&["wait", "orders", "--for", "holder=new", "--timeout", "1h"]);
-    let mut waits = waits.stdout(Stdio::null()).spawn().unwrap();
+    let mut waits = place.start(&["wait", "orders", "--for", "holder=new", "--timeout", "1h"]);
     release(&locks, "orders", "pod_1").await;
     is(&["verify", "orders", &old], 1, "").await;
     granted(&locks, "orders", "new_2", secs(600)).await;
     is(&["verify", "orders", &old], 1, "").await;
-    let status = tokio::time::timeout(LIMIT, waits.wait())
-        .await
-        .expect("it ends")
-        .unwrap();
-    assert_eq!(status.code(), Some(0));
+    assert_eq!(waits.code().await, Some(0));
 
     place.proxy.cut_all();
     for args in [
@@ -228,10 +203,10 @@ async fn an_empty_result_says_what_to_do() {
     ] {
         let printed = place.run(args).await;
         assert_eq!(
-            (printed.code, printed.out.as_str()),
+            (printed.code(), printed.stdout.as_str()),
             (Some(code), ""),
             "{printed:?}"
         );
-        assert!(printed.err.contains(says), "{printed:?}");
+        assert!(printed.stderr.contains(says), "{printed:?}");
     }
 }

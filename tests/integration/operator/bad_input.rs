@@ -72,7 +72,7 @@ async fn a_holder_that_would_control_the_terminal_is_escaped_and_stays_one_leade
 #[tokio::test]
 async fn an_object_that_is_edited_and_deleted_all_the_time_has_the_right_status_in_the_end() {
     let mut stage = Stage::empty("edited").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     stage.start_behind(&proxy, &[]);
     let (a, b) = (stage.instance("a"), stage.instance("b"));
     a.acquire("orders", TTL).await;
@@ -113,7 +113,7 @@ async fn an_object_that_is_edited_and_deleted_all_the_time_has_the_right_status_
 #[tokio::test]
 async fn a_slow_api_server_makes_statuses_late_but_not_wrong() {
     let mut stage = Stage::empty("slow").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let slow = proxy.rule(Match::any(), Fault::Delay(Duration::from_secs(2)));
     stage.start_behind(&proxy, &[]);
     let (a, b) = (stage.instance("a"), stage.instance("b"));
@@ -143,7 +143,7 @@ async fn after_a_compaction_a_watch_begins_with_a_list() {
         Canned::status(StatusCode::GONE, "Expired"),
     ] {
         let mut stage = Stage::empty("compacted").await;
-        let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+        let proxy = stage.ns.proxy();
         stage.start_behind(&proxy, &[]);
         let (a, b) = (stage.instance("a"), stage.instance("b"));
         a.acquire("orders", TTL).await;

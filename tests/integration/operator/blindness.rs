@@ -15,7 +15,7 @@ fn forbidden() -> Fault {
 impl Stage {
     pub(super) async fn behind_a_proxy(name: &str) -> (Self, FaultProxy) {
         let mut stage = Self::empty(name).await;
-        let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+        let proxy = stage.ns.proxy();
         stage.start_behind(&proxy, &SERVES);
         (stage, proxy)
     }
@@ -24,7 +24,7 @@ impl Stage {
 impl Program {
     /// Waits until the readiness probe fails and gives this reason, or until it succeeds.
     async fn is_unready(&self, reason: Option<&str>) {
-        until(("unready", reason), || async {
+        eventually(("unready", reason), || async {
             let (code, text) = self.get("/readyz").await;
             let fits = reason.map_or(code == 200, |reason| code == 503 && text.contains(reason));
             fits.then_some(())
@@ -115,7 +115,7 @@ async fn a_watch_that_has_gone_silent_is_started_again() {
     proxy.cut_connections();
     silent.wait_fired(1, LIMIT).await.unwrap();
     a.release("orders").await;
-    until("it watches again", || async {
+    eventually("it watches again", || async {
         let watches = proxy.count(|seen| seen.path.contains("/leases") && seen.path.contains("watch="));
         (watches > 2).then_some(())
     })

@@ -1,5 +1,7 @@
 //! Tests which statuses show an `expirationTime`.
 
+use std::sync::Arc;
+
 use kube::api::ListParams;
 use leasewarden::crd::StatusPolicy;
 
@@ -9,11 +11,12 @@ const TTL: Duration = Duration::from_secs(9);
 
 /// Leads the stream until dropped.
 fn renewing(instance: Arc<Instance>, stream: String) -> Task {
+    let (stream, ttl) = (StreamName::new(stream).unwrap(), Ttl::new(TTL).unwrap());
     Task(tokio::spawn(async move {
         loop {
             // Unlike a renewal, this also succeeds if it is too late.
-            instance.acquire(&stream, TTL).await;
-            tokio::time::sleep(TTL / 3).await;
+            let answer = instance.locks.try_acquire(&stream, &instance.id, ttl).await;
+            tokio::time::sleep(if answer.is_ok() { TTL / 3 } else { TTL / 300 }).await;
         }
     }))
 }

@@ -25,7 +25,7 @@ fn hash(container: u8) -> String {
 
 impl Stage {
     fn crash_option(&self) -> String {
-        format!("--crash-takeover-namespace={}", self.namespace.name())
+        format!("--crash-takeover-namespace={}", self.ns.name())
     }
 
     /// Lets `a` acquire the lock, as if it ran in this container.
@@ -43,12 +43,12 @@ impl Stage {
 
     /// Creates a Pod whose container has ended with this termination message.
     async fn ended_pod(&self, name: &str, message: &str) {
-        let pods = Api::<Pod>::namespaced(self.client.clone(), self.namespace.name());
+        let pods = self.ns.api::<Pod>();
         let pod = Patch::Apply(json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}},
             "spec": {"schedulerName": "none", "containers": [{"name": "c", "image": "none"}]},
         }));
-        until("the namespace accepts Pods", || async {
+        eventually("the namespace accepts Pods", || async {
             pods.patch(name, &PatchParams::apply("test"), &pod).await.ok()
         })
         .await;
@@ -71,12 +71,7 @@ impl Stage {
     }
 
     async fn cli(&self, args: &[&str]) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_leasewarden"));
-        command
-            .args(args)
-            .args(["-n", self.namespace.name()])
-            .env("KUBECONFIG", self.control_plane.kubeconfig_path());
-        String::from_utf8(command.output().await.unwrap().stdout).unwrap()
+        output(&mut self.ns.command(args)).await.stdout
     }
 }
 
@@ -106,7 +101,7 @@ async fn a_crash_is_released_and_shown_with_its_reason() {
         .await;
     let history = stage.cli(&["history", "orders"]).await;
     assert!(history.contains("Crashed(OOMKilled)"), "{history}");
-    let namespace = format!("namespace={:?}", stage.namespace.name());
+    let namespace = format!("namespace={:?}", stage.ns.name());
     let operator = &*stage.operator();
     for (series, value) in [
         (
@@ -119,12 +114,9 @@ async fn a_crash_is_released_and_shown_with_its_reason() {
             0.0,
         ),
     ] {
-        until(&series, || async {
-            (operator.metric(&series).await == Some(value)).then_some(())
-        })
-        .await;
+        eventually(&series, async || operator.metric(&series).await == Some(value)).await;
     }
-    assert!(!operator.log().contains(&mark(1)));
+    assert!(!operator.stderr().contains(&mark(1)));
 }
 
 #[tokio::test]
@@ -152,7 +144,7 @@ async fn without_proof_for_the_present_holder_nothing_is_released() {
     stage.start(&[
         &stage.crash_option(),
         "-n",
-        other.namespace.name(),
+        other.ns.name(),
         &other.crash_option(),
         selector,
     ]);
@@ -167,7 +159,7 @@ async fn without_proof_for_the_present_holder_nothing_is_released() {
 #[tokio::test]
 async fn after_a_conflict_the_hash_is_compared_again() {
     let mut stage = Stage::empty("crash-conflict").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let mut rules = Vec::new();
     for stream in ["renewed", "taken"] {
         stage.lead_in(stream, 1).await;
@@ -194,7 +186,7 @@ async fn after_a_conflict_the_hash_is_compared_again() {
 #[tokio::test]
 async fn a_crash_is_found_after_the_watch_has_expired() {
     let mut stage = Stage::empty("crash-expired").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let status =
         json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "Expired", "code": 410});
     let line = json!({"type": "ERROR", "object": status}).to_string();
@@ -212,14 +204,11 @@ async fn a_crash_is_found_after_the_watch_has_expired() {
 #[tokio::test]
 async fn doctor_names_what_is_missing_until_all_is_there() {
     let mut stage = Stage::empty("crash-doctor").await;
-    let user = format!("operator-of-{}", stage.namespace.name());
+    let user = format!("operator-of-{}", stage.ns.name());
     grant(&stage, None, &user).await;
     let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
     let doctor = async |stage: &Stage, stream, text| {
-        until(text, || async {
-            stage.cli(&["doctor", stream]).await.contains(text).then_some(())
-        })
-        .await;
+        eventually(text, async || stage.cli(&["doctor", stream]).await.contains(text)).await;
     };
     stage.lead_in("orders", 1).await;
     stage.instance("a").acquire("plain", TTL).await;
@@ -232,7 +221,7 @@ async fn doctor_names_what_is_missing_until_all_is_there() {
 
     stage.operator = Some(Program::operator(
         &kubeconfig,
-        &["-n", stage.namespace.name(), &stage.crash_option()],
+        &["-n", stage.ns.name(), &stage.crash_option()],
     ));
     stage.says("orders", CRASH_TAKEOVER, "RequestRefused").await;
     doctor(
@@ -261,7 +250,7 @@ async fn doctor_names_what_is_missing_until_all_is_there() {
 async fn settings_that_cannot_work_are_reported() {
     let mut stage = Stage::empty("crash-settings").await;
     stage.start(&["--crash-takeover-namespace=unwatched"]);
-    assert_eq!(stage.operator().exit().await.code(), Some(1));
+    assert_eq!(stage.operator().ends().await.code(), Some(1));
     stage.start(&[&stage.crash_option(), "--crash-takeover-pod-selector=app: orders"]);
     stage.operator().says("invalid request (400): list pods").await;
 }

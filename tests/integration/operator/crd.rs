@@ -2,19 +2,9 @@
 
 use super::*;
 
-fn kubectl(stage: &Stage, args: &[&str]) -> String {
-    let output = stage
-        .control_plane
-        .kubectl()
-        .args(["-n", stage.namespace.name()])
-        .args(args)
-        .output()
-        .unwrap();
-    format!(
-        "{}{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr)
-    )
+async fn printed(stage: &Stage, args: &[&str]) -> String {
+    let output = output(kubectl(stage.control_plane, &["-n", stage.ns.name()]).args(args)).await;
+    output.stdout + &output.stderr
 }
 
 #[tokio::test]
@@ -23,7 +13,7 @@ async fn kubectl_shows_the_leader() {
     let ttl = Duration::from_secs(600);
     stage.instance("host-1:shop:8080").acquire("orders", ttl).await;
     stage.holder_is("orders", Some("host-1:shop:8080")).await;
-    let table = kubectl(&stage, &["get", "csleaders"]);
+    let table = printed(&stage, &["get", "csleaders"]).await;
     let header: Vec<_> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(
         header,
@@ -37,14 +27,14 @@ async fn kubectl_shows_the_leader() {
         "{table}"
     );
 
-    let wide = kubectl(&stage, &["get", "csleaders", "-o", "wide"]);
+    let wide = printed(&stage, &["get", "csleaders", "-o", "wide"]).await;
     let header: Vec<_> = wide.lines().next().unwrap().split_whitespace().skip(6).collect();
     assert_eq!(
         header,
         ["LEASE", "TTL", "TRANSITIONS", "TOKEN", "REASON"],
         "{wide}"
     );
-    let explained = kubectl(&stage, &["explain", "csleaders.status.expirationTime"]);
+    let explained = printed(&stage, &["explain", "csleaders.status.expirationTime"]).await;
     assert!(
         explained.contains("leads at least until this time"),
         "{explained}"

@@ -3,7 +3,7 @@
 use k8s_openapi::{api::core::v1::Namespace, apimachinery::pkg::apis::meta::v1::OwnerReference};
 use kube::api::{DeleteParams, ListParams};
 use leasewarden::crd::{HELD, READY};
-use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Method, StatusCode};
+use leasewarden_faultproxy::{Canned, Fault, Match, Method, StatusCode};
 
 use super::*;
 
@@ -21,7 +21,7 @@ impl Stage {
     }
 
     pub(super) async fn object_goes(&self, name: &str) {
-        until(("the object goes", name), || async {
+        eventually(("the object goes", name), || async {
             let left = self.objects().get_opt(name).await.unwrap();
             left.is_none().then_some(())
         })
@@ -45,7 +45,7 @@ pub(super) fn labels() -> Value {
 async fn each_lease_gets_an_object_that_is_deleted_with_it() {
     let stage = Stage::new("discovery").await;
     let grant = stage.instance("host-1:shop:8080").acquire("Orders/EU", TTL).await;
-    let lease = until("the Lease", || async {
+    let lease = eventually("the Lease", || async {
         stage
             .leases()
             .list(&ListParams::default())
@@ -116,7 +116,7 @@ async fn an_object_written_by_hand_takes_precedence() {
 #[tokio::test]
 async fn a_deletion_that_met_a_conflict_is_tried_again() {
     let mut stage = Stage::empty("by-hand-conflict").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     // This happens if another replica has changed the object in between.
     let deletion = Match::any().method(Method::DELETE).path("/changestreamleaders/");
     let conflict = Canned::status(StatusCode::CONFLICT, "Conflict");
@@ -144,7 +144,7 @@ async fn if_both_names_are_taken_the_log_says_so_and_there_is_no_hot_loop() {
     let mut stage = Stage::empty("both-taken").await;
     stage.write_object("orders", spec("payments")).await;
     stage.write_object("orders.discovered", spec("payments")).await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     stage.start_behind(&proxy, &[]);
     stage.instance("a").acquire("orders", TTL).await;
     stage
@@ -177,21 +177,21 @@ async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
             json!({"metadata": {"finalizers": ["leasewarden.dev/test"]}}),
         )
         .await;
-    Api::<Namespace>::all(stage.client.clone())
-        .delete(stage.namespace.name(), &DeleteParams::default())
+    Api::<Namespace>::all(stage.ns.client.clone())
+        .delete(stage.ns.name(), &DeleteParams::default())
         .await
         .unwrap();
     stage.object_goes("orders").await;
     stage
         .patch_lease("orders", json!({"metadata": {"finalizers": null}}))
         .await;
-    until("the Lease is gone", || async {
+    eventually("the Lease is gone", || async {
         let left = stage.leases().get_opt("orders").await.unwrap();
         left.is_none().then_some(())
     })
     .await;
-    assert_eq!(stage.operator().signal("-TERM").await.code(), Some(0));
-    let log = stage.operator().log();
+    assert_eq!(stage.operator().ends_after(Signal::TERM).await.code(), Some(0));
+    let log = stage.operator().stderr();
     assert!(!log.contains("missing permission"), "{log}");
 }
 

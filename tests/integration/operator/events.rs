@@ -8,8 +8,8 @@ use super::*;
 impl Stage {
     /// Waits for an Event on this object whose note has this in it.
     pub(super) async fn event(&self, name: &str, reason: &str, says: &str) -> Event {
-        let events = Api::<Event>::namespaced(self.client.clone(), self.namespace.name());
-        until(("an event", reason, says), || async {
+        let events = self.ns.api::<Event>();
+        eventually(("an event", reason, says), || async {
             let all = events.list(&Default::default()).await.ok()?;
             all.items.into_iter().find(|event| {
                 let on = event.regarding.as_ref().and_then(|object| object.name.as_deref());
@@ -50,12 +50,12 @@ async fn each_transition_is_an_event_and_repetitions_are_counted() {
     assert_eq!(expired.type_.as_deref(), Some("Warning"));
     // A repetition is counted, and is not a new Event.
     a.acquire("orders", LIMIT).await;
-    until("it is counted", || async {
+    eventually("it is counted", || async {
         let again = stage.event("orders", "LeaderElected", "a leads.").await;
         again.series.filter(|series| series.count >= 2)
     })
     .await;
-    let events = Api::<Event>::namespaced(stage.client.clone(), stage.namespace.name());
+    let events = stage.ns.api::<Event>();
     let all = events.list(&Default::default()).await.unwrap().items;
     let mut told: Vec<_> = all.iter().map(|event| event.reason.clone().unwrap()).collect();
     told.sort_unstable();
@@ -98,7 +98,7 @@ async fn a_holder_with_a_very_long_name_has_an_event() {
 #[tokio::test]
 async fn without_permission_for_events_the_log_says_so_once_and_statuses_are_written() {
     let mut stage = Stage::empty("no-events").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let refused = proxy.rule(
         Match::any().path("/events"),
         Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
@@ -111,9 +111,9 @@ async fn without_permission_for_events_the_log_says_so_once_and_statuses_are_wri
     refused.wait_fired(3, LIMIT).await.unwrap();
     let says = format!(
         "missing permission (403): create events.events.k8s.io in namespace {}",
-        stage.namespace
+        stage.ns.name()
     );
     stage.operator().says(&says).await;
-    let log = stage.operator().log();
+    let log = stage.operator().stderr();
     assert_eq!(log.matches(&says).count(), 1, "{log}");
 }

@@ -44,7 +44,6 @@ async fn transitions(stage: &mut Stage, mut beside: impl AsyncFnMut(&mut Stage, 
 
 /// Waits until every status shows the right leader. Then checks that each leadership in a history really happened, in that order.
 async fn right(stage: &Stage, granted: &Granted) {
-    let begun = Instant::now();
     for (stream, terms) in granted {
         let (holder, token) = terms.last().unwrap();
         let status = stage.status(stream, |s| s.fencing_token == Some(*token)).await;
@@ -75,7 +74,6 @@ async fn right(stage: &Stage, granted: &Granted) {
             );
         }
     }
-    eprintln!("right {:?} after the last change", begun.elapsed());
 }
 
 #[tokio::test]
@@ -84,8 +82,7 @@ async fn after_a_crash_amid_two_hundred_transitions_all_statuses_become_right() 
     let granted = transitions(&mut stage, async |stage, nth| match nth {
         // While it writes.
         100 => {
-            stage.operator().child.start_kill().unwrap();
-            stage.operator().exit().await;
+            stage.operator().kill();
         }
         115 => stage.start(&[]),
         _ => {}
@@ -104,7 +101,7 @@ async fn when_the_leading_replica_crashes_the_other_makes_all_statuses_right() {
     stands_by(&second).await;
     let granted = transitions(&mut stage, async |_, nth| {
         if nth == 100 {
-            first.signal("-KILL").await;
+            first.ends_after(Signal::KILL).await;
         }
     })
     .await;
@@ -123,8 +120,7 @@ async fn after_a_pause_of_the_operator_ends_are_unknown_and_leaders_are_right() 
     stage.holder_is("orders", Some("a")).await;
     stage.holder_is("gone", Some("a")).await;
     stage.status("short", |s| !s.conditions.is_empty()).await;
-    stage.operator().child.start_kill().unwrap();
-    stage.operator().exit().await;
+    stage.operator().kill();
     // Two leaderships that nobody saw, a deletion, and an expiry.
     a.release("orders").await;
     b.acquire("orders", TTL).await;

@@ -26,9 +26,8 @@ mod unused;
 mod writes;
 
 use std::{
+    ops::{Deref, DerefMut},
     path::Path,
-    process::{ExitStatus, Stdio},
-    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -41,22 +40,17 @@ use leasewarden::{
     Grant, InstanceId, LeaseLockService, LockService, StreamName, Ttl,
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, READY},
 };
-use leasewarden_controlplane::{ControlPlane, TestNamespace};
+use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::FaultProxy;
+use leasewarden_harness::{install_crd, kubectl, leasewarden};
 use serde_json::{Value, json};
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    process::{Child, Command},
-    time::Instant,
-};
 
-use crate::support::{LIMIT, eventually as until, to_nowhere};
+use crate::support::{LIMIT, Namespace, Process, Signal, eventually, output, to_nowhere};
 
 /// A namespace with the CRD, and an operator for it.
 struct Stage {
     control_plane: &'static ControlPlane,
-    client: Client,
-    namespace: TestNamespace,
+    ns: Namespace,
     operator: Option<Program>,
 }
 
@@ -64,13 +58,11 @@ impl Stage {
     /// Creates a stage without an operator.
     async fn empty(name: &str) -> Self {
         let control_plane = ControlPlane::shared().await;
-        let client = control_plane.client().unwrap();
-        install_crd(&client).await;
-        let namespace = control_plane.namespace(name).await.unwrap();
+        let ns = Namespace::new(name).await;
+        install_crd(&ns.client).await;
         Self {
             control_plane,
-            client,
-            namespace,
+            ns,
             operator: None,
         }
     }
@@ -82,7 +74,7 @@ impl Stage {
     }
 
     fn start(&mut self, args: &[&str]) {
-        let namespace = self.namespace.name().to_owned();
+        let namespace = self.ns.name().to_owned();
         let mut all = vec!["--namespace", &namespace];
         all.extend(args);
         self.operator = Some(Program::operator(self.control_plane.kubeconfig_path(), &all));
@@ -93,7 +85,7 @@ impl Stage {
         let folder = tempfile::tempdir().unwrap();
         let kubeconfig = folder.path().join("config");
         proxy.write_kubeconfig(&kubeconfig).unwrap();
-        let args = [&["--namespace", self.namespace.name()], more].concat();
+        let args = [&["--namespace", self.ns.name()], more].concat();
         self.operator = Some(Program::operator(&kubeconfig, &args).keeping(folder));
     }
 
@@ -102,16 +94,16 @@ impl Stage {
     }
 
     fn objects(&self) -> Api<ChangeStreamLeader> {
-        Api::namespaced(self.client.clone(), self.namespace.name())
+        self.ns.api()
     }
 
     fn leases(&self) -> Api<Lease> {
-        Api::namespaced(self.client.clone(), self.namespace.name())
+        self.ns.api()
     }
 
     /// An instance that can lead.
     fn instance(&self, id: &str) -> Instance {
-        Instance::new(self.control_plane.kube_config(), self.namespace.name(), id)
+        Instance::new(self.control_plane.kube_config(), self.ns.name(), id)
     }
 
     async fn write_object(&self, name: &str, spec: ChangeStreamLeaderSpec) {
@@ -136,18 +128,11 @@ impl Stage {
     ) -> ChangeStreamLeaderStatus {
         let objects = self.objects();
         let see = || async { objects.get_opt(name).await.ok().flatten().and_then(|o| o.status) };
-        let start = Instant::now();
-        loop {
-            let status = see().await;
-            match status {
-                Some(status) if fits(&status) => return status,
-                status if start.elapsed() > LIMIT => {
-                    let log = self.operator.as_ref().map(Program::log).unwrap_or_default();
-                    panic!("status of {name} after {LIMIT:?}: {status:#?}\noperator:\n{log}")
-                }
-                _ => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        }
+        eventually(("the status of", name), async || match see().await {
+            Some(status) if fits(&status) => Ok(status),
+            status => Err(format!("{status:#?}")),
+        })
+        .await
     }
 
     /// Waits until a condition has this reason.
@@ -179,23 +164,6 @@ fn kubeconfig_of(control_plane: &ControlPlane, user: &str) -> (tempfile::TempDir
     let file = folder.path().join("config");
     control_plane.write_kubeconfig_for_user(&file, user, &[]).unwrap();
     (folder, file)
-}
-
-pub async fn install_crd(client: &Client) {
-    use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-    let crds = Api::<CustomResourceDefinition>::all(client.clone());
-    let crd = leasewarden::crd::definition();
-    let name = crd.metadata.name.clone().unwrap();
-    let params = PatchParams::apply("leasewarden-tests").force();
-    crds.patch(&name, &params, &Patch::Apply(&crd)).await.unwrap();
-    let objects = Api::<ChangeStreamLeader>::all(client.clone());
-    until("the CRD is served", || async {
-        objects
-            .list(&kube::api::ListParams::default().limit(1))
-            .await
-            .ok()
-    })
-    .await;
 }
 
 /// The condition's status and reason.
@@ -232,7 +200,7 @@ impl Instance {
     /// Acquires the lock. Waits while another instance holds it.
     async fn acquire(&self, stream: &str, ttl: Duration) -> Grant {
         let (name, ttl) = (StreamName::new(stream).unwrap(), Ttl::new(ttl).unwrap());
-        until(("acquire", stream, &self.id), || async {
+        eventually(("acquire", stream, &self.id), || async {
             self.locks.try_acquire(&name, &self.id, ttl).await.ok()
         })
         .await
@@ -256,19 +224,32 @@ impl Instance {
     async fn release(&self, stream: &str) {
         let stream = StreamName::new(stream).unwrap();
         // A call has only as much time as the TTL, which may be short.
-        until(("release", &stream, &self.id), || async {
+        eventually(("release", &stream, &self.id), || async {
             self.locks.release(&stream, &self.id).await.ok()
         })
         .await;
     }
 }
 
-/// A running `leasewarden`, and its log.
+/// A running operator.
 struct Program {
-    child: Child,
-    lines: Arc<Mutex<Vec<String>>>,
+    process: Process,
     /// The files that it reads. They are deleted when this is dropped.
     folder: Option<tempfile::TempDir>,
+}
+
+impl Deref for Program {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl DerefMut for Program {
+    fn deref_mut(&mut self) -> &mut Process {
+        &mut self.process
+    }
 }
 
 impl Program {
@@ -292,30 +273,11 @@ impl Program {
         };
         all.extend(alone.into_iter().filter(|option| !is_set(option)));
         all.extend(args);
-        Self::start(kubeconfig, &all)
-    }
-
-    fn start(kubeconfig: &Path, args: &[&str]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-            .args(args)
-            .env("KUBECONFIG", kubeconfig)
-            .stdin(Stdio::null())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let lines = Arc::<Mutex<Vec<String>>>::default();
-        let (mut stderr, sink) = (
-            BufReader::new(child.stderr.take().unwrap()).lines(),
-            Arc::clone(&lines),
-        );
-        tokio::spawn(async move {
-            while let Ok(Some(line)) = stderr.next_line().await {
-                sink.lock().unwrap().push(line);
-            }
-        });
-        let folder = None;
-        Self { child, lines, folder }
+        let process = Process::start(leasewarden(&all).env("KUBECONFIG", kubeconfig));
+        Self {
+            process,
+            folder: None,
+        }
     }
 
     fn keeping(mut self, folder: tempfile::TempDir) -> Self {
@@ -323,57 +285,13 @@ impl Program {
         self
     }
 
-    fn log(&self) -> String {
-        self.lines.lock().unwrap().join("\n")
-    }
-
-    /// Log lines as objects.
-    fn events(&self) -> Vec<Value> {
-        self.lines
-            .lock()
-            .unwrap()
-            .iter()
-            .filter_map(|line| serde_json::from_str(line).ok())
-            .collect()
-    }
-
+    /// Waits for a log line whose message contains this text.
     async fn says(&self, text: &str) {
-        let start = Instant::now();
-        while !self
-            .events()
-            .iter()
-            .any(|e| e["message"].as_str().is_some_and(|m| m.contains(text)))
-        {
-            assert!(
-                start.elapsed() < LIMIT,
-                "did not say {text:?} within {LIMIT:?}:\n{}",
-                self.log()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    fn is_running(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_none()
-    }
-
-    async fn signal(&mut self, signal: &str) -> ExitStatus {
-        let pid = self.child.id().unwrap().to_string();
-        assert!(
-            Command::new("kill")
-                .args([signal, &pid])
-                .status()
-                .await
-                .unwrap()
-                .success()
-        );
-        self.exit().await
-    }
-
-    async fn exit(&mut self) -> ExitStatus {
-        tokio::time::timeout(LIMIT, self.child.wait())
-            .await
-            .expect("it does not end")
-            .unwrap()
+        let has_it = |event: &Value| {
+            event["message"]
+                .as_str()
+                .is_some_and(|message| message.contains(text))
+        };
+        eventually(("it says", text), async || self.events().iter().any(has_it)).await;
     }
 }

@@ -31,7 +31,7 @@ async fn it_waits_for_the_crd_and_survives_a_restart_of_the_api_server() {
         let object = objects.get_opt("orders").await.ok().flatten()?;
         object.status?.holder_identity
     };
-    assert_eq!(until("the leader is shown", holder).await, "a");
+    assert_eq!(eventually("the leader is shown", holder).await, "a");
 
     control_plane.stop_apiserver().await.unwrap();
     operator.says("cannot watch").await;
@@ -39,12 +39,12 @@ async fn it_waits_for_the_crd_and_survives_a_restart_of_the_api_server() {
     a.release("orders").await;
     let b = Instance::new(control_plane.kube_config(), "default", "b");
     b.acquire("orders", ttl).await;
-    until("the next leader is shown", || async {
+    eventually("the next leader is shown", || async {
         holder().await.filter(|h| h == "b")
     })
     .await;
     assert!(operator.is_running());
-    assert_eq!(operator.signal("-TERM").await.code(), Some(0));
+    assert_eq!(operator.ends_after(Signal::TERM).await.code(), Some(0));
 }
 
 /// An API server that is taken away and given back, and an operator that sees it through a proxy.
@@ -88,7 +88,7 @@ impl Away {
         fits: impl Fn(&ChangeStreamLeaderStatus) -> bool,
     ) -> ChangeStreamLeaderStatus {
         let objects = Api::<ChangeStreamLeader>::namespaced(self.client.clone(), "default");
-        until(("the status of", name), || async {
+        eventually(("the status of", name), || async {
             objects.get_opt(name).await.ok()??.status.filter(&fits)
         })
         .await

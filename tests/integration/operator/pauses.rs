@@ -11,11 +11,11 @@ use super::{serving::SERVES, *};
 #[tokio::test]
 async fn a_pause_and_the_standbys_show_in_the_status_and_in_metrics() {
     let mut stage = Stage::empty("pause").await;
-    let crash_takeover = format!("--crash-takeover-namespace={}", stage.namespace.name());
+    let crash_takeover = format!("--crash-takeover-namespace={}", stage.ns.name());
     stage.start(&[SERVES[0], &crash_takeover]);
     let elector = |name| {
         let locks = LeaseLockService::builder(stage.control_plane.kube_config());
-        let locks = locks.namespace(stage.namespace.name()).build().unwrap();
+        let locks = locks.namespace(stage.ns.name()).build().unwrap();
         LeaderElector::new(locks)
             .ttl(Ttl::from_secs(600).unwrap())
             .name(name)
@@ -30,15 +30,12 @@ async fn a_pause_and_the_standbys_show_in_the_status_and_in_metrics() {
         coordinator.start_all().unwrap();
         coordinator
     };
-    let (namespace, operator) = (stage.namespace.name(), stage.operator.as_ref().unwrap());
+    let (namespace, operator) = (stage.ns.name(), stage.operator.as_ref().unwrap());
     let shows = async |metric, value| {
         let series = format!(
             r#"leasewarden_stream_{metric}{{namespace={namespace:?},name="orders",stream="orders"}}"#
         );
-        until(&series, || async {
-            (operator.metric(&series).await == value).then_some(())
-        })
-        .await;
+        eventually(&series, async || operator.metric(&series).await == value).await;
     };
     let _first = replica("a");
     shows("standbys", Some(0.0)).await;

@@ -20,17 +20,17 @@ const RULES: [(&str, &str, &[&str]); 3] = [
 
 /// Gives `user` a Role of this name with these rules.
 pub(super) async fn bind(stage: &Stage, name: &str, rules: Vec<Value>, user: &str) {
-    let (params, namespace) = (PatchParams::apply("test").force(), stage.namespace.name());
+    let (params, namespace) = (PatchParams::apply("test").force(), stage.ns.name());
     let version = "rbac.authorization.k8s.io/v1";
     let role = json!({"apiVersion": version, "kind": "Role", "metadata": {"name": name}, "rules": rules});
-    let roles = Api::<Role>::namespaced(stage.client.clone(), namespace);
+    let roles = Api::<Role>::namespaced(stage.ns.client.clone(), namespace);
     roles.patch(name, &params, &Patch::Apply(role)).await.unwrap();
     let binding = json!({
         "apiVersion": version, "kind": "RoleBinding", "metadata": {"name": name},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": name},
         "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user}],
     });
-    let bindings = Api::<RoleBinding>::namespaced(stage.client.clone(), namespace);
+    let bindings = Api::<RoleBinding>::namespaced(stage.ns.client.clone(), namespace);
     bindings
         .patch(name, &params, &Patch::Apply(binding))
         .await
@@ -51,7 +51,7 @@ pub(super) async fn grant(stage: &Stage, without: Option<(&str, &str)>, user: &s
 /// Checks that the operator names a missing verb in its log, and works once it is granted. `says` is the resource in the log.
 async fn missing(verb: &str, resource: &str, says: &str) {
     let mut stage = Stage::empty("forbidden").await;
-    let user = format!("operator-of-{}", stage.namespace.name());
+    let user = format!("operator-of-{}", stage.ns.name());
     grant(&stage, Some((verb, resource)), &user).await;
     let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
 
@@ -69,7 +69,7 @@ async fn missing(verb: &str, resource: &str, says: &str) {
             .unwrap();
         stage.write_object("orders", spec("orders")).await;
     }
-    let namespace = stage.namespace.name().to_owned();
+    let namespace = stage.ns.name().to_owned();
     let mut operator = Program::operator(&kubeconfig, &["--namespace", &namespace]);
     operator
         .says(&format!(
@@ -111,10 +111,10 @@ async fn status() {
 #[tokio::test]
 async fn events() {
     let mut stage = Stage::empty("forbidden-events").await;
-    let user = format!("operator-of-{}", stage.namespace.name());
+    let user = format!("operator-of-{}", stage.ns.name());
     grant(&stage, None, &user).await;
     let (folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
-    let namespace = stage.namespace.name().to_owned();
+    let namespace = stage.ns.name().to_owned();
     stage.operator = Some(Program::operator(&kubeconfig, &["--namespace", &namespace]).keeping(folder));
     let a = stage.instance("a");
     a.acquire("orders", TTL).await;
@@ -127,8 +127,8 @@ async fn events() {
         json!({"apiGroups": ["events.k8s.io"], "resources": ["events"], "verbs": ["create", "patch"]});
     bind(&stage, "events", vec![events], &user).await;
     // The authorizer learns of the new Role after a moment. Events before that are dropped.
-    let events = Api::<k8s_openapi::api::events::v1::Event>::namespaced(stage.client.clone(), &namespace);
-    until("an event", || async {
+    let events = Api::<k8s_openapi::api::events::v1::Event>::namespaced(stage.ns.client.clone(), &namespace);
+    eventually("an event", || async {
         a.release("orders").await;
         a.acquire("orders", TTL).await;
         let sent = events.list(&Default::default()).await.unwrap();
@@ -141,7 +141,7 @@ async fn events() {
 async fn election() {
     for missing in ["create", "update"] {
         let stage = Stage::empty("forbidden-election").await;
-        let user = format!("operator-of-{}", stage.namespace.name());
+        let user = format!("operator-of-{}", stage.ns.name());
         grant(&stage, None, &user).await;
         let election = |verbs: &[&str]| {
             vec![json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs})]
@@ -153,9 +153,9 @@ async fn election() {
         let replica = stage.replica_by(&kubeconfig, &[]).keeping(folder);
         let says = format!(
             "missing permission (403): {missing} leases.coordination.k8s.io in namespace {}",
-            stage.namespace
+            stage.ns.name()
         );
-        until(&says, || async { replica.log().contains(&says).then_some(()) }).await;
+        eventually(&says, async || replica.stderr().contains(&says)).await;
         bind(&stage, "election", election(&all), &user).await;
         leads(&replica).await;
     }
@@ -164,20 +164,11 @@ async fn election() {
 #[tokio::test]
 async fn the_documented_roles_are_enough() {
     let mut stage = Stage::empty("documented").await;
-    let namespace = stage.namespace.name().to_owned();
+    let namespace = stage.ns.name().to_owned();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/permissions.yaml");
-    let applied = stage
-        .control_plane
-        .kubectl()
-        .args(["apply", "-n", &namespace, "-f", file])
-        .output()
-        .unwrap();
-    assert!(
-        applied.status.success(),
-        "{}",
-        String::from_utf8_lossy(&applied.stderr)
-    );
-    let bindings = Api::<RoleBinding>::namespaced(stage.client.clone(), &namespace);
+    let apply = ["apply", "-n", &namespace, "-f", file];
+    output(&mut kubectl(stage.control_plane, &apply)).await.success();
+    let bindings = Api::<RoleBinding>::namespaced(stage.ns.client.clone(), &namespace);
     let user = |role: &str| format!("{role}-of-{namespace}");
     for (role, whose) in [
         ("leasewarden-worker", "leasewarden-worker"),
@@ -201,12 +192,12 @@ async fn the_documented_roles_are_enough() {
     let b = Instance::new(proxy.kube_config(&worker), &namespace, "b");
     // The authorizer learns of a new binding through a watch of its own.
     let (orders, ttl) = (StreamName::new("orders").unwrap(), Ttl::new(TTL).unwrap());
-    until("the worker leads", || async {
+    eventually("the worker leads", || async {
         a.locks.try_acquire(&orders, &a.id, ttl).await.ok()
     })
     .await;
     assert!(b.locks.try_acquire(&orders, &b.id, ttl).await.is_err());
-    until("the worker watches", || async {
+    eventually("the worker watches", || async {
         let watching =
             |seen: &Seen| seen.path.contains("watch=true") && seen.status() == Some(StatusCode::OK);
         (proxy.count(watching) > 0).then_some(())
@@ -223,9 +214,5 @@ async fn the_documented_roles_are_enough() {
     stage
         .event("orders", "LeaderReleased", "a released the lock.")
         .await;
-    assert!(
-        !stage.operator().log().contains("missing permission"),
-        "{}",
-        stage.operator().log()
-    );
+    assert!(!stage.operator().stderr().contains("missing permission"));
 }

@@ -10,7 +10,7 @@ const TTL: Duration = Duration::from_secs(600);
 #[tokio::test]
 async fn an_object_whose_status_is_refused_delays_no_other_and_is_retried_rarely() {
     let mut stage = Stage::empty("refused").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     // An admission policy would refuse it like this.
     let refused = Canned::status(StatusCode::UNPROCESSABLE_ENTITY, "Invalid");
     let poison = proxy.rule(Match::put("/poison/status"), Fault::Respond(refused));
@@ -33,7 +33,7 @@ async fn an_object_whose_status_is_refused_delays_no_other_and_is_retried_rarely
 #[tokio::test]
 async fn many_writes_that_hang_do_not_delay_other_objects_for_long() {
     let mut stage = Stage::empty("hanging").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let hanging = proxy.rule(Match::put("/poison-"), Fault::Hold);
     stage.start_behind(&proxy, &[]);
     let a = stage.instance("a");
@@ -67,8 +67,8 @@ async fn an_object_that_cannot_be_read_delays_no_other() {
     let odd = json!({"status": {"acquireTime": "9999-12-31T23:59:59-23:00"}});
     let params = PatchParams::default();
     let objects = Api::<kube::core::DynamicObject>::namespaced_with(
-        stage.client.clone(),
-        stage.namespace.name(),
+        stage.ns.client.clone(),
+        stage.ns.name(),
         &kube::core::ApiResource::erase::<ChangeStreamLeader>(&()),
     );
     objects
@@ -98,7 +98,7 @@ async fn an_object_that_cannot_be_read_delays_no_other() {
 #[tokio::test]
 async fn requests_without_a_reply_time_out_and_are_sent_again() {
     let mut stage = Stage::empty("unanswered").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     // The first request of each kind gets no reply: the lists and the watches, the creation, and the write.
     let each = [
         Match::get("/leases?").times(1),

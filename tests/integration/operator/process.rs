@@ -8,21 +8,21 @@ use super::*;
 
 #[tokio::test]
 async fn it_stops_cleanly_on_sigterm_and_sigint() {
-    for signal in ["-TERM", "-INT"] {
+    for signal in [Signal::TERM, Signal::INT] {
         let mut stage = Stage::new("signal").await;
         stage.instance("a").acquire("orders", LIMIT).await;
         stage.holder_is("orders", Some("a")).await;
-        let status = stage.operator().signal(signal).await;
+        let status = stage.operator().ends_after(signal).await;
         assert_eq!(
             (status.code(), status.signal()),
             (Some(0), None),
-            "{signal}: {}",
-            stage.operator().log()
+            "{signal:?}: {}",
+            stage.operator().stderr()
         );
         stage.operator().says("stopped").await;
         let events = stage.operator().events();
         let last = events.last().unwrap();
-        assert_eq!(last["message"], "stopped", "{signal}: {events:?}");
+        assert_eq!(last["message"], "stopped", "{signal:?}: {events:?}");
     }
 }
 
@@ -30,7 +30,7 @@ async fn it_stops_cleanly_on_sigterm_and_sigint() {
 async fn a_stop_waits_for_statuses_and_events() {
     const MOMENT: Duration = Duration::from_millis(500);
     let mut stage = Stage::empty("last-writes").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     stage.start_behind(&proxy, &[]);
     let streams = ["orders", "payments"];
     // First make them free, so that the test below writes each Lease and each status once.
@@ -49,12 +49,12 @@ async fn a_stop_waits_for_statuses_and_events() {
         stage.instance("b").acquire(stream, LIMIT).await;
     }
     writes.wait_fired(2, LIMIT).await.unwrap();
-    let (exit, ()) = tokio::join!(stage.operator().signal("-TERM"), async {
+    let (exit, ()) = tokio::join!(stage.operator().ends_after(Signal::TERM), async {
         tokio::time::sleep(MOMENT).await;
         writes.release();
     });
-    assert_eq!(exit.code(), Some(0), "{}", stage.operator().log());
-    assert_eq!(events.fired(), 2, "{}", stage.operator().log());
+    assert_eq!(exit.code(), Some(0));
+    assert_eq!(events.fired(), 2);
     for stream in streams {
         stage.holder_is(stream, Some("b")).await;
         stage.event(stream, "LeaderElected", "b leads.").await;
@@ -70,13 +70,9 @@ async fn an_invalid_kubeconfig_is_reported_without_its_content() {
         &["operator"][..],
         &["operator", "--kubeconfig", file.to_str().unwrap()],
     ] {
-        let mut program = Program::start(&file, args);
-        assert_eq!(program.exit().await.code(), Some(1));
-        until("the error", || async {
-            (!program.log().is_empty()).then_some(())
-        })
-        .await;
-        let log = program.log();
+        let output = output(leasewarden(args).env("KUBECONFIG", &file)).await;
+        assert_eq!(output.code(), Some(1));
+        let log = output.stderr;
         assert!(
             log.contains("failed to parse kubeconfig") && !log.contains("hush-hush"),
             "{log}"
@@ -93,7 +89,7 @@ async fn without_an_api_server_it_logs_that_and_tries_again() {
         .says("cannot list leases.coordination.k8s.io in all namespaces")
         .await;
     assert!(program.is_running());
-    assert_eq!(program.signal("-TERM").await.code(), Some(0));
+    assert_eq!(program.ends_after(Signal::TERM).await.code(), Some(0));
 }
 
 #[tokio::test]
@@ -110,14 +106,9 @@ async fn a_missing_context_is_reported_with_the_file_that_was_read() {
             "the kubeconfig in $KUBECONFIG has no context",
         ),
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-            .args(["operator", "--context", "nowhere"])
-            .env_remove("KUBECONFIG")
-            .env(variable, value)
-            .output()
-            .await
-            .unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
+        let mut operator = leasewarden(&["operator", "--context", "nowhere"]);
+        let output = output(operator.env_remove("KUBECONFIG").env(variable, value)).await;
+        let said = output.stderr;
         assert_eq!(output.status.code(), Some(1), "{said}");
         assert!(said.contains(says) && said.contains("nowhere"), "{said}");
     }

@@ -9,15 +9,13 @@ const TTL: Duration = Duration::from_secs(600);
 
 /// Waits until no request has come for two seconds, and returns the requests of the next four seconds.
 async fn requests_when_settled(proxy: &FaultProxy) -> Vec<Seen> {
-    let start = Instant::now();
-    loop {
+    eventually("it settles", async || {
         proxy.forget_seen();
         tokio::time::sleep(Duration::from_secs(2)).await;
-        if proxy.seen().is_empty() {
-            break;
-        }
-        assert!(start.elapsed() < LIMIT, "it does not settle: {:#?}", proxy.seen());
-    }
+        let seen = proxy.seen();
+        seen.is_empty().then_some(()).ok_or(seen)
+    })
+    .await;
     tokio::time::sleep(Duration::from_secs(4)).await;
     proxy.seen()
 }
@@ -25,7 +23,7 @@ async fn requests_when_settled(proxy: &FaultProxy) -> Vec<Seen> {
 #[tokio::test]
 async fn every_situation_has_its_reason_and_causes_no_more_requests() {
     let mut stage = Stage::empty("quiet").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let a = stage.instance("a");
     // Written by hand, without a Lease.
     stage.write_object("missing", spec("missing")).await;
@@ -84,8 +82,8 @@ async fn every_situation_has_its_reason_and_causes_no_more_requests() {
         assert_eq!(condition(&status, HELD), is(held, reason), "{name}");
     }
     let objects = stage.objects();
-    until("the discovered one yields", || async {
-        objects.get_opt("both").await.unwrap().is_none().then_some(())
+    eventually("the discovered one yields", async || {
+        objects.get_opt("both").await.unwrap().is_none()
     })
     .await;
     let seen = requests_when_settled(&proxy).await;
@@ -97,7 +95,7 @@ async fn every_situation_has_its_reason_and_causes_no_more_requests() {
 #[tokio::test]
 async fn a_lease_without_our_labels_is_read_rarely() {
     let mut stage = Stage::empty("looked-for").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let lease = json!({"metadata": {"name": "orders"}, "spec": {"holderIdentity": "x", "leaseDurationSeconds": 3600}});
     let lease: Lease = serde_json::from_value(lease).unwrap();
     stage
@@ -128,14 +126,14 @@ async fn several_namespaces_are_told_apart() {
     here.acquire("orders", TTL).await;
     there.acquire("orders", TTL).await;
     stage.holder_is("orders", Some("here")).await;
-    let objects = |namespace: &str| Api::<ChangeStreamLeader>::namespaced(stage.client.clone(), namespace);
-    until("the other namespace's leader", || async {
+    let objects = |namespace: &str| Api::<ChangeStreamLeader>::namespaced(stage.ns.client.clone(), namespace);
+    eventually("the other namespace's leader", || async {
         let object = objects(second.name()).get_opt("orders").await.unwrap()?;
         object.status?.holder_identity.filter(|holder| holder == "there")
     })
     .await;
     there.release("orders").await;
-    until("it is released there", || async {
+    eventually("it is released there", || async {
         let status = objects(second.name()).get("orders").await.unwrap().status?;
         (condition(&status, HELD) == is("False", "LeaseReleased")).then_some(())
     })

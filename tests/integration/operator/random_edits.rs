@@ -134,7 +134,7 @@ async fn delete_orphans(stage: &Stage) {
 }
 
 async fn writes_stop(proxy: &FaultProxy) {
-    until("the writes stop", || async {
+    eventually("the writes stop", || async {
         let before = proxy.count(is_write);
         tokio::time::sleep(Duration::from_secs(3)).await;
         (proxy.count(is_write) == before
@@ -146,7 +146,7 @@ async fn writes_stop(proxy: &FaultProxy) {
 
 async fn edit_and_compare(seed: u64) {
     let mut stage = Stage::empty("random").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     stage.start_behind(&proxy, &["--events=false"]);
     stage.write_object("one", spec("a")).await;
     stage.holder_is("one", None).await;
@@ -164,21 +164,17 @@ async fn edit_and_compare(seed: u64) {
     let mut fresh = Stage::empty("random-copy").await;
     copy(&stage, &fresh).await;
     fresh.start(&["--events=false"]);
-    let begun = Instant::now();
-    loop {
-        tokio::time::sleep(Duration::from_millis(300)).await;
+    eventually((seed, "shows what a new operator computes"), async || {
         let (shown, computed) = (statuses(&stage).await, statuses(&fresh).await);
-        if shown.is_some() && shown == computed {
-            break;
-        }
-        assert!(
-            begun.elapsed() < LIMIT,
-            "seed {seed}: {shown:#?}, but a new operator says {computed:#?}"
-        );
-    }
+        let is_the_same = shown.is_some() && shown == computed;
+        is_the_same
+            .then_some(())
+            .ok_or_else(|| format!("{shown:#?}, but a new operator says {computed:#?}"))
+    })
+    .await;
     // A refused write would be repeated for ever, with pauses that look like rest.
     let refused = proxy.count(|seen| seen.status().is_some_and(|status| status == 422));
-    assert_eq!(refused, 0, "seed {seed}: {}", stage.operator().log());
+    assert_eq!(refused, 0, "seed {seed}: {}", stage.operator().stderr());
 }
 
 #[tokio::test]

@@ -13,10 +13,10 @@ impl Stage {
 
     /// Starts a replica with this kubeconfig.
     pub(super) fn replica_by(&self, kubeconfig: &Path, more: &[&str]) -> Program {
-        let namespace = format!("--leader-election-namespace={}", self.namespace.name());
+        let namespace = format!("--leader-election-namespace={}", self.ns.name());
         let mut args = vec![
             "--namespace",
-            self.namespace.name(),
+            self.ns.name(),
             "--leader-election=true",
             &namespace,
         ];
@@ -27,8 +27,8 @@ impl Stage {
 }
 
 pub(super) async fn leads(replica: &Program) {
-    until("it leads", || async {
-        (replica.metric("leasewarden_operator_leader").await == Some(1.0)).then_some(())
+    eventually("it leads", async || {
+        replica.metric("leasewarden_operator_leader").await == Some(1.0)
     })
     .await;
 }
@@ -48,7 +48,7 @@ async fn of_two_replicas_one_writes_and_the_other_takes_over_when_it_stops() {
     assert!(!page.contains("stream=\"orders\""), "{page}");
     assert!(!page.contains("leasewarden_status_writes_total"), "{page}");
 
-    assert_eq!(first.signal("-TERM").await.code(), Some(0), "{}", first.log());
+    assert_eq!(first.ends_after(Signal::TERM).await.code(), Some(0));
     a.release("orders").await;
     leads(&second).await;
     stage.holder_is("orders", None).await;
@@ -72,10 +72,7 @@ async fn of_two_replicas_one_writes_and_the_other_takes_over_when_it_stops() {
 /// Waits until it knows that another replica leads, and sees everything itself.
 pub(super) async fn stands_by(replica: &Program) {
     replica.says("is held by").await;
-    until("it is ready", || async {
-        (replica.get("/readyz").await.0 == 200).then_some(())
-    })
-    .await;
+    eventually("it is ready", async || replica.get("/readyz").await.0 == 200).await;
     assert_eq!(replica.metric("leasewarden_operator_leader").await, Some(0.0));
 }
 
@@ -92,7 +89,7 @@ async fn a_replica_that_takes_over_lists_nothing_first() {
     let stage = Stage::empty("replica-warm").await;
     let mut first = stage.replica(&[]);
     leads(&first).await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let (folder, kubeconfig) = through(&proxy);
     let second = stage.replica_by(&kubeconfig, &[]).keeping(folder);
     stands_by(&second).await;
@@ -101,7 +98,7 @@ async fn a_replica_that_takes_over_lists_nothing_first() {
     stage.holder_is("orders", Some("a")).await;
 
     proxy.forget_seen();
-    assert_eq!(first.signal("-TERM").await.code(), Some(0), "{}", first.log());
+    assert_eq!(first.ends_after(Signal::TERM).await.code(), Some(0));
     a.release("orders").await;
     stage.holder_is("orders", None).await;
     let lists = proxy.count(|seen| {
@@ -114,7 +111,7 @@ async fn a_replica_that_takes_over_lists_nothing_first() {
 #[tokio::test]
 async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
     let stage = Stage::empty("replica-unwritten").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let (folder, kubeconfig) = through(&proxy);
     let ttl = ["--leader-election-ttl=9s"];
     let mut first = stage.replica_by(&kubeconfig, &ttl).keeping(folder);
@@ -129,7 +126,7 @@ async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
     proxy.rule(Match::put("/status"), refused);
     a.release("orders").await;
     b.acquire("orders", LIMIT).await;
-    first.signal("-KILL").await;
+    first.ends_after(Signal::KILL).await;
     let status = stage.holder_is("orders", Some("b")).await;
     // The second replica has seen the release, although it did not write then.
     let past: Vec<_> = status
@@ -147,7 +144,7 @@ async fn a_replica_that_crashes_is_replaced_within_the_ttl() {
     let mut first = stage.replica(&ttl);
     leads(&first).await;
     let second = stage.replica(&ttl);
-    assert_eq!(first.signal("-KILL").await.code(), None);
+    assert_eq!(first.ends_after(Signal::KILL).await.code(), None);
     stage.instance("a").acquire("orders", LIMIT).await;
     stage.holder_is("orders", Some("a")).await;
     leads(&second).await;
@@ -181,23 +178,17 @@ async fn an_invalid_lease_name_is_refused() {
     // The name is checked before the first request.
     let (_folder, nowhere) = to_nowhere();
     let mut replica = stage.replica_by(&nowhere, &["--leader-election-lease-name=No Lease"]);
-    assert_eq!(replica.exit().await.code(), Some(1));
-    until("it says why", || async {
-        replica
-            .log()
-            .contains("\"No Lease\" cannot be the name of a Lease")
-            .then_some(())
-    })
-    .await;
+    assert_eq!(replica.ends().await.code(), Some(1));
+    replica.logs("\"No Lease\" cannot be the name of a Lease").await;
 }
 
 #[tokio::test]
 async fn without_the_permission_for_its_lock_a_replica_stands_by_and_says_why() {
     let stage = Stage::empty("replica-forbidden").await;
-    let user = format!("nobody-of-{}", stage.namespace.name());
+    let user = format!("nobody-of-{}", stage.ns.name());
     let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
     let replica = stage.replica_by(&kubeconfig, &[]);
     replica.says("cannot lead yet").await;
     let missing = "missing permission (403): get leases";
-    assert!(replica.log().contains(missing), "{}", replica.log());
+    assert!(replica.stderr().contains(missing));
 }

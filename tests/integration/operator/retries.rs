@@ -10,7 +10,7 @@ const TTL: Duration = Duration::from_secs(600);
 #[tokio::test]
 async fn after_a_429_it_waits_as_told_and_does_not_list_again() {
     let mut stage = Stage::empty("retry-after").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let busy = Canned::status(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests").header("retry-after", "4");
     for requests in [Match::watch("/leases"), Match::put("/status")] {
         proxy.rule(requests.times(1), Fault::Respond(busy.clone()));
@@ -22,7 +22,7 @@ async fn after_a_429_it_waits_as_told_and_does_not_list_again() {
         |seen| seen.method == "PUT",
     ];
     for kind in kinds {
-        let pause = until("the second attempt", || async {
+        let pause = eventually("the second attempt", || async {
             let mut attempts = proxy.seen().into_iter().filter(kind);
             let first = attempts.next()?;
             Some(attempts.next()?.at - first.at)
@@ -42,7 +42,7 @@ async fn after_an_error_inside_a_watch_it_warns_and_lists_again() {
         "<html>".to_owned(),
     ] {
         let mut stage = Stage::empty("watch-error").await;
-        let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+        let proxy = stage.ns.proxy();
         proxy.rule(
             Match::watch("/leases"),
             Fault::Respond(Canned::plain(StatusCode::OK, &line)),

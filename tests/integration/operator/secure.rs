@@ -21,68 +21,69 @@ impl Program {
     }
 }
 
-fn kubectl(plane: &ControlPlane, args: &[&str]) -> String {
-    let output = plane.kubectl().args(args).output().unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    assert!(output.status.success(), "{args:?}: {}", text(&output.stderr));
-    text(&output.stdout)
+/// Runs kubectl with the words of `line`, and returns its output.
+async fn admin(plane: &ControlPlane, line: &str) -> String {
+    let printed = output(kubectl(plane, &[]).args(line.split(' '))).await.success();
+    printed.trim().to_owned()
 }
 
-/// Starts a control plane, and returns it with the token of a service account that can read metrics. The operator serves all namespaces, so
-/// it must not share a control plane with other tests.
-async fn with_prometheus() -> (ControlPlane, String) {
-    let plane = ControlPlane::builder().start().await.unwrap();
+/// The operator serves all namespaces, so it must not share a control plane with other tests. These two cases share one.
+#[tokio::test]
+async fn secure_metrics_need_a_permission_of_the_client_and_two_of_the_operator() {
+    let plane = ControlPlane::builder().without_controller_manager();
+    let plane = plane.start().await.unwrap();
     install_crd(&plane.client().unwrap()).await;
-    kubectl(&plane, &["create", "serviceaccount", "prometheus"]);
-    let reads = ["--verb=get", "--non-resource-url=/metrics"];
-    kubectl(
-        &plane,
-        &[&["create", "clusterrole", "reader"][..], &reads].concat(),
-    );
-    let binding = ["--clusterrole=reader", "--serviceaccount=default:prometheus"];
-    kubectl(
-        &plane,
-        &[&["create", "clusterrolebinding", "reader"][..], &binding].concat(),
-    );
-    let token = kubectl(&plane, &["create", "token", "prometheus"]);
-    (plane, token)
+    for line in [
+        "create serviceaccount prometheus",
+        "create clusterrole reader --verb=get --non-resource-url=/metrics",
+        "create clusterrolebinding reader --clusterrole=reader --serviceaccount=default:prometheus",
+    ] {
+        admin(&plane, line).await;
+    }
+    let prometheus = admin(&plane, "create token prometheus").await;
+    only_authorized_clients_can_read(&plane, &prometheus).await;
+    a_missing_permission_for_reviews_is_named_until_it_is_granted(&plane, &prometheus).await;
+    plane.stop().unwrap();
 }
 
 /// Waits until the API server has noticed the new binding.
 async fn reads(operator: &Program, token: &str) {
-    until("prometheus may", || async {
+    eventually("prometheus may", || async {
         let page = operator.get_as("/metrics", Some(token)).await.ok();
         page.filter(|page| page.contains("leasewarden_build_info"))
     })
     .await;
 }
 
-#[tokio::test]
-async fn only_authorized_clients_can_read_secure_metrics() {
-    let (plane, prometheus) = with_prometheus().await;
-    kubectl(&plane, &["create", "serviceaccount", "nobody"]);
-    let nobody = kubectl(&plane, &["create", "token", "nobody"]);
+async fn only_authorized_clients_can_read(plane: &ControlPlane, prometheus: &str) {
+    admin(plane, "create serviceaccount nobody").await;
+    let nobody = admin(plane, "create token nobody").await;
     let mut args = super::serving::SERVES.to_vec();
     args.push("--metrics-secure");
     let operator = Program::operator(plane.kubeconfig_path(), &args);
-    reads(&operator, &prometheus).await;
+    reads(&operator, prometheus).await;
     assert_eq!(operator.get_as("/metrics", Some(&nobody)).await, Err(403));
     assert_eq!(operator.get_as("/metrics", Some("made-up")).await, Err(401));
     assert_eq!(operator.get_as("/metrics", None).await, Err(401));
     assert_eq!(operator.get("/healthz").await.0, 200, "probes are for everybody");
-    drop(operator);
-    plane.stop().unwrap();
 }
 
-#[tokio::test]
-async fn a_missing_permission_for_reviews_is_named_until_it_is_granted() {
-    let (plane, prometheus) = with_prometheus().await;
-    let may = |user: &str, resource: &str| {
+async fn a_missing_permission_for_reviews_is_named_until_it_is_granted(
+    plane: &ControlPlane,
+    prometheus: &str,
+) {
+    let may = async |user: &str, resource: &str| {
         let name = format!("{user}-{resource}").replace('.', "-");
-        let (rule, role) = (format!("--resource={resource}"), format!("--clusterrole={name}"));
-        kubectl(&plane, &["create", "clusterrole", &name, "--verb=create", &rule]);
-        let user = format!("--user={user}");
-        kubectl(&plane, &["create", "clusterrolebinding", &name, &role, &user]);
+        admin(
+            plane,
+            &format!("create clusterrole {name} --verb=create --resource={resource}"),
+        )
+        .await;
+        admin(
+            plane,
+            &format!("create clusterrolebinding {name} --clusterrole={name} --user={user}"),
+        )
+        .await;
     };
     let reviews = [
         "tokenreviews.authentication.k8s.io",
@@ -90,31 +91,33 @@ async fn a_missing_permission_for_reviews_is_named_until_it_is_granted() {
     ];
     for (user, missing) in ["first", "second"].into_iter().zip(reviews) {
         for granted in reviews.into_iter().filter(|review| *review != missing) {
-            may(user, granted);
+            may(user, granted).await;
         }
-        let (folder, kubeconfig) = kubeconfig_of(&plane, user);
+        let (folder, kubeconfig) = kubeconfig_of(plane, user);
         let mut args = super::serving::SERVES.to_vec();
         args.push("--metrics-secure");
         let operator = Program::operator(&kubeconfig, &args).keeping(folder);
         let says = format!("missing permission (403): create {missing} in all namespaces");
-        until(&says, || async {
-            let refused = operator.get_as("/metrics", Some(&prometheus)).await;
-            (refused == Err(500) && operator.log().contains(&says)).then_some(())
+        eventually(&says, || async {
+            let refused = operator.get_as("/metrics", Some(prometheus)).await;
+            (refused == Err(500) && operator.stderr().contains(&says)).then_some(())
         })
         .await;
-        may(user, missing);
-        reads(&operator, &prometheus).await;
+        may(user, missing).await;
+        reads(&operator, prometheus).await;
     }
-    plane.stop().unwrap();
 }
 
 #[tokio::test]
 async fn secure_metrics_are_refused_together_with_single_namespaces() {
-    let said = std::process::Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-        .args(["operator", "--namespace", "some", "--metrics-secure"])
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&said.stderr);
+    let said = output(&mut leasewarden(&[
+        "operator",
+        "--namespace",
+        "some",
+        "--metrics-secure",
+    ]))
+    .await;
+    let text = said.stderr;
     assert_eq!(said.status.code(), Some(1));
     assert!(
         text.contains("--metrics-secure cannot be combined with --namespace"),

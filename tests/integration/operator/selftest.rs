@@ -1,25 +1,22 @@
 //! `leasewarden selftest`, which `helm test` runs.
 
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
+use leasewarden_harness::output_within;
 
 use super::*;
 
 async fn selftest(kubeconfig: &Path, namespace: &str) -> (Option<i32>, String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-        .args(["selftest", "--namespace", namespace])
-        .env("KUBECONFIG", kubeconfig)
-        .output()
-        .await
-        .unwrap();
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (output.status.code(), text(&output.stdout), text(&output.stderr))
+    let mut selftest = leasewarden(&["selftest", "--namespace", namespace]);
+    // Without an API server, it tries for a minute.
+    let output = output_within(3 * LIMIT, selftest.env("KUBECONFIG", kubeconfig)).await;
+    (output.code(), output.stdout, output.stderr)
 }
 
 #[tokio::test]
 async fn each_run_acquires_reads_and_releases_a_lock() {
     let stage = Stage::empty("selftest").await;
     for _ in 0..2 {
-        let (code, out, err) = selftest(stage.control_plane.kubeconfig_path(), stage.namespace.name()).await;
+        let (code, out, err) = selftest(stage.control_plane.kubeconfig_path(), stage.ns.name()).await;
         assert_eq!(code, Some(0), "{out}{err}");
         for step in ["acquired Lease ", "read it: held by ", "released it"] {
             assert!(out.contains(step), "{out}");
@@ -32,7 +29,7 @@ async fn each_run_acquires_reads_and_releases_a_lock() {
 #[tokio::test]
 async fn without_permission_it_fails_and_names_what_is_missing() {
     let stage = Stage::empty("selftest-forbidden").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     let _refused = proxy.rule(
         Match::post("/leases"),
         Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
@@ -40,7 +37,7 @@ async fn without_permission_it_fails_and_names_what_is_missing() {
     let folder = tempfile::tempdir().unwrap();
     let kubeconfig = folder.path().join("config");
     proxy.write_kubeconfig(&kubeconfig).unwrap();
-    let (code, out, err) = selftest(&kubeconfig, stage.namespace.name()).await;
+    let (code, out, err) = selftest(&kubeconfig, stage.ns.name()).await;
     assert_eq!(code, Some(1), "{out}{err}");
     assert!(err.contains("missing permission (403): create leases"), "{err}");
 }
@@ -56,7 +53,7 @@ async fn without_an_api_server_it_says_what_went_wrong() {
 #[tokio::test]
 async fn its_lease_is_not_shown_as_a_stream() {
     let stage = Stage::new("selftest-hidden").await;
-    let (code, out, err) = selftest(stage.control_plane.kubeconfig_path(), stage.namespace.name()).await;
+    let (code, out, err) = selftest(stage.control_plane.kubeconfig_path(), stage.ns.name()).await;
     assert_eq!(code, Some(0), "{out}{err}");
     // The operator shows a later Lease, so it has seen this one too, and has ignored it.
     stage.instance("a").acquire("orders", LIMIT).await;

@@ -17,7 +17,7 @@ pub(super) const SERVES: [&str; 2] = [
 impl Program {
     /// The address at which it serves this page.
     pub(super) async fn address(&self, path: &str) -> SocketAddr {
-        until(("it serves", path), || async {
+        eventually(("it serves", path), || async {
             let serving = self.events().into_iter().find(|event| {
                 event["message"] == "serving"
                     && event["pages"].as_str().is_some_and(|pages| pages.contains(path))
@@ -57,14 +57,8 @@ impl Program {
 
 /// Requests a page, and returns the status code and the body.
 async fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    let mut connection = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.0\r\nHost: operator\r\n\r\n");
-    connection.write_all(request.as_bytes()).await.unwrap();
-    let mut reply = String::new();
-    connection.read_to_string(&mut reply).await.unwrap();
-    let (head, body) = reply.split_once("\r\n\r\n").unwrap();
-    let code = head.split_whitespace().nth(1).unwrap().parse().unwrap();
-    (code, body.to_owned())
+    let reply = leasewarden_harness::http::get(&format!("http://{address}{path}")).await;
+    (reply.status, reply.body)
 }
 
 #[tokio::test]
@@ -74,15 +68,12 @@ async fn metrics_show_leaders_and_no_streams_that_have_ended() {
     let a = stage.instance("a");
     a.acquire("orders", LIMIT).await;
     stage.holder_is("orders", Some("a")).await;
-    let namespace = stage.namespace.name().to_owned();
+    let namespace = stage.ns.name().to_owned();
     let labels = format!("namespace=\"{namespace}\",name=\"orders\",stream=\"orders\"");
     let operator = stage.operator();
     let series = |name: &str| format!("leasewarden_{name}{{{labels}}}");
     let held = series("stream_held");
-    until("it is held", || async {
-        (operator.metric(&held).await == Some(1.0)).then_some(())
-    })
-    .await;
+    eventually("it is held", async || operator.metric(&held).await == Some(1.0)).await;
     let info = format!("leasewarden_stream_holder_info{{{labels},holder=\"a\"}}");
     assert_eq!(operator.metric(&info).await, Some(1.0));
     assert_eq!(
@@ -117,7 +108,7 @@ async fn metrics_show_leaders_and_no_streams_that_have_ended() {
     a.release("orders").await;
     stage.holder_is("orders", None).await;
     let operator = stage.operator();
-    until("nothing is left", || async {
+    eventually("nothing is left", || async {
         let (_, page) = operator.get("/metrics").await;
         (!page.contains("stream=\"orders\"")).then_some(())
     })
@@ -136,15 +127,12 @@ async fn a_stream_that_should_have_a_leader_and_has_none_shows_in_the_metrics() 
     a.release("wanted").await;
     // Its leader has crashed.
     a.acquire("crashed", Duration::from_secs(2)).await;
-    let namespace = stage.namespace.name().to_owned();
+    let namespace = stage.ns.name().to_owned();
     let operator = stage.operator();
     for name in ["wanted", "crashed"] {
         let held =
             format!("leasewarden_stream_held{{namespace=\"{namespace}\",name=\"{name}\",stream=\"{name}\"}}");
-        until(&held, || async {
-            (operator.metric(&held).await == Some(0.0)).then_some(())
-        })
-        .await;
+        eventually(&held, async || operator.metric(&held).await == Some(0.0)).await;
     }
 }
 
@@ -172,27 +160,21 @@ async fn it_is_alive_but_not_ready_until_the_api_server_was_found() {
         says.contains("cannot list") || says.contains("waiting for the lists"),
         "{says}"
     );
-    assert_eq!(lost.signal("-TERM").await.code(), Some(0));
+    assert_eq!(lost.ends_after(Signal::TERM).await.code(), Some(0));
 
     let mut stage = Stage::empty("ready").await;
     stage.start(&SERVES);
     let operator = stage.operator();
-    until("it is ready", || async {
-        (operator.get("/readyz").await.0 == 200).then_some(())
-    })
-    .await;
+    eventually("it is ready", async || operator.get("/readyz").await.0 == 200).await;
     assert_eq!(operator.get_at("/healthz", "/nothing").await.0, 404);
 }
 
 impl Program {
     /// Waits until it ends by itself with an error, and answers what it said.
     pub(super) async fn refuses(mut self) -> String {
-        assert_eq!(self.exit().await.code(), Some(1), "{}", self.log());
-        until("it says why", || async {
-            let log = self.log();
-            log.contains("leasewarden: ").then_some(log)
-        })
-        .await
+        assert_eq!(self.ends().await.code(), Some(1));
+        assert!(self.stderr().contains("leasewarden: "));
+        self.stderr()
     }
 }
 

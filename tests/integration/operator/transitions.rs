@@ -171,7 +171,7 @@ async fn the_history_does_not_guess_what_happened_without_an_operator() {
     let (a, b, c) = (stage.instance("a"), stage.instance("b"), stage.instance("c"));
     a.acquire("orders", TTL).await;
     stage.holder_is("orders", Some("a")).await;
-    stage.operator().signal("-TERM").await;
+    stage.operator().ends_after(Signal::TERM).await;
     a.release("orders").await;
     b.acquire("orders", TTL).await;
     stage.start(&[]);
@@ -179,7 +179,7 @@ async fn the_history_does_not_guess_what_happened_without_an_operator() {
     assert_eq!(past(&status), [("a", Ended::Unknown)]);
     assert_eq!(status.history[0].to, None);
     // A release leaves its mark on the Lease, so the operator knows about it.
-    stage.operator().signal("-TERM").await;
+    stage.operator().ends_after(Signal::TERM).await;
     b.release("orders").await;
     stage.start(&[]);
     let status = stage.holder_is("orders", None).await;

@@ -47,7 +47,7 @@ async fn two_objects_for_a_discovered_stream_both_get_a_status() {
     stage.instance("a").acquire("orders", TTL).await;
     stage.holder_is("orders", Some("a")).await;
     // The next operator finds both at the same moment.
-    stage.operator().signal("-TERM").await;
+    stage.operator().ends_after(Signal::TERM).await;
     for name in ["one", "two"] {
         stage.write_object(name, spec("orders")).await;
     }
@@ -125,7 +125,7 @@ async fn namespaces_share_one_budget_and_a_free_share_is_used_again() {
         // One write per second is enough for four of them.
         stages[stage].foreign_lease(name, Some(6)).await;
     }
-    let second = stages[1].namespace.name().to_owned();
+    let second = stages[1].ns.name().to_owned();
     stages[0].start(&["--namespace", &second, "--status-writes-per-second=1"]);
     let renewing = async {
         loop {
@@ -136,7 +136,7 @@ async fn namespaces_share_one_budget_and_a_free_share_is_used_again() {
         }
     };
     let four_expiries = || {
-        until("six leaders and four expiries", || async {
+        eventually("six leaders and four expiries", || async {
             tokio::time::sleep(Duration::from_millis(200)).await;
             let (mut leaders, mut expiries) = (0, Vec::new());
             for stage in &stages {
@@ -176,7 +176,7 @@ async fn a_ttl_of_decades_shows_in_the_status_and_in_a_metric() {
         .await;
     let ttl = |seconds: i32| json!({"spec": {"leaseDurationSeconds": seconds}});
     stage.patch_lease("edited", ttl(i32::MAX)).await;
-    let (namespace, operator) = (stage.namespace.name(), stage.operator.as_ref().unwrap());
+    let (namespace, operator) = (stage.ns.name(), stage.operator.as_ref().unwrap());
     for (name, reason, text) in [
         ("foreign", "LeaseHeld", "does not tell whether"),
         ("edited", "LeaseExpired", "others wait"),
@@ -190,10 +190,10 @@ async fn a_ttl_of_decades_shows_in_the_status_and_in_a_metric() {
         let series = format!(
             "leasewarden_stream_ttl_too_long{{namespace={namespace:?},name={name:?},stream={name:?}}}"
         );
-        until(&series, || operator.metric(&series)).await;
+        eventually(&series, || operator.metric(&series)).await;
         stage.patch_lease(name, ttl(86_400)).await;
-        until("the series ends", || async {
-            operator.metric(&series).await.is_none().then_some(())
+        eventually("the series ends", async || {
+            operator.metric(&series).await.is_none()
         })
         .await;
     }
@@ -207,7 +207,7 @@ async fn a_lease_with_the_longest_name_is_shown_even_if_that_name_is_taken() {
     stage.foreign_lease(&name, Some(600)).await;
     stage.start(&[]);
     let held = ListParams::default().fields("status.holderIdentity=x");
-    let object = until("it is shown", || async {
+    let object = eventually("it is shown", || async {
         stage.objects().list(&held).await.unwrap().items.pop()
     })
     .await;

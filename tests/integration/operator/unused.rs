@@ -9,7 +9,7 @@ const SHORT: Duration = Duration::from_secs(1);
 
 impl Stage {
     async fn lease_goes(&self, name: &str) {
-        until(("the Lease is deleted", name), || async {
+        eventually(("the Lease is deleted", name), || async {
             let left = self.leases().get_opt(name).await.unwrap();
             left.is_none().then_some(())
         })
@@ -42,7 +42,7 @@ async fn a_free_lease_is_deleted_with_its_object_unless_somebody_needs_it() {
     a.release("session-1").await;
     for session in ["session-1", "session-2"] {
         stage.lease_goes(session).await;
-        until(("the object is deleted", session), || async {
+        eventually(("the object is deleted", session), || async {
             let left = stage.objects().get_opt(session).await.unwrap();
             left.is_none().then_some(())
         })

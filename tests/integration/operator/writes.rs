@@ -1,5 +1,10 @@
 //! The operator does not write a status for each renewal. These tests count its writes.
 
+use std::{
+    sync::{Arc, Mutex},
+    time::Instant,
+};
+
 use futures_util::TryStreamExt;
 use kube::api::{WatchEvent, WatchParams};
 use leasewarden::crd::HELD;
@@ -51,7 +56,7 @@ async fn a_transition_is_one_write() {
     stage.holder_is("orders", None).await;
     b.acquire("orders", ttl).await;
     stage.holder_is("orders", Some("b")).await;
-    until("the last write is counted", || async {
+    eventually("the last write is counted", || async {
         let seen = seen.lock().unwrap();
         let last = seen.last()?.status.as_ref()?.holder_identity.as_deref();
         (last == Some("b")).then_some(())
@@ -86,7 +91,7 @@ async fn renewals_cost_a_write_per_two_thirds_of_the_ttl() {
     a.acquire("orders", ttl).await;
     stage.holder_is("orders", Some("a")).await;
     let seen = count(&stage, "orders").await;
-    until("the status is refreshed three times", || async {
+    eventually("the status is refreshed three times", || async {
         a.renew("orders", ttl).await;
         tokio::time::sleep(ttl / 10).await;
         (seen.lock().unwrap().len() >= 3).then_some(())
@@ -106,7 +111,7 @@ async fn renewals_cost_a_write_per_two_thirds_of_the_ttl() {
 #[tokio::test]
 async fn an_expiry_is_refreshed_before_it_lapses() {
     let mut stage = Stage::empty("no-lapse").await;
-    let proxy = FaultProxy::start(&stage.control_plane.kube_config()).unwrap();
+    let proxy = stage.ns.proxy();
     // For the operator, a sixth of the TTL is left ten seconds from now. The expiry lapses only long after the test.
     proxy.rule(Match::any(), Fault::ShiftDate(2990));
     stage.start_behind(&proxy, &[]);
@@ -160,8 +165,8 @@ async fn two_operators_on_one_namespace_write_each_change_once() {
         a.acquire("orders", ttl).await;
         stage.holder_is("orders", Some("a")).await;
     }
-    until("all writes are counted", || async {
-        (seen.lock().unwrap().len() >= 20).then_some(())
+    eventually("all writes are counted", async || {
+        seen.lock().unwrap().len() >= 20
     })
     .await;
     tokio::time::sleep(Duration::from_millis(500)).await;

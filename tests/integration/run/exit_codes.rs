@@ -1,11 +1,13 @@
 //! The exit codes of `leasewarden run`.
 
+use leasewarden_controlplane::ControlPlane;
+
 use super::*;
 
 #[tokio::test]
 async fn exit_codes_tell_what_happened() {
     let place = Place::new("run-codes").await;
-    std::fs::write(place.folder.path().join("no-program"), "").unwrap();
+    std::fs::write(place.ns.folder().join("no-program"), "").unwrap();
     let table: [(&[&str], i32); 13] = [
         (&["--", "true"], 0),
         (&["--", "sh", "-c", "exit 3"], 3),
@@ -29,9 +31,9 @@ async fn exit_codes_tell_what_happened() {
     for (line, code) in table {
         assert_eq!(place.start(line).code().await, Some(code), "{line:?}");
     }
-    assert!(place.world.is_free().await);
+    assert!(place.ns.is_free("orders").await);
 
-    let held = granted(&place.world.locks(), "orders", "other", secs(60)).await;
+    let held = granted(&place.ns.locks(), "orders", "other", secs(60)).await;
     assert!(held.token.is_some());
     for (options, code) in [
         (&["--no-wait"][..], 75),
@@ -41,19 +43,18 @@ async fn exit_codes_tell_what_happened() {
         let line = [options, &["--", "touch", "ran"]].concat();
         assert_eq!(place.start(&line).code().await, Some(code), "{line:?}");
     }
-    let missing = place
-        .command(&["--", "touch", "ran"])
-        .env("KUBECONFIG", "/there/is/none")
-        .status();
-    assert_eq!(missing.await.unwrap().code(), Some(69));
-    assert!(!place.folder.path().join("ran").exists());
+    let mut missing = place.command(&["--", "touch", "ran"]);
+    output(missing.env("KUBECONFIG", "/there/is/none"))
+        .await
+        .assert(69, "");
+    assert!(!place.ns.folder().join("ran").exists());
 }
 
 #[tokio::test]
 async fn an_api_server_that_cannot_be_reached_has_an_exit_code_of_its_own() {
     let mut place = Place::new("run-unreachable").await;
     let (_folder, nowhere) = to_nowhere();
-    place.kubeconfig = nowhere;
+    place.ns.kubeconfig = nowhere;
     for options in [&["--no-wait", "--ttl=2s"][..], &["--wait=1s"]] {
         let line = [options, &["--", "true"]].concat();
         assert_eq!(place.start(&line).code().await, Some(69), "{line:?}");
@@ -63,11 +64,9 @@ async fn an_api_server_that_cannot_be_reached_has_an_exit_code_of_its_own() {
 #[tokio::test]
 async fn a_free_lock_that_cannot_be_acquired_is_not_reported_as_held() {
     let mut place = Place::new("run-no-writes").await;
-    let proxy = place.world.proxy();
+    let proxy = place.ns.behind_proxy();
     let refused = Fault::Respond(Canned::status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"));
     proxy.rule(Match::any().method(Method::POST), refused);
-    place.kubeconfig = place.folder.path().join("kubeconfig");
-    proxy.write_kubeconfig(&place.kubeconfig).unwrap();
     let run = place
         .start(&["--no-wait", "--ttl=2s", "-E", "0", "--", "true"])
         .code()
@@ -78,11 +77,11 @@ async fn a_free_lock_that_cannot_be_acquired_is_not_reported_as_held() {
 #[tokio::test]
 async fn without_permission_or_with_expired_credentials_it_says_so() {
     let mut place = Place::new("run-refused").await;
-    let nobody = place.folder.path().join("nobody");
+    let nobody = place.ns.folder().join("nobody");
     let plane = ControlPlane::shared().await;
     plane.write_kubeconfig_for_user(&nobody, "nobody", &[]).unwrap();
-    let expired = place.folder.path().join("expired");
-    let text = std::fs::read_to_string(&place.kubeconfig).unwrap();
+    let expired = place.ns.folder().join("expired");
+    let text = std::fs::read_to_string(&place.ns.kubeconfig).unwrap();
     let mut config: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
     config["users"][0]["user"] = json!({"token": "expired"});
     std::fs::write(&expired, config.to_string()).unwrap();
@@ -90,14 +89,11 @@ async fn without_permission_or_with_expired_credentials_it_says_so() {
         (nobody, "missing permission"),
         (expired, "rejected this program's credentials"),
     ] {
-        place.kubeconfig = kubeconfig;
-        let output = place
-            .command(&["--no-wait", "--ttl=5s", "--", "touch", "ran"])
-            .output();
-        let output = timeout(LIMIT, output).await.unwrap().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(69), "{said}");
+        place.ns.kubeconfig = kubeconfig;
+        let mut run = place.start(&["--no-wait", "--ttl=5s", "--", "touch", "ran"]);
+        assert_eq!(run.code().await, Some(69));
+        let said = run.stderr();
         assert!(said.contains(says), "{said}");
     }
-    assert!(!place.folder.path().join("ran").exists());
+    assert!(!place.ns.folder().join("ran").exists());
 }

@@ -5,9 +5,9 @@ use super::*;
 #[tokio::test]
 async fn the_lock_is_renewed_earlier_by_the_grace_period_and_the_command_outlives_a_503() {
     let mut place = Place::new("run-outage").await;
-    let proxy = place.behind_proxy();
+    let proxy = place.ns.behind_proxy();
     let unavailable = Canned::status(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable");
-    let renewal = Match::put(place.world.path("orders")).nth(2);
+    let renewal = Match::put(place.ns.path("orders")).nth(2);
     let outage = proxy.rule(renewal, Fault::Respond(unavailable));
     let _run = place.script(&["--ttl", "210s"], "echo $$ > pid; exec sleep 600");
     // It is due after about 22 s. Without a grace period, it would not be due within the limit.

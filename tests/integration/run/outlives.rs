@@ -1,6 +1,7 @@
 //! Nothing that the command started outlives the lock.
 
 use leasewarden::lock::{Clock, SystemClock};
+use rustix::process::kill_process;
 
 use super::*;
 
@@ -21,19 +22,19 @@ impl Place {
     /// Removes the files of the stubborn command, so that the next one can be waited for.
     fn forget_stubborn(&self) {
         for file in ["child", "grandchild"] {
-            std::fs::remove_file(self.folder.path().join(file)).unwrap();
+            std::fs::remove_file(self.ns.folder().join(file)).unwrap();
         }
     }
 
     /// Makes somebody else the holder.
     async fn is_taken_away(&self) {
         let spec = json!({"holderIdentity": "somebody", "leaseTransitions": 9});
-        self.world.patch("orders", json!({ "spec": spec })).await;
+        self.ns.patch("orders", json!({ "spec": spec })).await;
     }
 
     /// Waits until another instance leads, and checks that nothing of the first one is left by then.
     async fn takes_over(&self, old: &[String]) {
-        let replica = Replica::new(self.world.locks(), "next", 600);
+        let replica = Replica::new(self.ns.locks(), "next", 600);
         let leadership = replica.leads().await;
         for pid in old {
             assert!(!is_alive(pid), "{pid} has outlived the lock");
@@ -42,10 +43,26 @@ impl Place {
     }
 }
 
+/// The second process, which starts the command.
+async fn supervisor_of(run: &Process) -> Pid {
+    let children = format!("/proc/{0}/task/{0}/children", run.id());
+    eventually("the supervisor runs", async || {
+        let children = std::fs::read_to_string(&children).ok()?;
+        children.split_whitespace().find_map(|pid| {
+            let arguments = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+            let is_it = arguments
+                .split(|&byte| byte == 0)
+                .any(|argument| argument == b"supervise");
+            is_it.then(|| Pid::from_raw(pid.parse().unwrap()).unwrap())
+        })
+    })
+    .await
+}
+
 #[tokio::test]
 async fn nothing_outlives_a_lock_that_cannot_be_renewed() {
     let mut place = Place::new("run-lost").await;
-    let proxy = place.behind_proxy();
+    let proxy = place.ns.behind_proxy();
     let mut run = place.script(&["--ttl=9s"], STUBBORN);
     let old = place.stubborn().await;
     let _refused = proxy.rule(Match::put("/leases/"), Fault::Cut);
@@ -87,7 +104,7 @@ async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
     for signal in [Signal::KILL, Signal::STOP] {
         let mut run = place.script(&["--ttl=9s"], STUBBORN);
         let old = place.stubborn().await;
-        kill_process(run.supervisor().await, signal).unwrap();
+        kill_process(supervisor_of(&run).await, signal).unwrap();
         if signal == Signal::STOP {
             // It cannot end the command, so `run` must.
             place.is_taken_away().await;
@@ -96,7 +113,7 @@ async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
         assert!(old.iter().all(|pid| !is_alive(pid)));
         assert_eq!(code, Some(if signal == Signal::STOP { 76 } else { 137 }));
         place.forget_stubborn();
-        place.world.delete("orders").await;
+        place.ns.delete("orders").await;
     }
 }
 
@@ -108,7 +125,7 @@ async fn a_daemon_that_the_command_leaves_behind_ends_before_the_lock_is_release
     let mut run = place.script(&["--ttl=60s"], script);
     assert_eq!(run.code().await, Some(5));
     is_gone(&place.written("daemon", 1).await[0]).await;
-    assert!(place.world.is_free().await);
+    assert!(place.ns.is_free("orders").await);
 }
 
 fn handles(pid: Pid, signal: Signal) -> bool {
@@ -131,35 +148,25 @@ async fn a_command_that_would_have_to_stop_at_once_waits_for_a_renewal() {
         (&[hour / 2, hour * 2], None, 0),
     ];
     for (expiries, signal, code) in table {
-        let mut supervisor = Command::new(env!("CARGO_BIN_EXE_leasewarden"))
-            .args([
-                "supervise",
-                "--lock=0",
-                "--grace-period=1h",
-                "--",
-                "touch",
-                "started",
-            ])
-            .current_dir(folder.path())
-            .stdin(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let mut lock = supervisor.stdin.take().unwrap();
+        let line = [
+            "supervise",
+            "--lock=0",
+            "--grace-period=1h",
+            "--",
+            "touch",
+            "started",
+        ];
+        let mut supervisor = leasewarden_harness::leasewarden(&line);
+        let mut supervisor = Process::start(supervisor.current_dir(folder.path()).stdin(Stdio::piped()));
         for expiry in expiries {
             let nanos = (SystemClock.now() + *expiry).since_origin().as_nanos();
-            lock.write_u64(u64::try_from(nanos).unwrap()).await.unwrap();
+            supervisor.write(u64::try_from(nanos).unwrap().to_be_bytes());
         }
-        let pid = Pid::from_raw(supervisor.id().unwrap().cast_signed()).unwrap();
         if let Some(signal) = signal {
-            eventually("it handles signals", || async {
-                handles(pid, signal).then_some(())
-            })
-            .await;
-            kill_process(pid, signal).unwrap();
+            eventually("it handles signals", async || handles(supervisor.pid(), signal)).await;
+            supervisor.signal(signal);
         }
-        let status = timeout(LIMIT, supervisor.wait()).await.unwrap().unwrap();
-        assert_eq!(status.code(), Some(code));
+        assert_eq!(supervisor.code().await, Some(code));
         assert_eq!(folder.path().join("started").exists(), code == 0);
     }
 }

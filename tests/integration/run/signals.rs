@@ -22,14 +22,14 @@ async fn on_request_signals_reach_the_whole_group_of_the_command() {
         run.signal(signal);
         assert_eq!(run.code().await, Some(7), "{name}");
         place.written(&format!("grandchild-{name}"), 1).await;
-        assert!(place.world.is_free().await);
+        assert!(place.ns.is_free("orders").await);
     }
 }
 
 #[tokio::test]
 async fn a_signal_while_it_waits_ends_it_at_once_and_leaves_no_lock() {
     let place = Place::new("run-waiting").await;
-    let locks = place.world.locks();
+    let locks = place.ns.locks();
     let _held = granted(&locks, "orders", "other", secs(600)).await;
     for (signal, code) in [
         (Signal::TERM, 143),
@@ -37,27 +37,15 @@ async fn a_signal_while_it_waits_ends_it_at_once_and_leaves_no_lock() {
         (Signal::HUP, 129),
         (Signal::QUIT, 131),
     ] {
-        let mut child = place
-            .command(&["--", "touch", "ran"])
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut stderr = child.stderr.take().unwrap();
-        let mut run = Run::new(child);
-        let mut said = Vec::new();
-        while !String::from_utf8_lossy(&said).contains("standing by") {
-            assert_ne!(
-                timeout(LIMIT, stderr.read_buf(&mut said)).await.unwrap().unwrap(),
-                0
-            );
-        }
+        let mut run = place.start(&["--", "touch", "ran"]);
+        run.logs("standing by").await;
         run.signal(signal);
         assert_eq!(run.code().await, Some(code));
     }
     release(&locks, "orders", "other").await;
     // If one of them had left something behind, the lock would not stay free.
-    assert!(place.world.is_free().await);
-    assert!(!place.folder.path().join("ran").exists());
+    assert!(place.ns.is_free("orders").await);
+    assert!(!place.ns.folder().join("ran").exists());
 }
 
 /// The signals that ask a program to end, with their exit codes.
@@ -81,7 +69,7 @@ async fn a_signal_at_any_moment_leaves_neither_a_process_nor_a_lock() {
             status.signal() == Some(code - 128) || status.code() == Some(code),
             "{status}"
         );
-        assert!(place.holder().await.is_empty(), "after {moment}");
+        assert!(!place.ns.is_held("orders").await, "after {moment}");
     }
     for pid in place.text("pids").lines() {
         assert!(!is_alive(pid), "{pid}");
@@ -102,7 +90,7 @@ async fn a_second_signal_reaches_a_command_that_is_ending() {
         place.written(&format!("ending-{code}"), 1).await;
         run.signal(signal);
         assert_eq!(run.code().await, Some(9));
-        assert!(place.world.is_free().await);
+        assert!(place.ns.is_free("orders").await);
     }
 }
 
@@ -113,11 +101,8 @@ async fn a_command_may_close_its_files_or_stop_itself() {
     assert_eq!(run.code().await, Some(3));
     let mut run = place.script(&[], "echo $$ > pid; kill -STOP $$; exit 4");
     let pid = place.written("pid", 1).await.remove(0);
-    eventually("it has stopped itself", || async {
-        (state(&pid) == Some('T')).then_some(())
-    })
-    .await;
+    eventually("it has stopped itself", async || is_stopped(&pid)).await;
     run.signal(Signal::TERM);
     assert_eq!(run.code().await, Some(143));
-    assert!(place.world.is_free().await);
+    assert!(place.ns.is_free("orders").await);
 }

@@ -1,15 +1,15 @@
 //! The processes that are left when the command has ended.
 
-use super::{transparency::RECORDER, *};
+use super::*;
 
 /// Sends SIGTERM to a shell, which ends at once and leaves the recorder behind.
-async fn stop_shell(place: &Place, options: &[&str]) -> (Run, Vec<String>) {
-    let command = ["--", "sh", "-c", "python3 -c \"$0\"; echo end", RECORDER];
-    let run = place.start_logged(&[options, &command].concat());
+async fn stop_shell(place: &Place, options: &[&str]) -> (Process, Vec<String>) {
+    place.compile_recorder().await;
+    let run = place.script(options, "./recorder; echo end");
     let pids = place.recorder().await;
     run.signal(Signal::TERM);
     place.written("parent", 2).await;
-    place.shows("stderr", "left behind", 1).await;
+    run.logs("left behind").await;
     (run, pids)
 }
 
@@ -18,13 +18,10 @@ async fn after_a_requested_stop_a_worker_gets_one_sigterm_and_all_the_time_it_ne
     let check = async |option, child: &[i32]| {
         let place = Place::new("run-drain").await;
         let (mut run, pids) = stop_shell(&place, &["--grace-period=1ms", option]).await;
-        let renewed = async || place.world.lease("orders").await["spec"]["renewTime"].clone();
+        let renewed = async || place.ns.lease("orders").await["spec"]["renewTime"].clone();
         let before = renewed().await;
-        eventually("it renews", || async {
-            (renewed().await != before).then_some(())
-        })
-        .await;
-        assert!(pids.iter().all(|pid| is_alive(pid)) && !place.world.is_free().await);
+        eventually("it renews", async || renewed().await != before).await;
+        assert!(pids.iter().all(|pid| is_alive(pid)) && !place.ns.is_free("orders").await);
         run.signal(Signal::INT);
         place.written("parent", 3).await;
         place.written("child", 1 + child.len()).await;
@@ -32,7 +29,7 @@ async fn after_a_requested_stop_a_worker_gets_one_sigterm_and_all_the_time_it_ne
         assert_eq!(run.code().await, Some(143));
         assert_eq!(place.recorded("parent"), [15, 2]);
         assert_eq!(place.recorded("child"), child);
-        assert!(place.world.is_free().await);
+        assert!(place.ns.is_free("orders").await);
     };
     tokio::join!(check("--restart", &[]), check("--signal-group", &[15, 2]));
 }
@@ -43,7 +40,7 @@ async fn a_worker_that_takes_its_time_does_not_outlive_the_lock() {
     let (mut run, pids) = stop_shell(&place, &["--ttl=8s"]).await;
     // Now nobody renews, and only the supervisor can end the worker.
     run.signal(Signal::STOP);
-    let _next = Replica::new(place.world.locks(), "next", 15).leads().await;
+    let _next = Replica::new(place.ns.locks(), "next", 15).leads().await;
     assert!(pids.iter().all(|pid| !is_alive(pid)));
     run.signal(Signal::CONT);
     assert_eq!(run.code().await, Some(76));
@@ -55,10 +52,10 @@ async fn without_a_requested_stop_what_is_left_is_killed_and_the_log_says_so() {
     // The code of SIGINT, but nobody has sent one.
     let script = "trap '' TERM; sleep 600 & echo $! > pid; exit 130";
     for (option, logs) in [("--log-format=json", true), ("--log=off", false)] {
-        let mut run = place.start_logged(&["--grace-period=50ms", option, "--", "sh", "-c", script]);
+        let mut run = place.start(&["--grace-period=50ms", option, "--", "sh", "-c", script]);
         assert_eq!(run.code().await, Some(130));
         assert!(!is_alive(&place.text("pid")));
-        let log = place.text("stderr");
+        let log = run.stderr();
         assert_eq!(log.contains("killing"), logs, "{log}");
         assert!(log.lines().all(|line| line.starts_with('{')), "{log}");
     }

@@ -1,16 +1,13 @@
 //! A program starts, gets signals and ends under `leasewarden run` as it does without it. Each test runs it both ways.
 
 use rustix_libc_wrappers::process::SignalExt;
-use tokio::net::UnixStream;
 
 use super::*;
-
-pub(super) const RECORDER: &str = include_str!("recorder.py");
 
 impl Place {
     /// The command, with or without `run`. A shell first runs `setup`.
     fn either_way(&self, under_run: bool, setup: &str, line: &[&str]) -> Command {
-        let mut command = Command::new("setsid"); // without the terminal of whoever runs the tests
+        let mut command = command("setsid"); // without the terminal of whoever runs the tests
         command.args([
             "env",
             "--default-signal",
@@ -20,22 +17,18 @@ impl Place {
             "sh",
         ]);
         if under_run {
-            command.arg(env!("CARGO_BIN_EXE_leasewarden")).args([
-                "run",
-                "orders",
-                "--log=off",
-                "--ttl=1h",
-                "--",
-            ]);
+            command
+                .arg(built("leasewarden"))
+                .args(["run", "orders", "--log=off", "--ttl=1h", "--"]);
         }
-        self.here(command, line)
+        self.ns.configure(command.args(line));
+        command
     }
 
     /// Checks that the exit code, as a shell sees it, and the output are the same. Returns standard error under `run`.
     async fn is_the_same(&self, setup: &str, line: &[&str], code: i32) -> String {
-        let output = async |under_run| {
-            let output = self.either_way(under_run, setup, line).output();
-            let output = timeout(LIMIT, output).await.unwrap().unwrap();
+        let run = async |under_run| {
+            let output = output(&mut self.either_way(under_run, setup, line)).await;
             let seen = output
                 .status
                 .code()
@@ -43,10 +36,18 @@ impl Place {
             assert_eq!(seen, Some(code), "{setup} {line:?} {under_run} {output:?}");
             output
         };
-        let (without, with) = (output(false).await, output(true).await);
-        let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
-        assert_eq!(text(&with.stdout), text(&without.stdout), "{setup} {line:?}");
-        text(&with.stderr)
+        let (without, with) = (run(false).await, run(true).await);
+        assert_eq!(with.stdout, without.stdout, "{setup} {line:?}");
+        with.stderr
+    }
+
+    /// Puts the program `recorder` into the folder.
+    pub(super) async fn compile_recorder(&self) {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/run/recorder.c");
+        let mut cc = command("cc");
+        output(cc.args([source, "-o", "recorder"]).current_dir(self.ns.folder()))
+            .await
+            .success();
     }
 
     /// The signals that a process of the recorder has got.
@@ -88,12 +89,8 @@ async fn the_command_gets_each_signal_once_and_its_child_gets_none() {
     for setup in ["", "trap '' HUP INT QUIT"] {
         for under_run in [false, true] {
             let place = Place::new("run-same-signals").await;
-            let mut run = Run::new(
-                place
-                    .either_way(under_run, setup, &["python3", "-c", RECORDER])
-                    .spawn()
-                    .unwrap(),
-            );
+            place.compile_recorder().await;
+            let mut run = Process::start(&mut place.either_way(under_run, setup, &["./recorder"]));
             place.recorder().await;
             for (sent, signal) in signals.iter().enumerate() {
                 run.signal(*signal);
@@ -138,7 +135,7 @@ async fn the_command_ends_the_same() {
                 .await,
             ""
         );
-        assert!(place.world.is_free().await);
+        assert!(place.ns.is_free("orders").await);
     }
 }
 
@@ -168,56 +165,5 @@ async fn the_same_files_start_and_the_others_get_their_cause() {
             said.contains(cause) && said.is_empty() == cause.is_empty(),
             "{create}: {said}"
         );
-    }
-}
-
-/// A request takes until the file `end` exists. It runs a child process, which a signal to the group would end.
-const APP: &str = "import subprocess
-def app(environ, respond):
-    code = subprocess.call('echo > busy; while [ -e busy ] && ! [ -e end ]; do sleep 0.05; done', shell=True)
-    respond('200 OK', [])
-    return [b'task ended with %d' % code]";
-
-#[tokio::test]
-async fn gunicorn_scales_and_finishes_its_request() {
-    Command::new("gunicorn")
-        .arg("--version")
-        .output()
-        .await
-        .expect("gunicorn is installed");
-    for under_run in [false, true] {
-        let place = Place::new("run-gunicorn").await;
-        place.write("app.py", APP);
-        let line = ["gunicorn", "--bind=unix:socket", "--log-level=debug", "app:app"];
-        let mut run = Run::new(place.either_way(under_run, "exec 2> log", &line).spawn().unwrap());
-        let mut request = eventually("it listens", || async {
-            UnixStream::connect(place.folder.path().join("socket")).await.ok()
-        })
-        .await;
-        request.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
-        place.written("busy", 1).await;
-        place.write("app.py", &format!("{APP}\nopen('second', 'w').write('booted')"));
-        run.signal(Signal::TTIN);
-        place.shows("second", "booted", 1).await;
-        for (signal, name) in [
-            (Signal::WINCH, "winch"),
-            (Signal::USR1, "usr1"),
-            (Signal::TTOU, "ttou"),
-            (Signal::TERM, "term"),
-        ] {
-            run.signal(signal);
-            place.shows("log", &format!("Handling signal: {name}"), 1).await;
-        }
-        assert_eq!(place.holder().await.is_empty(), !under_run);
-        place.write("end", "");
-        let mut reply = String::new();
-        timeout(LIMIT, request.read_to_string(&mut reply))
-            .await
-            .unwrap()
-            .unwrap();
-        assert!(reply.ends_with("task ended with 0"), "{reply}");
-        assert_eq!(run.code().await, Some(0));
-        assert_eq!(place.text("log").matches("Booting worker").count(), 2);
-        assert_eq!(place.holder().await, "");
     }
 }

@@ -1,15 +1,13 @@
 //! Cases from clusters. `case_c1_…` is in `slow.rs`, and `case_c3_…` in `renewing.rs`.
 
+use leasewarden_harness::log;
 use serde_json::json;
 
-use crate::{
-    log,
-    support::{Replica, STEADY_TTL, World},
-};
+use crate::support::{Namespace, Replica, STEADY_TTL};
 
 #[tokio::test]
 async fn case_c2_a_lease_held_for_68_years_by_nobody_is_free_soon_after_it_is_deleted_or_shortened() {
-    let world = World::new("forever").await;
+    let ns = Namespace::new("forever").await;
     let mut standbys = Vec::new();
     for name in ["deleted", "shortened", "ours"] {
         let spec = json!({
@@ -18,21 +16,20 @@ async fn case_c2_a_lease_held_for_68_years_by_nobody_is_free_soon_after_it_is_de
         });
         if name == "ours" {
             // This Lease has our annotations.
-            Replica::of(name, world.locks(), "a", 3)
+            Replica::of(name, ns.locks(), "a", 3)
                 .leads()
                 .await
                 .release()
                 .await;
-            world.patch(name, json!({ "spec": spec })).await;
+            ns.patch(name, json!({ "spec": spec })).await;
         } else {
-            world.create(name, json!({}), spec).await;
+            ns.create(name, json!({}), spec).await;
         }
-        standbys.push(Replica::of(name, world.locks(), "a", 3).stands_by().await);
+        standbys.push(Replica::of(name, ns.locks(), "a", 3).stands_by().await);
     }
-    world.delete("deleted").await;
-    world.delete("ours").await;
-    world
-        .patch("shortened", json!({"spec": {"leaseDurationSeconds": 2}}))
+    ns.delete("deleted").await;
+    ns.delete("ours").await;
+    ns.patch("shortened", json!({"spec": {"leaseDurationSeconds": 2}}))
         .await;
     for standby in standbys {
         drop(standby.leads().await);
@@ -42,12 +39,10 @@ async fn case_c2_a_lease_held_for_68_years_by_nobody_is_free_soon_after_it_is_de
 #[tokio::test]
 async fn case_c4_a_standby_logs_once_who_holds_the_lock_and_since_when() {
     log::begin();
-    let (world, stream) = (World::new("unrelated").await, "shared-by-two-programs");
-    let leader = Replica::of(stream, world.locks(), "another-program", STEADY_TTL);
+    let (ns, stream) = (Namespace::new("unrelated").await, "shared-by-two-programs");
+    let leader = Replica::of(stream, ns.locks(), "another-program", STEADY_TTL);
     let _leadership = leader.leads().await;
-    let _standby = Replica::of(stream, world.locks(), "b", STEADY_TTL)
-        .stands_by()
-        .await;
+    let _standby = Replica::of(stream, ns.locks(), "b", STEADY_TTL).stands_by().await;
     leader.renews(4).await;
     let said = log::lines(&["standing by", stream, "held by another-program_", " since 20"]);
     assert_eq!(said.len(), 1, "{said:?}");

@@ -11,7 +11,7 @@ use leasewarden::{
 };
 use leasewarden_controlplane::ControlPlane;
 
-use crate::support::{Replica, STEADY_TTL, World, granted, secs};
+use crate::support::{Namespace, Replica, STEADY_TTL, granted, secs};
 
 /// The machine's clocks, and how far they have jumped.
 #[derive(Debug, Clone, Default)]
@@ -28,9 +28,9 @@ impl JumpingClock {
         self.0.lock().unwrap().1 = ahead_secs;
     }
 
-    async fn locks(&self, world: &World) -> LeaseLockService {
+    async fn locks(&self, ns: &Namespace) -> LeaseLockService {
         let config = ControlPlane::shared().await.kube_config();
-        let builder = LeaseLockService::builder(config).namespace(world.ns());
+        let builder = LeaseLockService::builder(config).namespace(ns.name());
         builder.clock(self.clone()).build().unwrap()
     }
 }
@@ -53,10 +53,10 @@ impl Clock for JumpingClock {
 
 #[tokio::test]
 async fn scenario_05_a_clock_that_jumps_does_not_change_the_time_of_a_takeover() {
-    let world = World::new("waits").await;
-    let (holder, clock) = (world.locks(), JumpingClock::default());
+    let ns = Namespace::new("waits").await;
+    let (holder, clock) = (ns.locks(), JumpingClock::default());
     let first = granted(&holder, "orders", "a", secs(5)).await;
-    let standby = Replica::new(clock.locks(&world).await, "b", 5).stands_by().await;
+    let standby = Replica::new(clock.locks(&ns).await, "b", 5).stands_by().await;
     for ahead in [60, -60, 3600, -3600].into_iter().cycle() {
         if !standby.is_waiting() {
             break;
@@ -71,11 +71,11 @@ async fn scenario_05_a_clock_that_jumps_does_not_change_the_time_of_a_takeover()
 
 #[tokio::test]
 async fn a_leader_survives_a_clock_jump_but_not_a_long_suspend() {
-    let world = World::new("jumps").await;
+    let ns = Namespace::new("jumps").await;
     let clock = JumpingClock::default();
-    let sleeper = Replica::new(clock.locks(&world).await, "a", STEADY_TTL);
+    let sleeper = Replica::new(clock.locks(&ns).await, "a", STEADY_TTL);
     let leadership = sleeper.leads().await;
-    let standby = Replica::new(world.locks(), "b", STEADY_TTL).stands_by().await;
+    let standby = Replica::new(ns.locks(), "b", STEADY_TTL).stands_by().await;
     for ahead in [3600, -3600] {
         clock.set_wall(ahead);
         sleeper.renews(2).await;

@@ -10,18 +10,18 @@ use tokio::{
     sync::watch,
 };
 
-use crate::support::{LIMIT, Replica, World};
+use crate::support::{LIMIT, Namespace, Replica};
 
 /// At this speed, a reply takes a minute and a half.
 const SLOW: Duration = Duration::from_millis(60);
 
 /// Checks that a leadership survives a fault of one renewal.
 async fn outlives(name: &str, fault: Fault) {
-    let world = World::new(name).await;
-    let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", 9);
+    let ns = Namespace::new(name).await;
+    let proxy = ns.proxy();
+    let replica = Replica::new(ns.locks_behind(&proxy), "a", 9);
     let leadership = replica.leads().await;
-    let fault = proxy.rule(Match::put(world.path("orders")).nth(1), fault);
+    let fault = proxy.rule(Match::put(ns.path("orders")).nth(1), fault);
     fault.wait_fired(1, LIMIT).await.unwrap();
     replica.renews(2).await;
     assert!(leadership.is_valid(), "{name}: {:?}", replica.events());
@@ -69,7 +69,7 @@ impl Wire {
 
 #[tokio::test]
 async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_news_of_a_release() {
-    let world = World::new("frozen").await;
+    let ns = Namespace::new("frozen").await;
     let mut config = ControlPlane::shared().await.kube_config();
     let server = format!(
         "{}:{}",
@@ -79,13 +79,11 @@ async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_ne
     let wire = Wire::new(server.parse().unwrap()).await;
     config.cluster_url = format!("https://{}", wire.address).parse().unwrap();
 
-    let leader = Replica::of("renewed", world.locks_with(config.clone()), "a", 9);
+    let leader = Replica::of("renewed", ns.locks_with(config.clone()), "a", 9);
     let renewed = leader.leads().await;
     // The test is over long before this TTL.
-    let released = Replica::new(world.locks(), "a", 3600).leads().await;
-    let standby = Replica::new(world.locks_with(config), "b", 3600)
-        .stands_by()
-        .await;
+    let released = Replica::new(ns.locks(), "a", 3600).leads().await;
+    let standby = Replica::new(ns.locks_with(config), "b", 3600).stands_by().await;
     wire.freeze.send_replace(());
     leader.renews(2).await;
     assert!(renewed.is_valid());

@@ -7,16 +7,16 @@ use leasewarden_faultproxy::{Fault, Match, Rule, Seen, StatusCode};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    LIMIT, Replica, STEADY_TTL, Standby, World, acquire, eventually, granted, is_conflict, is_watch,
+    LIMIT, Namespace, Replica, STEADY_TTL, Standby, acquire, eventually, granted, is_conflict, is_watch,
     is_write, secs,
 };
 
 #[tokio::test]
 async fn scenario_07_of_two_replicas_with_the_same_name_only_one_leads() {
     for one_process in [true, false] {
-        let world = World::new("twins").await;
-        let locks = world.locks();
-        let others = if one_process { locks.clone() } else { world.locks() };
+        let ns = Namespace::new("twins").await;
+        let locks = ns.locks();
+        let others = if one_process { locks.clone() } else { ns.locks() };
         let first = Replica::new(locks, "twin", STEADY_TTL);
         let leadership = first.leads().await;
         let second = Replica::new(others, "twin", STEADY_TTL).stands_by().await;
@@ -31,25 +31,22 @@ async fn scenario_07_of_two_replicas_with_the_same_name_only_one_leads() {
 
 #[tokio::test]
 async fn scenario_15_of_two_that_take_over_the_same_expired_lease_one_wins() {
-    let world = World::new("same-read").await;
-    granted(&world.locks(), "orders", "dead", secs(3)).await;
-    let proxies = [world.proxy(), world.proxy()];
+    let ns = Namespace::new("same-read").await;
+    granted(&ns.locks(), "orders", "dead", secs(3)).await;
+    let proxies = [ns.proxy(), ns.proxy()];
     // Hold both writes until both were sent.
     let writes = proxies
         .each_ref()
-        .map(|proxy| proxy.rule(Match::put(world.path("orders")), Fault::Hold));
+        .map(|proxy| proxy.rule(Match::put(ns.path("orders")), Fault::Hold));
     let standbys = proxies
         .each_ref()
-        .map(|proxy| Replica::new(world.locks_behind(proxy), "b", 600).competes());
+        .map(|proxy| Replica::new(ns.locks_behind(proxy), "b", 600).competes());
     for write in &writes {
         write.wait_fired(1, LIMIT).await.unwrap();
     }
     writes.iter().for_each(Rule::release);
-    eventually("one of them lost", || async {
-        proxies
-            .iter()
-            .any(|proxy| proxy.count(is_conflict) > 0)
-            .then_some(())
+    eventually("one of them lost", async || {
+        proxies.iter().any(|proxy| proxy.count(is_conflict) > 0)
     })
     .await;
     one_leads(&standbys).await;
@@ -57,7 +54,7 @@ async fn scenario_15_of_two_that_take_over_the_same_expired_lease_one_wins() {
 
 async fn one_leads(standbys: &[Standby]) {
     let leaders = || standbys.iter().filter(|standby| !standby.is_waiting()).count();
-    eventually("one leads", || async { (leaders() > 0).then_some(()) }).await;
+    eventually("one leads", async || leaders() > 0).await;
     // A second leader would appear at once.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(leaders(), 1);
@@ -66,12 +63,12 @@ async fn one_leads(standbys: &[Standby]) {
 #[tokio::test]
 async fn scenario_16_of_many_that_create_the_same_lease_one_wins() {
     const MANY: usize = 8;
-    let world = World::new("race").await;
+    let ns = Namespace::new("race").await;
     let (mut proxies, mut asked) = (Vec::new(), JoinSet::new());
     for n in 0..MANY {
-        let proxy = world.proxy();
+        let proxy = ns.proxy();
         let creation = proxy.rule(Match::post("/leases"), Fault::Hold);
-        let locks = world.locks_behind(&proxy);
+        let locks = ns.locks_behind(&proxy);
         asked.spawn(async move {
             acquire(&locks, "orders", &format!("c{n}"), secs(600))
                 .await
@@ -83,7 +80,7 @@ async fn scenario_16_of_many_that_create_the_same_lease_one_wins() {
     for (_, creation) in &proxies {
         creation.wait_fired(1, LIMIT).await.unwrap();
     }
-    assert_eq!(world.lease_if_any("orders").await, None);
+    assert_eq!(ns.lease_if_any("orders").await, None);
     proxies.iter().for_each(|(_, creation)| creation.release());
     let won = asked.join_all().await;
     assert_eq!(won.iter().filter(|won| **won).count(), 1, "{won:?}");
@@ -94,9 +91,9 @@ async fn scenario_16_of_many_that_create_the_same_lease_one_wins() {
 
 #[tokio::test]
 async fn scenario_24_of_forty_replicas_that_start_at_once_one_leads_and_the_others_send_nothing() {
-    let world = World::new("forty-start").await;
-    let proxy = world.proxy();
-    let replica = |n| Replica::new(world.locks_behind(&proxy), &format!("candidate-{n}"), 600);
+    let ns = Namespace::new("forty-start").await;
+    let proxy = ns.proxy();
+    let replica = |n| Replica::new(ns.locks_behind(&proxy), &format!("candidate-{n}"), 600);
     let replicas: Vec<_> = (0..40).map(replica).collect();
     let standbys: Vec<_> = replicas.iter().map(Replica::competes).collect();
     one_leads(&standbys).await;

@@ -6,58 +6,57 @@ use leasewarden::{LeaderElector, LockError, election::ElectionEvent, lock::Opera
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Rule};
 use serde_json::json;
 
-use crate::support::{LIMIT, Replica, STEADY_TTL, World, eventually, is_conflict};
+use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, eventually, is_conflict};
 
 /// A proxy that holds watches, so a replica behind it learns about Leases only from replies.
-fn without_news(world: &World) -> (FaultProxy, Rule) {
-    let proxy = world.proxy();
+fn without_news(ns: &Namespace) -> (FaultProxy, Rule) {
+    let proxy = ns.proxy();
     let watches = proxy.rule(Match::watch("/leases"), Fault::Hold);
     (proxy, watches)
 }
 
 /// Another elector takes the Lease, as client-go's does: it leaves our annotations as they are.
-async fn taken_by(world: &World, who: &str) {
-    let lease = world.lease("orders").await;
+async fn taken_by(ns: &Namespace, who: &str) {
+    let lease = ns.lease("orders").await;
     let transitions = lease["spec"]["leaseTransitions"].as_i64().unwrap() + 1;
     let now = "2026-01-01T00:00:00.000000Z";
     let spec = json!({
         "holderIdentity": who, "leaseTransitions": transitions, "leaseDurationSeconds": 15,
         "acquireTime": now, "renewTime": now,
     });
-    world.patch("orders", json!({ "spec": spec })).await;
+    ns.patch("orders", json!({ "spec": spec })).await;
 }
 
 /// The same elector releases the Lease, as client-go's does.
-async fn released_by_that_tool(world: &World) {
+async fn released_by_that_tool(ns: &Namespace) {
     let spec = json!({ "holderIdentity": "", "leaseDurationSeconds": 1, "renewTime": "2026-01-01T00:00:01.000000Z" });
-    world.patch("orders", json!({ "spec": spec })).await;
+    ns.patch("orders", json!({ "spec": spec })).await;
 }
 
 #[tokio::test]
 async fn scenario_01_a_release_after_a_conflict_frees_only_its_own_lock() {
     for taken in [false, true] {
-        let world = World::new("conflict").await;
-        let (proxy, watches) = without_news(&world);
-        let leadership = Replica::new(world.locks_behind(&proxy), "a", 600).leads().await;
+        let ns = Namespace::new("conflict").await;
+        let (proxy, watches) = without_news(&ns);
+        let leadership = Replica::new(ns.locks_behind(&proxy), "a", 600).leads().await;
         watches.wait_fired(1, LIMIT).await.unwrap();
         if taken {
-            taken_by(&world, "b").await;
+            taken_by(&ns, "b").await;
         } else {
-            world
-                .patch("orders", json!({"metadata": {"labels": {"team": "blue"}}}))
+            ns.patch("orders", json!({"metadata": {"labels": {"team": "blue"}}}))
                 .await;
         }
-        let before = world.lease("orders").await;
+        let before = ns.lease("orders").await;
         leadership.release().await;
         assert_eq!(proxy.count(is_conflict), 1, "the release met a conflict");
         if taken {
             assert_eq!(
-                world.lease("orders").await,
+                ns.lease("orders").await,
                 before,
                 "the winner's Lease is untouched"
             );
         } else {
-            assert!(world.is_free().await);
+            assert!(ns.is_free("orders").await);
         }
     }
 }
@@ -65,17 +64,17 @@ async fn scenario_01_a_release_after_a_conflict_frees_only_its_own_lock() {
 #[tokio::test]
 async fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_new_token() {
     for hears in [true, false] {
-        let world = World::new("regains").await;
-        let (proxy, _watches) = without_news(&world);
+        let ns = Namespace::new("regains").await;
+        let (proxy, _watches) = without_news(&ns);
         // There is no watch, so the replica notices the loss with its next renewal.
         let (locks, ttl) = if hears {
-            (world.locks(), 30)
+            (ns.locks(), 30)
         } else {
-            (world.locks_behind(&proxy), STEADY_TTL)
+            (ns.locks_behind(&proxy), STEADY_TTL)
         };
         let replica = Replica::new(locks, "a", ttl);
         let first = replica.leads().await;
-        taken_by(&world, "b").await;
+        taken_by(&ns, "b").await;
         if hears {
             let lost = first.lost().await;
             assert!(
@@ -83,7 +82,7 @@ async fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_new_tok
                 "{lost}"
             );
         }
-        released_by_that_tool(&world).await;
+        released_by_that_tool(&ns).await;
         let lost = first.lost().await;
         assert!(lost.reason.is_definite(), "{lost}");
         drop(replica.competes().succeeds(&first).await);
@@ -92,41 +91,38 @@ async fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_new_tok
 
 #[tokio::test]
 async fn scenario_17_late_renewals_of_a_former_leader_do_not_change_the_lease() {
-    let world = World::new("deposed").await;
-    let proxy = world.proxy();
-    let deposed = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL)
+    let ns = Namespace::new("deposed").await;
+    let proxy = ns.proxy();
+    let deposed = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
         .leads()
         .await;
-    let held = proxy.rule(Match::put(world.path("orders")), Fault::Hold);
+    let held = proxy.rule(Match::put(ns.path("orders")), Fault::Hold);
     held.wait_fired(1, LIMIT).await.unwrap();
-    let winner = Replica::new(world.locks(), "b", 600)
+    let winner = Replica::new(ns.locks(), "b", 600)
         .competes()
         .succeeds(&deposed)
         .await;
     held.remove();
-    let (late, before) = (held.fired(), world.lease("orders").await);
+    let (late, before) = (held.fired(), ns.lease("orders").await);
     held.release();
-    eventually("the late renewals were refused", || async {
-        (proxy.count(is_conflict) as u64 >= late).then_some(())
+    eventually("the late renewals were refused", async || {
+        proxy.count(is_conflict) as u64 >= late
     })
     .await;
-    assert_eq!(world.lease("orders").await, before);
+    assert_eq!(ns.lease("orders").await, before);
     assert!(winner.is_valid());
 }
 
 #[tokio::test]
 async fn scenario_18_a_standby_that_gives_up_frees_nothing_and_gets_no_event() {
-    let world = World::new("gives-up").await;
-    let leadership = Replica::new(world.locks(), "a", 600).leads().await;
-    let locks = Arc::new(world.locks());
+    let ns = Namespace::new("gives-up").await;
+    let leadership = Replica::new(ns.locks(), "a", 600).leads().await;
+    let locks = Arc::new(ns.locks());
     let mut replica = Replica::new(Arc::clone(&locks), "b", 600);
     replica.stands_by().await.give_up();
     // From now on, only the task that has competed has the lock service.
-    replica.elector = LeaderElector::new(world.locks());
-    eventually("it has ended", || async {
-        (Arc::strong_count(&locks) == 1).then_some(())
-    })
-    .await;
+    replica.elector = LeaderElector::new(ns.locks());
+    eventually("it has ended", async || Arc::strong_count(&locks) == 1).await;
     let is_request = |event: &ElectionEvent| {
         matches!(
             event,
@@ -138,7 +134,7 @@ async fn scenario_18_a_standby_that_gives_up_frees_nothing_and_gets_no_event() {
     };
     assert!(replica.events().iter().all(is_request), "{:?}", replica.events());
     assert_eq!(
-        world.lease("orders").await["spec"]["holderIdentity"],
+        ns.lease("orders").await["spec"]["holderIdentity"],
         leadership.instance()
     );
 }

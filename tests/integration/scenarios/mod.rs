@@ -10,6 +10,5 @@ mod outage;
 mod page;
 mod processes;
 mod renewing;
-mod slow;
 mod stopping;
 mod watches;

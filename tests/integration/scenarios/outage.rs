@@ -5,23 +5,23 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use leasewarden_controlplane::ControlPlane;
 
-use crate::support::{Replica, STEADY_TTL, World};
+use crate::support::{Namespace, Replica, STEADY_TTL};
 
 #[tokio::test]
 async fn scenario_11_without_the_api_server_all_stop_in_time_and_one_leads_once_it_is_back() {
     let plane = ControlPlane::builder().without_controller_manager();
     let plane = plane.start().await.unwrap();
-    let world = World::on(&plane, "outage").await;
+    let ns = Namespace::on(&plane, "outage").await;
 
     // The server is killed, and back within the TTL. No leadership is lost.
-    let patient = Replica::of("patient", world.locks(), "a", 120);
+    let patient = Replica::of("patient", ns.locks(), "a", 120);
     let kept = patient.leads().await;
     plane.kill_apiserver().await.unwrap();
     plane.start_apiserver().await.unwrap();
     patient.renews(1).await;
 
     // The server is down for longer than the TTL.
-    let replicas = ["a", "b"].map(|id| Replica::new(world.locks(), id, STEADY_TTL));
+    let replicas = ["a", "b"].map(|id| Replica::new(ns.locks(), id, STEADY_TTL));
     for fault in ["killed", "paused", "etcd paused"] {
         let first = replicas[0].leads().await;
         let standby = replicas[1].stands_by().await;
@@ -51,6 +51,6 @@ async fn scenario_11_without_the_api_server_all_stop_in_time_and_one_leads_once_
     }
     assert!(kept.is_valid());
     kept.release().await;
-    drop(world);
+    drop(ns);
     plane.stop().unwrap();
 }

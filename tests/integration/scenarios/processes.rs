@@ -2,7 +2,7 @@
 
 use std::{
     process::Stdio,
-    sync::{Arc, Mutex, mpsc},
+    sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
@@ -12,14 +12,10 @@ use leasewarden::{
     election::TokenChecker,
     lock::{Clock, SystemClock},
 };
-use leasewarden_harness::{is_stopped, now};
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    process::{Child, Command},
-};
+use leasewarden_harness::{Pid, command, is_stopped, now};
+use rustix::process::kill_process;
 
-use crate::support::{Replica, World, eventually, secs};
+use crate::support::{Namespace, Process, Replica, Signal, eventually, secs};
 
 const TTL: u64 = 3;
 
@@ -79,48 +75,36 @@ struct Said {
     at: u64,
 }
 
-/// The other process. Killed when dropped.
-struct Node {
-    child: Child,
-    said: Arc<Mutex<Vec<Said>>>,
-}
+/// The other process.
+struct Node(Process);
 
 impl Node {
     /// Starts the test of this name in a process of its own.
-    async fn start(test: &str, world: &World) -> Self {
-        let plane = leasewarden_controlplane::ControlPlane::shared().await;
-        let kubeconfig = plane.kubeconfig_path().display();
-        let mut child = Command::new(std::env::current_exe().unwrap())
-            .args([&format!("scenarios::processes::{test}"), "--exact", "--nocapture"])
-            .env(NODE, format!("{}|{kubeconfig}", world.ns()))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap();
-        let said = Arc::<Mutex<Vec<Said>>>::default();
-        let (mut lines, heard) = (
-            BufReader::new(child.stdout.take().unwrap()).lines(),
-            Arc::clone(&said),
-        );
-        tokio::spawn(async move {
-            while let Ok(Some(line)) = lines.next_line().await {
-                let words: Vec<_> = line.split(' ').collect();
-                if let ["node:", what, token, at] = words[..] {
-                    heard.lock().unwrap().push(Said {
-                        what: what.to_owned(),
-                        token: FencingToken::new(token.parse().unwrap()).unwrap(),
-                        at: at.parse().unwrap(),
-                    });
-                }
-            }
-        });
-        Self { child, said }
+    fn start(test: &str, ns: &Namespace) -> Self {
+        let mut node = command(std::env::current_exe().unwrap());
+        node.args([&format!("scenarios::processes::{test}"), "--exact", "--nocapture"]);
+        node.env(NODE, format!("{}|{}", ns.name(), ns.kubeconfig.display()));
+        Self(Process::start(node.stdin(Stdio::piped())))
+    }
+
+    fn said(&self) -> Vec<Said> {
+        let parse = |line: &str| {
+            let words: Vec<_> = line.strip_suffix('\n')?.split(' ').collect();
+            let ["node:", what, token, at] = words[..] else {
+                return None;
+            };
+            Some(Said {
+                what: what.to_owned(),
+                token: FencingToken::new(token.parse().unwrap()).unwrap(),
+                at: at.parse().unwrap(),
+            })
+        };
+        self.0.stdout().split_inclusive('\n').filter_map(parse).collect()
     }
 
     async fn says(&self, what: &str, such: impl Fn(&Said) -> bool) -> Said {
         eventually(("the other process says", what), || async {
-            let said = self.said.lock().unwrap();
+            let said = self.said();
             said.iter().find(|said| said.what == what && such(said)).cloned()
         })
         .await
@@ -128,15 +112,11 @@ impl Node {
 
     /// Checks that it wrote nothing with this token after that time.
     fn wrote_nothing(&self, token: FencingToken, after: u64) {
-        let said = self.said.lock().unwrap();
+        let said = self.said();
         let late = said
             .iter()
             .find(|said| said.what == "write" && said.token == token && said.at > after);
         assert_eq!(late, None);
-    }
-
-    fn pid(&self) -> Pid {
-        Pid::from_raw(i32::try_from(self.child.id().expect("it runs")).unwrap()).unwrap()
     }
 }
 
@@ -145,20 +125,17 @@ async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_
     if is_node().await {
         return;
     }
-    let world = World::new("stopped").await;
+    let ns = Namespace::new("stopped").await;
     let test =
         "scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_and_its_token_is_refused";
-    let node = Node::start(test, &world).await;
+    let node = Node::start(test, &ns);
     let old = node.says("write", |_| true).await.token;
-    kill_process(node.pid(), Signal::STOP).unwrap();
-    eventually("it stands still", || async {
-        is_stopped(node.pid().as_raw_nonzero()).then_some(())
-    })
-    .await;
+    node.0.signal(Signal::STOP);
+    eventually("it stands still", async || is_stopped(node.0.id())).await;
     let stopped = now();
-    let successor = Replica::new(world.locks(), "b", 600).leads().await;
+    let successor = Replica::new(ns.locks(), "b", 600).leads().await;
     tokio::time::sleep(Duration::from_secs(TTL)).await;
-    kill_process(node.pid(), Signal::CONT).unwrap();
+    node.0.signal(Signal::CONT);
     node.says("invalid", |said| said.token == old && said.at > stopped)
         .await;
 
@@ -196,13 +173,13 @@ async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_an
     if is_node().await {
         return;
     }
-    let world = World::new("starved").await;
+    let ns = Namespace::new("starved").await;
     let test = "a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later";
-    let node = Node::start(test, &world).await;
+    let node = Node::start(test, &ns);
     let old = node.says("write", |_| true).await.token;
-    let standby = Replica::new(world.locks(), "b", 600).stands_by().await;
+    let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
     let (end, ended) = mpsc::channel::<()>();
-    let pid = node.pid();
+    let pid = node.0.pid();
     let starving = thread::spawn(move || starve(pid, &ended));
     let successor = standby.leads().await;
     let leads = SystemClock.now().since_origin().as_nanos();

@@ -6,16 +6,16 @@ use leasewarden::lock::{Clock, SystemClock};
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use tokio::task::JoinSet;
 
-use crate::support::{LIMIT, Replica, STEADY_TTL, World, secs};
+use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, secs};
 
 #[tokio::test]
 async fn scenario_04_after_a_late_reply_the_ttl_counts_from_the_request() {
-    let world = World::new("late-reply").await;
-    let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", 15);
+    let ns = Namespace::new("late-reply").await;
+    let proxy = ns.proxy();
+    let replica = Replica::new(ns.locks_behind(&proxy), "a", 15);
     let leadership = replica.leads().await;
     let late = Fault::DelayReply(Duration::from_millis(1500));
-    let late = proxy.rule(Match::put(world.path("orders")).nth(1), late);
+    let late = proxy.rule(Match::put(ns.path("orders")).nth(1), late);
     let ((), renewed) = tokio::join!(replica.renews(1), async {
         late.wait_fired(1, LIMIT).await.unwrap();
         // The server has already renewed the Lease, so the request was sent before this moment.
@@ -24,18 +24,18 @@ async fn scenario_04_after_a_late_reply_the_ttl_counts_from_the_request() {
     proxy.cut_all();
     let valid_until = SystemClock.now() + leadership.remaining();
     assert!(valid_until <= renewed + secs(15).holder_share());
-    let standby = Replica::new(world.locks(), "b", 15).competes();
+    let standby = Replica::new(ns.locks(), "b", 15).competes();
     drop(standby.succeeds(&leadership).await);
 }
 
 /// The server answers one renewal with this error, and asks the client to wait for an hour. The leadership must survive.
 async fn outlives(code: StatusCode, reason: &str) {
-    let world = World::new("one-failure").await;
-    let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL);
+    let ns = Namespace::new("one-failure").await;
+    let proxy = ns.proxy();
+    let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let canned = Canned::status(code, reason).header("Retry-After", "3600");
-    let failed = proxy.rule(Match::put(world.path("orders")).nth(1), Fault::Respond(canned));
+    let failed = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::Respond(canned));
     failed.wait_fired(1, LIMIT).await.unwrap();
     replica.renews(2).await;
     assert!(leadership.is_valid(), "{reason}: {:?}", replica.events());
@@ -59,15 +59,15 @@ async fn case_c3_one_401_costs_no_leadership() {
 #[tokio::test]
 async fn scenario_12_five_hundred_calls_of_the_user_in_flight_delay_no_renewal() {
     const CALLS: u64 = 500;
-    let world = World::new("crowd").await;
-    let proxy = world.proxy();
-    let replica = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL);
+    let ns = Namespace::new("crowd").await;
+    let proxy = ns.proxy();
+    let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let stuck = proxy.rule(Match::get("/configmaps"), Fault::Hold);
-    let client = kube::Client::try_from(proxy.kube_config(&world.config)).unwrap();
+    let client = kube::Client::try_from(proxy.kube_config(&ns.config)).unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..CALLS {
-        let request = http::Request::get(format!("/api/v1/namespaces/{}/configmaps", world.ns()));
+        let request = http::Request::get(format!("/api/v1/namespaces/{}/configmaps", ns.name()));
         let (client, request) = (client.clone(), request.body(Vec::new()).unwrap());
         calls.spawn(async move { client.request_text(request).await });
     }
@@ -79,8 +79,8 @@ async fn scenario_12_five_hundred_calls_of_the_user_in_flight_delay_no_renewal()
 
 #[tokio::test]
 async fn scenario_19_code_that_blocks_the_users_runtime_delays_no_renewal() {
-    let world = World::new("blocked").await;
-    let replica = Replica::new(world.locks(), "a", STEADY_TTL);
+    let ns = Namespace::new("blocked").await;
+    let replica = Replica::new(ns.locks(), "a", STEADY_TTL);
     // The program's runtime has one thread. It makes the connections, leads, and then blocks until the test is over.
     let users = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

@@ -9,15 +9,15 @@ use leasewarden::{
 use leasewarden_faultproxy::{Fault, Match};
 use tokio::sync::watch;
 
-use crate::support::{LIMIT, Replica, STEADY_TTL, World, eventually, is_conflict};
+use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, eventually, is_conflict};
 
 #[tokio::test]
 async fn scenario_10_the_lock_is_renewed_until_the_work_ends_and_released_after_it() {
-    let world = World::new("drains").await;
-    let replica = Replica::new(world.locks(), "a", STEADY_TTL);
+    let ns = Namespace::new("drains").await;
+    let replica = Replica::new(ns.locks(), "a", STEADY_TTL);
     let leadership = replica.leads().await;
     let (work, token) = (leadership.clone(), leadership.token());
-    let standby = Replica::new(world.locks(), "b", STEADY_TTL).stands_by().await;
+    let standby = Replica::new(ns.locks(), "b", STEADY_TTL).stands_by().await;
     let released = tokio::spawn(leadership.release());
     work.stop_requested().await;
     // For longer than a TTL.
@@ -30,12 +30,12 @@ async fn scenario_10_the_lock_is_renewed_until_the_work_ends_and_released_after_
 
 #[tokio::test]
 async fn scenario_10_work_that_does_not_end_is_cut_off_at_the_deadline_and_frees_nothing_later() {
-    let world = World::new("cut-off").await;
-    let proxy = world.proxy();
-    let leadership = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL)
+    let ns = Namespace::new("cut-off").await;
+    let proxy = ns.proxy();
+    let leadership = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
         .leads()
         .await;
-    let standby = Replica::new(world.locks(), "b", 600).stands_by().await;
+    let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
     proxy.cut_all();
     let lost = leadership.run(pending::<()>()).await.unwrap_err();
     assert!(lost.last_error.is_some(), "{lost}");
@@ -43,7 +43,7 @@ async fn scenario_10_work_that_does_not_end_is_cut_off_at_the_deadline_and_frees
     proxy.restore();
     leadership.release().await;
     assert_eq!(
-        world.lease("orders").await["spec"]["holderIdentity"],
+        ns.lease("orders").await["spec"]["holderIdentity"],
         winner.instance()
     );
 }
@@ -76,10 +76,10 @@ async fn status(
 #[tokio::test]
 async fn scenario_13_work_that_returns_or_panics_releases_at_once_and_competes_again() {
     for panics in [false, true] {
-        let world = World::new("ends").await;
+        let ns = Namespace::new("ends").await;
         let (end, ended) = watch::channel(false);
         // The test is over long before this TTL.
-        let replica = Replica::new(world.locks(), "a", 600);
+        let replica = Replica::new(ns.locks(), "a", 600);
         let coordinator = started(&replica, move |_leadership| {
             let mut ended = ended.clone();
             async move {
@@ -88,7 +88,7 @@ async fn scenario_13_work_that_returns_or_panics_releases_at_once_and_competes_a
             }
         });
         status(&coordinator, |status| status.role == Role::Leader).await;
-        let standby = Replica::new(world.locks(), "b", 600).stands_by().await;
+        let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
         end.send_replace(true);
         drop(standby.leads().await);
         let status = status(&coordinator, |status| status.role == Role::Standby).await;
@@ -104,28 +104,31 @@ async fn scenario_13_work_that_returns_or_panics_releases_at_once_and_competes_a
 #[tokio::test]
 async fn scenario_20_a_stop_or_shutdown_while_an_acquisition_is_under_way_leaves_nothing_behind() {
     for (applied, shutdown) in [(true, false), (false, false), (true, true), (false, true)] {
-        let world = World::new("under-way").await;
-        let proxy = world.proxy();
+        let ns = Namespace::new("under-way").await;
+        let proxy = ns.proxy();
         let fault = if applied { Fault::HoldReply } else { Fault::Hold };
-        let held = proxy.rule(Match::put(world.path("orders")).nth(1), fault);
-        let replica = Replica::new(world.locks_behind(&proxy), "a", 600);
+        let held = proxy.rule(Match::put(ns.path("orders")).nth(1), fault);
+        let replica = Replica::new(ns.locks_behind(&proxy), "a", 600);
         let coordinator = started(&replica, |_| async { panic!("it never leads") });
         held.wait_fired(1, LIMIT).await.unwrap();
-        assert_eq!(world.is_free().await, !applied);
+        assert_eq!(ns.is_free("orders").await, !applied);
         if shutdown {
             coordinator.shutdown(LIMIT).await.unwrap();
         } else {
             coordinator.stop("orders").await.unwrap();
         }
-        assert!(world.is_free().await, "applied: {applied}, shutdown: {shutdown}");
+        assert!(
+            ns.is_free("orders").await,
+            "applied: {applied}, shutdown: {shutdown}"
+        );
         held.release();
         if !applied {
-            eventually("the late write was refused", || async {
-                (proxy.count(is_conflict) >= 1).then_some(())
+            eventually("the late write was refused", async || {
+                proxy.count(is_conflict) >= 1
             })
             .await;
         }
-        assert!(world.is_free().await);
+        assert!(ns.is_free("orders").await);
         let status = coordinator.status("orders").unwrap();
         assert_eq!((status.role, status.last_end), (Role::Stopped, None));
         assert_eq!(coordinator.start("orders").is_err(), shutdown);
@@ -138,11 +141,11 @@ async fn scenario_20_a_late_release_or_renewal_leaves_the_next_leadership_alone(
     // In an annotation, which is JSON in a JSON string.
     let release = r#"\"released\":true"#;
     for body in [renewal, release] {
-        let world = World::new("late").await;
-        let proxy = world.proxy();
-        let replica = Replica::new(world.locks_behind(&proxy), "a", STEADY_TTL);
+        let ns = Namespace::new("late").await;
+        let proxy = ns.proxy();
+        let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
         let first = replica.leads().await;
-        let held = proxy.rule(Match::put(world.path("orders")).body(body).nth(1), Fault::Hold);
+        let held = proxy.rule(Match::put(ns.path("orders")).body(body).nth(1), Fault::Hold);
         if body == renewal {
             held.wait_fired(1, LIMIT).await.unwrap();
         }
@@ -152,8 +155,8 @@ async fn scenario_20_a_late_release_or_renewal_leaves_the_next_leadership_alone(
         let second = replica.leads().await;
         assert!(second.token() > token);
         held.release();
-        eventually("the late write was refused", || async {
-            (proxy.count(is_conflict) >= 1).then_some(())
+        eventually("the late write was refused", async || {
+            proxy.count(is_conflict) >= 1
         })
         .await;
         replica.renews(1).await;

@@ -7,19 +7,17 @@ use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use serde_json::Value;
 
 use crate::support::{
-    LIMIT, Replica, STEADY_TTL, World, compact, eventually, is_conflict, is_list, is_watch,
+    LIMIT, Namespace, Replica, STEADY_TTL, compact, eventually, is_conflict, is_list, is_watch,
 };
 
 const HOUR: u64 = 3600;
 
 #[tokio::test]
 async fn scenario_26_watches_that_are_cut_or_too_old_miss_no_release_and_cost_no_leadership() {
-    let world = World::new("watches").await;
-    let proxy = world.proxy();
-    let leadership = Replica::new(world.locks_behind(&proxy), "a", HOUR).leads().await;
-    let standby = Replica::new(world.locks_behind(&proxy), "b", HOUR)
-        .stands_by()
-        .await;
+    let ns = Namespace::new("watches").await;
+    let proxy = ns.proxy();
+    let leadership = Replica::new(ns.locks_behind(&proxy), "a", HOUR).leads().await;
+    let standby = Replica::new(ns.locks_behind(&proxy), "b", HOUR).stands_by().await;
     for too_old in [false, true, false, true] {
         let before = proxy.count(is_watch);
         let gone = Fault::Respond(Canned::status(StatusCode::GONE, "Expired"));
@@ -28,10 +26,7 @@ async fn scenario_26_watches_that_are_cut_or_too_old_miss_no_release_and_cost_no
         if let Some(rule) = rule {
             rule.wait_fired(2, LIMIT).await.unwrap();
         }
-        eventually("both watch again", || async {
-            (proxy.count(is_watch) >= before + 2).then_some(())
-        })
-        .await;
+        eventually("both watch again", async || proxy.count(is_watch) >= before + 2).await;
     }
     assert!(leadership.is_valid() && standby.is_waiting());
     proxy.cut_connections();
@@ -42,10 +37,10 @@ async fn scenario_26_watches_that_are_cut_or_too_old_miss_no_release_and_cost_no
 #[tokio::test]
 async fn scenario_26_watches_that_end_every_second_miss_no_release() {
     for (name, fault) in [("half-closed", Fault::HalfClose), ("short", Fault::ShortWatch(1))] {
-        let world = World::new(name).await;
-        let proxy = world.proxy();
+        let ns = Namespace::new(name).await;
+        let proxy = ns.proxy();
         let ended = proxy.rule(Match::watch("/leases"), fault);
-        let replicas = ["a", "b"].map(|id| Replica::new(world.locks_behind(&proxy), id, HOUR));
+        let replicas = ["a", "b"].map(|id| Replica::new(ns.locks_behind(&proxy), id, HOUR));
         let mut leadership = replicas[0].leads().await;
         for n in 1..=4 {
             let standby = replicas[n % 2].stands_by().await;
@@ -74,60 +69,54 @@ async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_rel
         .start()
         .await
         .unwrap();
-    let world = World::on(&plane, "compaction").await;
-    let proxy = world.proxy();
-    let leader = Replica::new(world.locks(), "a", STEADY_TTL);
+    let ns = Namespace::on(&plane, "compaction").await;
+    let proxy = ns.proxy();
+    let leader = Replica::new(ns.locks(), "a", STEADY_TTL);
     let leadership = leader.leads().await;
     // The server ends the standby's first watch. The next watch continues from there, but its request is held for a while.
     let ended = proxy.rule(Match::watch("/leases").nth(1), Fault::ShortWatch(1));
     let held = proxy.rule(Match::watch("/leases").nth(1), Fault::Hold);
-    let standby = Replica::new(world.locks_behind(&proxy), "b", STEADY_TTL)
+    let standby = Replica::new(ns.locks_behind(&proxy), "b", STEADY_TTL)
         .stands_by()
         .await;
     held.wait_fired(1, LIMIT).await.unwrap();
     assert_eq!((ended.fired(), proxy.count(is_list)), (1, 1));
 
     leader.renews(2).await;
-    let lease = world.lease("orders").await;
+    let lease = ns.lease("orders").await;
     compact(&plane, lease["metadata"]["resourceVersion"].as_str().unwrap()).await;
     // The same watch, asked for by the test.
     let path = proxy.seen().into_iter().rfind(is_watch).unwrap().path;
     let request = http::Request::get(path).body(Vec::new()).unwrap();
-    let told = world.client.request_text(request).await.unwrap();
+    let told = ns.client.request_text(request).await.unwrap();
     let told: Value = serde_json::from_str(&told).unwrap();
     assert_eq!(
         told["object"]["code"], 410,
         "what the standby asks for is gone: {told}"
     );
     held.release();
-    eventually("it lists again", || async {
-        (proxy.count(is_list) >= 2).then_some(())
-    })
-    .await;
+    eventually("it lists again", async || proxy.count(is_list) >= 2).await;
     assert!(leadership.is_valid() && standby.is_waiting());
     leadership.release().await;
     standby.leads().await.release().await;
-    drop(world);
+    drop(ns);
     plane.stop().unwrap();
 }
 
 #[tokio::test]
 async fn a_standby_with_a_slow_watch_takes_over_only_after_the_release() {
-    let world = World::new("slow-watch").await;
-    let proxy = world.proxy();
+    let ns = Namespace::new("slow-watch").await;
+    let proxy = ns.proxy();
     let trickles = Fault::SlowBody(Duration::from_millis(60));
     let trickles = proxy.rule(Match::watch("/leases"), trickles);
-    let leader = Replica::new(world.locks(), "a", STEADY_TTL);
+    let leader = Replica::new(ns.locks(), "a", STEADY_TTL);
     let leadership = leader.leads().await;
-    let standby = Replica::new(world.locks_behind(&proxy), "b", STEADY_TTL)
+    let standby = Replica::new(ns.locks_behind(&proxy), "b", STEADY_TTL)
         .stands_by()
         .await;
     trickles.wait_fired(1, LIMIT).await.unwrap();
     // The standby sees no renewals, so it tries to take over. But it uses an old version of the Lease.
-    eventually("it has tried", || async {
-        (proxy.count(is_conflict) >= 1).then_some(())
-    })
-    .await;
+    eventually("it has tried", async || proxy.count(is_conflict) >= 1).await;
     leader.renews(1).await;
     assert!(leadership.is_valid() && standby.is_waiting());
     // It does not notice the release either.

@@ -1,7 +1,7 @@
 //! The label of the leader's Pod.
 
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 
 use super::*;
 
@@ -10,8 +10,8 @@ const LABEL: &str = "leasewarden.dev/leads.orders";
 
 #[tokio::test]
 async fn the_pod_is_labelled_only_while_it_leads() {
-    let world = World::new("http-label").await;
-    let pods = Api::<Pod>::namespaced(world.client.clone(), world.ns());
+    let ns = Namespace::new("http-label").await;
+    let pods = ns.api::<Pod>();
     let pod = json!({
         "metadata": {"name": "shop", "labels": {"app": "shop", STALE: "true"}},
         "spec": {"containers": [{"name": "shop", "image": "shop"}]},
@@ -28,15 +28,12 @@ async fn the_pod_is_labelled_only_while_it_leads() {
         labels.cloned().collect::<Vec<_>>()
     };
     let has = async |wanted: &[&str]| {
-        eventually(("the Pod has", wanted), || async {
-            (labels().await == wanted).then_some(())
-        })
-        .await;
+        eventually(("the Pod has", wanted), async || labels().await == wanted).await;
     };
 
-    let mut command = Server::command(&world, &["--label-leader"]).await;
-    command.env("POD_NAME", "shop").env("POD_NAMESPACE", world.ns());
-    let mut server = Server::run(command).await;
+    let mut command = Server::command(&ns, &["--label-leader"]);
+    command.env("POD_NAME", "shop").env("POD_NAMESPACE", ns.name());
+    let mut server = Server::run(&mut command).await;
     has(&[]).await;
     let mut caller = server.lead("orders", 15_000).await;
     caller.hears("leading").await;
@@ -51,18 +48,13 @@ async fn the_pod_is_labelled_only_while_it_leads() {
     })
     .await;
     has(&[]).await; // because nobody renews the lock
-    assert_eq!(
-        server.ends_after(Signal::TERM).await.code(),
-        Some(0),
-        "{}",
-        server.log()
-    );
+    assert_eq!(server.process.ends_after(Signal::TERM).await.code(), Some(0));
 }
 
 #[tokio::test]
 async fn the_label_needs_the_name_of_the_pod() {
-    let world = World::new("http-nameless").await;
-    let mut command = Server::command(&world, &["--label-leader"]).await;
-    let said = refusal(command.env_remove("POD_NAME")).await;
+    let ns = Namespace::new("http-nameless").await;
+    let mut command = Server::command(&ns, &["--label-leader"]);
+    let said = refusal(&mut command).await;
     assert!(said.contains("Set the variable POD_NAME"), "{said}");
 }

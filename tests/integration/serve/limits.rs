@@ -1,11 +1,16 @@
 //! Requests that are wrong, too large, too slow, or not allowed.
 
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
 use super::*;
 
 #[tokio::test]
 async fn wrong_requests_are_refused_with_a_reason() {
-    let world = World::new("http-wrong").await;
-    let server = Server::start(&world, &[]).await;
+    let ns = Namespace::new("http-wrong").await;
+    let server = Server::start(&ns, &[]).await;
     let acquire = "/v1/streams/orders/acquire";
     let large = format!("{{\"instance\": \"{}\"", "a".repeat(16 * 1024));
     let large = &large[..=16 * 1024];
@@ -40,7 +45,11 @@ async fn wrong_requests_are_refused_with_a_reason() {
         ("GET", acquire, "", 405, "does not support this method"),
     ];
     for (method, path, body, status, says) in table {
-        let (code, reply) = server.send(method, path, "", body).await;
+        let Reply {
+            status: code,
+            body: reply,
+            ..
+        } = server.request(method, path).body(body).send().await;
         let problem: Value = serde_json::from_str(&reply).unwrap();
         assert_eq!(
             (code, &problem["code"]),
@@ -56,71 +65,74 @@ async fn wrong_requests_are_refused_with_a_reason() {
 
 #[tokio::test]
 async fn slow_clients_are_cut_off() {
-    let world = World::new("http-slow").await;
-    let server = Server::start(&world, &[]).await;
+    let ns = Namespace::new("http-slow").await;
+    let server = Server::start(&ns, &[]).await;
     let head = "POST /v1/streams/orders/acquire HTTP/1.1\r\nHost: test\r\nConnection: close\r\n";
     let body = format!("{head}Content-Length: 100\r\n\r\n{{\"instance\":");
-    let (slow_body, slow_head) = tokio::join!(exchange(server.connect().await, &body), async {
-        let mut connection = server.connect().await;
-        connection.write_all(head.as_bytes()).await.unwrap();
-        let mut rest = Vec::new();
-        timeout(LIMIT, connection.read_to_end(&mut rest)).await.is_ok()
-    });
-    assert_eq!(slow_body.0, 408, "{}", slow_body.1);
-    assert!(slow_head, "the connection is still open");
+    let cut_off = async |start: &str| {
+        let mut connection = TcpStream::connect(&server.address).await.unwrap();
+        connection.write_all(start.as_bytes()).await.unwrap();
+        let mut reply = String::new();
+        within("it closes the connection", connection.read_to_string(&mut reply))
+            .await
+            .map(|_| reply)
+    };
+    let (slow_body, _) = tokio::join!(cut_off(&body), cut_off(head));
+    let reply = slow_body.unwrap();
+    assert!(reply.starts_with("HTTP/1.1 408 "), "{reply}");
 }
 
 #[tokio::test]
 async fn other_machines_need_the_token() {
-    let world = World::new("http-token").await;
-    let said = refusal(&mut Server::command(&world, &["--listen=:0"]).await).await;
+    let ns = Namespace::new("http-token").await;
+    let said = refusal(&mut Server::command(&ns, &["--listen=:0"])).await;
     assert!(said.contains("Add --token-file"), "{said}");
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token");
     std::fs::write(&file, "secret\n").unwrap();
     let option = format!("--token-file={}", file.display());
-    let server = Server::start(&world, &[&option]).await;
+    let server = Server::start(&ns, &[&option]).await;
     let table = [
-        ("/leader/orders", "", 401),
-        ("/leader/orders", "Authorization: Bearer wrong\r\n", 401),
-        ("/metrics", "", 401),
-        ("/healthz", "", 200),
-        ("/readyz", "", 200),
+        ("/leader/orders", None, 401),
+        ("/leader/orders", Some("wrong"), 401),
+        ("/metrics", None, 401),
+        ("/healthz", None, 200),
+        ("/readyz", None, 200),
     ];
-    for (path, header, status) in table {
-        let (code, reply) = server.send("GET", path, header, "").await;
-        assert_eq!(code, status, "{path} {header}: {reply}");
+    for (path, token, status) in table {
+        let reply = server.get_as(token, path).await;
+        assert_eq!(reply.status, status, "{path} {token:?}: {reply:?}");
     }
-    server.leader("orders", "Authorization: Bearer secret\r\n").await;
+    server.leader("orders", Some("secret")).await;
     // Somebody replaces the token.
     std::fs::write(&file, "new").unwrap();
-    let (code, _) = server
-        .send("GET", "/metrics", "Authorization: Bearer new\r\n", "")
-        .await;
-    assert_eq!(code, 200);
+    assert_eq!(server.get_as(Some("new"), "/metrics").await.status, 200);
 }
 
 #[tokio::test]
 async fn web_pages_are_refused() {
-    let world = World::new("http-origin").await;
-    let server = Server::start(&world, &[]).await;
-    let origin = "Origin: https://example.com\r\n";
-    let (code, _) = server.send("POST", "/v1/streams/orders/lead", origin, "").await;
-    assert_eq!(code, 403);
+    let ns = Namespace::new("http-origin").await;
+    let server = Server::start(&ns, &[]).await;
+    let lead = server.request("POST", "/v1/streams/orders/lead");
+    assert_eq!(
+        lead.header("Origin", "https://example.com").send().await.status,
+        403
+    );
 }
 
 #[tokio::test]
 async fn a_socket_serves_and_is_used_again_after_a_crash() {
-    let world = World::new("http-socket").await;
+    let ns = Namespace::new("http-socket").await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("socket");
     let option = format!("--listen=unix:{}", path.display());
     for _ in 0..2 {
-        let mut server = Server::start(&world, &[&option]).await;
+        let mut server = Server::start(&ns, &[&option]).await;
         let connection = tokio::net::UnixStream::connect(&path).await.unwrap();
-        let (code, reply) = exchange(connection, &request("GET", "/v1/streams/orders", "", "")).await;
-        assert_eq!(code, 200, "{reply}");
-        server.ends_after(Signal::KILL).await;
+        let read = Request::new("GET", "http://localhost/v1/streams/orders");
+        let reply = read.open_on(connection).await.unwrap().rest().await.unwrap();
+        assert_eq!(reply.status, 200, "{reply:?}");
+        server.process.ends_after(Signal::KILL).await;
     }
 }

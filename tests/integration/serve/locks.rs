@@ -6,8 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn a_lock_is_taken_extended_and_freed() {
-    let world = World::new("http-locks").await;
-    let server = Server::start(&world, &[]).await;
+    let ns = Namespace::new("http-locks").await;
+    let server = Server::start(&ns, &[]).await;
     // The names: orders, a/b, "100 % ü" and "..".
     for stream in ["orders", "a%2Fb", "100%20%25%20%C3%BC", "%2E%2E"] {
         let path = |action: &str| format!("/v1/streams/{stream}/{action}");
@@ -45,7 +45,7 @@ async fn a_lock_is_taken_extended_and_freed() {
             lock["expires_at"].as_str() > lock["acquired_at"].as_str(),
             "{lock}"
         );
-        assert_eq!(server.leader(stream, "").await["leader"], "a");
+        assert_eq!(server.leader(stream, None).await["leader"], "a");
         let (code, grant) = server.get(&format!("/is-leader/{stream}")).await;
         assert_eq!((code, &grant["token"]), (200, &first["token"]), "{grant}");
 
@@ -63,7 +63,7 @@ async fn a_lock_is_taken_extended_and_freed() {
         let (_, second) = server.call("POST", &path("acquire"), b).await;
         assert!(second["token"].as_i64() > first["token"].as_i64(), "{second}");
     }
-    let (_, page) = server.send("GET", "/metrics", "", "").await;
+    let page = server.get_as(None, "/metrics").await.body;
     for series in [
         "leasewarden_stream_leader{stream=\"a/b\"} 1",
         "leasewarden_http_requests_total{path=\"/v1/streams/{stream}/acquire\",code=\"409\"} 4",
@@ -74,15 +74,10 @@ async fn a_lock_is_taken_extended_and_freed() {
 
 #[tokio::test]
 async fn the_leader_is_unknown_after_a_long_outage() {
-    let world = World::new("http-unknown").await;
-    let proxy = world.proxy();
-    let folder = tempfile::tempdir().unwrap();
-    let kubeconfig = folder.path().join("config");
-    proxy.write_kubeconfig(&kubeconfig).unwrap();
-    let mut command = Server::command(&world, &[]).await;
-    command.env("KUBECONFIG", kubeconfig);
-    let server = Server::run(command).await;
-    assert_eq!(server.leader("orders", "").await["leader"], json!(null));
+    let mut ns = Namespace::new("http-unknown").await;
+    let proxy = ns.behind_proxy();
+    let server = Server::start(&ns, &[]).await;
+    assert_eq!(server.leader("orders", None).await["leader"], json!(null));
 
     let _fault = proxy.rule(Match::get("/leases/orders"), Fault::Hold);
     let problem = eventually("it is unknown", || async {
@@ -114,8 +109,8 @@ fn fits(description: &Value, schema: &Value, value: &Value) {
 
 #[tokio::test]
 async fn the_openapi_description_matches_the_replies() {
-    let world = World::new("http-openapi").await;
-    let server = Server::start(&world, &[]).await;
+    let ns = Namespace::new("http-openapi").await;
+    let server = Server::start(&ns, &[]).await;
     let (code, description) = server.get("/openapi.json").await;
     assert_eq!((code, &description["openapi"]), (200, &json!("3.1.0")));
     let paths = description["paths"].as_object().unwrap();

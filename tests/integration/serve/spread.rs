@@ -1,44 +1,37 @@
 //! Servers that spread the streams of their clients.
 
+use leasewarden_harness::output_within;
+
 use super::*;
 
 const LONG: u64 = 600_000;
 
-async fn server(world: &World, name: &str) -> Server {
-    let mut command = Server::command(world, &["--spread"]).await;
+async fn server(ns: &Namespace, name: &str) -> Server {
+    let mut command = Server::command(ns, &["--spread"]);
     command.env("POD_NAME", name);
-    Server::run(command).await
+    Server::run(&mut command).await
 }
 
 async fn has_standbys(server: &Server, count: usize) {
     let series = format!(r#"leasewarden_stream_standbys{{stream="orders"}} {count}"#);
-    eventually(&series, || async {
-        server
-            .send("GET", "/metrics", "", "")
-            .await
-            .1
-            .contains(&series)
-            .then_some(())
+    eventually(&series, async || {
+        server.get_as(None, "/metrics").await.body.contains(&series)
     })
     .await;
 }
 
 #[tokio::test]
 async fn a_client_is_asked_to_stop_and_keeps_the_lock_until_it_has() {
-    let world = World::new("http-transfer").await;
-    let mut servers = [server(&world, "one").await, server(&world, "two").await];
+    let ns = Namespace::new("http-transfer").await;
+    let mut servers = [server(&ns, "one").await, server(&ns, "two").await];
     let mut first = servers[0].lead("orders", LONG).await;
     let token = first.hears("leading").await["token"].take();
     has_standbys(&servers[0], 0).await;
     let mut second = servers[1].lead("orders", LONG).await;
     has_standbys(&servers[0], 1).await;
 
-    let mut transfer = Command::new(env!("CARGO_BIN_EXE_leasewarden"));
-    transfer
-        .args(["transfer", "orders", "--to=two", "--timeout=5m", "-n", world.ns()])
-        .env("KUBECONFIG", ControlPlane::shared().await.kubeconfig_path())
-        .kill_on_drop(true);
-    let (output, ()) = tokio::join!(transfer.output(), async {
+    let mut transfer = ns.command(&["transfer", "orders", "--to=two", "--timeout=5m"]);
+    let (output, ()) = tokio::join!(output_within(6 * LIMIT, &mut transfer), async {
         for _ in 0..2 {
             assert_eq!(first.hears("stopping").await["token"], token);
         }
@@ -46,11 +39,11 @@ async fn a_client_is_asked_to_stop_and_keeps_the_lock_until_it_has() {
         drop(first);
         second.hears("leading").await;
     });
-    assert!(output.unwrap().stdout.starts_with(b"two_"));
+    assert!(output.stdout.starts_with("two_"), "{output}");
 
     // A server that stops is no standby any more.
     let _again = servers[0].lead("orders", LONG).await;
     has_standbys(&servers[1], 1).await;
-    servers[0].ends_after(Signal::TERM).await;
+    servers[0].process.ends_after(Signal::TERM).await;
     has_standbys(&servers[1], 0).await;
 }

@@ -1,8 +1,6 @@
 //! TLS, certificates, watches and conflicts with a real API server.
 #![allow(clippy::unwrap_used, missing_docs)]
 
-use std::time::Duration;
-
 use http::Request;
 use http_body_util::BodyExt as _;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -11,8 +9,7 @@ use kube::client::Body;
 use kube::{Api, Client};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
-
-const LIMIT: Duration = Duration::from_secs(60);
+use leasewarden_harness::LIMIT;
 
 #[tokio::test]
 async fn a_write_is_applied_even_if_its_reply_is_lost() {

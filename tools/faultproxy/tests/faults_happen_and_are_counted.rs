@@ -10,7 +10,8 @@ use http_body_util::BodyExt as _;
 use kube::Client;
 use kube::client::Body;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Method};
-use upstream::{DATE, LIMIT, Upstream, wait_until};
+use leasewarden_harness::{LIMIT, eventually};
+use upstream::{DATE, Upstream};
 
 /// A client that never retries.
 fn client(proxy: &FaultProxy, upstream: &Upstream) -> Client {
@@ -82,7 +83,7 @@ async fn each_event_of_a_watch_is_passed_on_at_once() {
         assert_eq!(frame.into_data().unwrap(), event.as_bytes());
     }
     drop(watch);
-    wait_until("the server has noticed the client's end", || {
+    eventually("the server has noticed the client's end", async || {
         upstream.watches() == 0
     })
     .await;
@@ -136,7 +137,7 @@ async fn a_held_request_arrives_after_its_release_even_if_the_client_has_gone() 
     assert!(held.await.unwrap_err().is_cancelled());
     assert!(upstream.seen().is_empty());
     rule.release();
-    wait_until("it has arrived", || {
+    eventually("it has arrived", async || {
         upstream.seen() == ["PUT /leases/a {\"renew\":1}"]
     })
     .await;

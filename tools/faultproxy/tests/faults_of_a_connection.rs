@@ -6,9 +6,10 @@ mod upstream;
 use std::time::{Duration, Instant};
 
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, StatusCode};
+use leasewarden_harness::{LIMIT, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use upstream::{LIMIT, Upstream, wait_until};
+use upstream::Upstream;
 
 async fn connect(proxy: &FaultProxy) -> TcpStream {
     let address = proxy.url().replace("http://", "");
@@ -148,11 +149,7 @@ async fn connections_in_trouble_are_cut_with_all_others() {
         assert!(received.len() <= 1);
     }
     // The client sees an error when it writes.
-    let start = Instant::now();
-    while b.write_all(b"P").await.is_ok() {
-        assert!(start.elapsed() < LIMIT, "it still takes what is sent");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually("it takes nothing more", async || b.write_all(b"P").await.is_err()).await;
 }
 
 #[tokio::test]
@@ -170,7 +167,7 @@ async fn a_short_watch_asks_the_server_to_end_it_soon() {
         connection.write_all(request.as_bytes()).await.unwrap();
         reply(&mut connection).await;
     }
-    wait_until("all have arrived", || upstream.seen().len() == 3).await;
+    eventually("all have arrived", async || upstream.seen().len() == 3).await;
     assert_eq!(
         upstream.seen(),
         [

@@ -142,6 +142,14 @@ impl Namespace {
         }
     }
 
+    /// Whether a Lease exists, and has a holder.
+    pub async fn is_held(&self, name: &str) -> bool {
+        let lease = self.lease_if_any(name).await.unwrap_or_default();
+        lease["spec"]["holderIdentity"]
+            .as_str()
+            .is_some_and(|holder| !holder.is_empty())
+    }
+
     /// Whether a Lease, which must exist, has no holder.
     pub async fn is_free(&self, name: &str) -> bool {
         let lease = self.lease(name).await;

@@ -48,6 +48,8 @@ impl<T, E: Debug> Outcome for Result<T, E> {
 }
 
 /// Repeats `check` until it succeeds, and returns its value. Fails after [`LIMIT`], with `what` and what the last check saw.
+///
+/// The compiler cannot prove that this future is `Send`, so it does not work inside `tokio::spawn`.
 pub async fn eventually<O: Outcome>(what: impl Debug, check: impl AsyncFnMut() -> O) -> O::Value {
     eventually_within(LIMIT, what, check).await
 }

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -18,7 +18,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 /// Generous, because a busy machine is slow.
-pub const LIMIT: Duration = Duration::from_secs(60);
 /// The server's clock stands still.
 pub const DATE: &str = "Tue, 01 Dec 2026 03:00:00 GMT";
 
@@ -178,13 +177,5 @@ impl Body for Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.0.lock().unwrap().watches -= 1;
-    }
-}
-
-pub async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < LIMIT, "never: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -1,34 +1,29 @@
 //! The lock goes back and forth between our elector and client-go's, after a release, a crash, a pause and a cut connection.
 
 use leasewarden_controlplane::ControlPlane;
-
-use super::{
-    Log, Ours, assert_never_two_at_once, assert_tokens_rise,
-    client_go::{ClientGo, LEASE_DURATION, QUICK},
+use leasewarden_harness::{
+    Namespace,
+    electors::{Ours, Span, Terms},
+    eventually,
 };
-use crate::support::{World, eventually};
+
+use super::{ClientGo, LEASE_DURATION, QUICK, assert_never_two_at_once};
 
 /// Each round has two hand-overs.
 const ROUNDS: usize = 7;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leasewarden_and_client_go_take_turns_on_one_lease_and_never_lead_at_once() {
-    let world = World::new("interop").await;
+    let ns = Namespace::new("interop").await;
     let kubeconfig = ControlPlane::shared().await.kubeconfig_path();
-    let (proxy, log) = (world.proxy(), Log::default());
-    let ours = Ours::start(
-        world.locks_behind(&proxy),
-        "ours",
-        LEASE_DURATION,
-        &["orders"],
-        &log,
-    );
+    let (proxy, log) = (ns.proxy(), Terms::default());
+    let ours = Ours::start(ns.locks_behind(&proxy), "ours", LEASE_DURATION, &["orders"], &log);
     let mut client_go_led = Vec::new();
     let mut crashes = 0;
     for round in 0..ROUNDS {
         ours.leads("orders").await;
         let id = format!("client-go-{round}");
-        let mut other = ClientGo::start(&world, kubeconfig, &id, "orders", QUICK).await;
+        let mut other = ClientGo::start(&ns, kubeconfig, &id, "orders", QUICK).await;
         other.stands_by("ours").await;
         if round % 7 == 2 {
             // It is cut off while it leads. It may act until its lock expires, and not longer.
@@ -59,10 +54,7 @@ async fn leasewarden_and_client_go_take_turns_on_one_lease_and_never_lead_at_onc
         }
         ours.leads("orders").await;
         // The status changes just before the work runs.
-        eventually("a new term begins", || async {
-            (log.led("ours") > before).then_some(())
-        })
-        .await;
+        eventually("a new term begins", async || log.led("ours") > before).await;
         assert_eq!(log.led("ours"), before + 1, "one new term");
         other.kill();
         client_go_led.extend(other.spans());
@@ -74,10 +66,10 @@ async fn leasewarden_and_client_go_take_turns_on_one_lease_and_never_lead_at_onc
     assert_eq!(client_go_led.len(), ROUNDS, "{client_go_led:#?}");
     assert_eq!(crashes, 3);
     // Each leader must have worked.
-    let worked = |span: &&leasewarden_harness::electors::Span| span.to > span.from;
+    let worked = |span: &&Span| span.to > span.from;
     assert_eq!(client_go_led.iter().filter(worked).count(), ROUNDS);
     assert_eq!(ours_led.iter().filter(worked).count(), ours_led.len());
-    assert_tokens_rise(&log, "orders");
+    log.assert_tokens_rise("orders");
     let all = [ours_led, client_go_led].concat();
     assert_never_two_at_once(&all);
     println!("{} hand-overs, {crashes} of them by a fault", all.len() - 1);

@@ -15,20 +15,20 @@ use kube::{
     api::{WatchEvent, WatchParams},
 };
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
-use leasewarden_harness::now;
-
-use super::{
-    Log, Ours, assert_never_two_at_once, assert_tokens_rise,
-    client_go::{ClientGo, LEASE_DURATION, QUICK},
+use leasewarden_harness::{
+    LIMIT, Namespace,
+    electors::{Ours, Terms},
+    eventually, now,
 };
-use crate::support::{LIMIT, World, eventually};
+
+use super::{ClientGo, LEASE_DURATION, QUICK, assert_never_two_at_once};
 
 /// All new versions of the Lease, and when the watch brought them.
 type History = Arc<Mutex<Vec<(u64, Lease)>>>;
 
-async fn history(world: &World, name: &str) -> History {
+async fn history(ns: &Namespace, name: &str) -> History {
     let history = History::default();
-    let leases = Api::<Lease>::namespaced(world.client.clone(), world.ns());
+    let leases = Api::<Lease>::namespaced(ns.client.clone(), ns.name());
     let params = WatchParams::default().fields(&format!("metadata.name={name}"));
     // From version "0", the API server would stream a list first. It refuses that if its etcd is old.
     let version = leases.get(name).await.unwrap().metadata.resource_version.unwrap();
@@ -68,7 +68,7 @@ fn is_wiped(lease: &Lease, by_whom: &str) -> bool {
 /// Three of our instances stand by for a client-go leader. It is paused, and one of ours takes over. Then client-go continues, is
 /// told to stop before it learns that it has lost the lock, and wipes the Lease.
 struct Wiped {
-    log: Log,
+    log: Terms,
     history: History,
     /// Our instances, each with its proxy.
     ours: Vec<(FaultProxy, Ours)>,
@@ -78,26 +78,26 @@ struct Wiped {
 
 impl Wiped {
     /// Calls `before` with the leader's proxy, just before the Lease is wiped.
-    async fn new(world: &World, ttl: u64, before: impl Fn(&FaultProxy)) -> Self {
-        let proxy = world.proxy();
+    async fn new(ns: &Namespace, ttl: u64, before: impl Fn(&FaultProxy)) -> Self {
+        let proxy = ns.proxy();
         let folder = tempfile::tempdir().unwrap();
         let kubeconfig = folder.path().join("kubeconfig");
         proxy.write_kubeconfig(&kubeconfig).unwrap();
-        let mut deposed = ClientGo::start(world, &kubeconfig, "deposed", "orders", QUICK).await;
+        let mut deposed = ClientGo::start(ns, &kubeconfig, "deposed", "orders", QUICK).await;
         deposed.leads().await;
-        let history = history(world, "orders").await;
+        let history = history(ns, "orders").await;
 
-        let log = Log::default();
+        let log = Terms::default();
         let mut ours = Vec::new();
         for id in ["ours-1", "ours-2", "ours-3"] {
-            let proxy = world.proxy();
-            let contender = Ours::start(world.locks_behind(&proxy), id, ttl, &["orders"], &log);
+            let proxy = ns.proxy();
+            let contender = Ours::start(ns.locks_behind(&proxy), id, ttl, &["orders"], &log);
             contender.stands_by("deposed").await;
             ours.push((proxy, contender));
         }
         deposed.pause();
         let leader = eventually("one of ours leads", || async {
-            log.terms().first().map(|term| term.span.who.clone())
+            log.all().first().map(|term| term.span.who.clone())
         })
         .await;
 
@@ -137,7 +137,7 @@ impl Wiped {
                 .rposition(|(_, lease)| is_wiped(lease, &self.leader))?;
             let (_, last) = history[wiped + 1..].last()?;
             let holder = last.spec.as_ref()?.holder_identity.clone()?;
-            let terms = self.log.terms();
+            let terms = self.log.all();
             let last = terms.last()?;
             holder.starts_with(&last.span.who).then_some(())
         })
@@ -147,24 +147,24 @@ impl Wiped {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_client_go_leader_wipes_our_lease_and_our_leader_notices() {
-    let world = World::new("wiped").await;
-    let wiped = Wiped::new(&world, LEASE_DURATION, |_| ()).await;
+    let ns = Namespace::new("wiped").await;
+    let wiped = Wiped::new(&ns, LEASE_DURATION, |_| ()).await;
     wiped.one_leads_again().await;
-    let terms = wiped.log.terms();
+    let terms = wiped.log.all();
     assert_eq!(terms[0].span.who, wiped.leader);
     assert_never_two_at_once(&wiped.log.spans("orders"));
-    assert_tokens_rise(&wiped.log, "orders");
+    wiped.log.assert_tokens_rise("orders");
     drop(wiped.ours);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_takes_a_wiped_lease_while_its_leader_does_not_notice() {
-    let world = World::new("unheard").await;
+    let ns = Namespace::new("unheard").await;
     // The TTL is long, so that our leadership is still valid for seconds when the Lease is wiped. client-go writes a duration of
     // 1 s.
-    let wiped = Wiped::new(&world, 12, FaultProxy::cut_all).await;
+    let wiped = Wiped::new(&ns, 12, FaultProxy::cut_all).await;
     wiped.one_leads_again().await;
-    let terms = wiped.log.terms();
+    let terms = wiped.log.all();
     assert_eq!(terms[0].span.who, wiped.leader);
     assert!(
         terms[0].span.to > wiped.at,
@@ -172,7 +172,7 @@ async fn nobody_takes_a_wiped_lease_while_its_leader_does_not_notice() {
     );
     assert_ne!(terms[1].span.who, wiped.leader, "it is cut off: {terms:#?}");
     assert_never_two_at_once(&wiped.log.spans("orders"));
-    assert_tokens_rise(&wiped.log, "orders");
+    wiped.log.assert_tokens_rise("orders");
     let valid_on = Duration::from_nanos(terms[0].span.to - wiped.at);
     println!("the leadership was valid for {valid_on:?} after the Lease was wiped");
 }

@@ -1,18 +1,33 @@
-//! Starts client-go's elector for the tests.
+//! client-go's elector, which many controllers use, beside ours.
+//!
+//! The tests look for two leaders at once. Each elector reports when it leads, and all use the same clock. client-go's elector
+//! does not look at the clock while it works. So it leads from `OnStartedLeading` until its work has ended, or its process was
+//! stopped. Our elector leads while its `Leadership` is valid.
+
+mod handovers;
+mod late_release;
+mod slow;
 
 use std::path::Path;
 
 use leasewarden_controlplane::locate;
-use leasewarden_harness::electors::{Elector, Event, Span, What};
+use leasewarden_harness::{
+    Namespace,
+    electors::{Elector, Event, Span, What, overlaps},
+    eventually,
+};
 
-use crate::support::{LIMIT, World, eventually};
+fn assert_never_two_at_once(spans: &[Span]) {
+    let found = overlaps(spans);
+    assert!(found.is_empty(), "two led at once: {found:#?}");
+}
 
 /// `LeaseDuration` of the quick electors, and the TTL of ours beside them. Contenders of both kinds wait for it.
-pub const LEASE_DURATION: u64 = 9;
+const LEASE_DURATION: u64 = 9;
 
 /// Quicker than client-go's defaults. Between `RenewDeadline` and `LeaseDuration`, an elector on a loaded machine has 4 s to
 /// notice that it does not lead any more.
-pub const QUICK: &[&str] = &[
+const QUICK: &[&str] = &[
     "--lease-duration=9s",
     "--renew-deadline=5s",
     "--retry-period=250ms",
@@ -20,8 +35,8 @@ pub const QUICK: &[&str] = &[
 ];
 
 /// An elector's process that contends for one Lease.
-pub struct ClientGo {
-    pub id: String,
+struct ClientGo {
+    id: String,
     lease: String,
     elector: Elector,
     /// When it was paused or killed. It has done nothing since then.
@@ -30,13 +45,13 @@ pub struct ClientGo {
 
 impl ClientGo {
     /// Without `options` it has client-go's default durations.
-    pub async fn start(world: &World, kubeconfig: &Path, id: &str, lease: &str, options: &[&str]) -> Self {
+    async fn start(ns: &Namespace, kubeconfig: &Path, id: &str, lease: &str, options: &[&str]) -> Self {
         let kubeconfig = kubeconfig.to_str().unwrap();
         let whose = [
             "--kubeconfig",
             kubeconfig,
             "--namespace",
-            world.ns(),
+            ns.name(),
             "--lease",
             lease,
             "--id",
@@ -57,18 +72,15 @@ impl ClientGo {
     }
 
     async fn tells(&self, what: &str, such: impl Fn(&Event) -> bool) {
-        eventually((&self.id, what), || async {
-            self.elector.events().iter().any(&such).then_some(())
-        })
-        .await;
+        eventually((&self.id, what), async || self.elector.events().iter().any(&such)).await;
     }
 
-    pub async fn leads(&self) {
+    async fn leads(&self) {
         self.tells("leads", |event| event.event == What::Elected).await;
     }
 
     /// Waits until it knows that this one leads. Our ids are a name and a random part.
-    pub async fn stands_by(&self, leader: &str) {
+    async fn stands_by(&self, leader: &str) {
         self.tells("knows the leader", |event| {
             event.event == What::Leader && event.leader.starts_with(leader)
         })
@@ -76,42 +88,36 @@ impl ClientGo {
     }
 
     /// Sends SIGTERM. A paused process gets it when it continues.
-    pub fn terminate(&self) {
+    fn terminate(&self) {
         self.elector.terminate();
     }
 
-    pub async fn has_ended(&mut self) {
-        let mut ended = false;
-        let begun = std::time::Instant::now();
-        while !ended {
-            ended = self.elector.has_ended();
-            assert!(begun.elapsed() < LIMIT, "{} has not ended", self.id);
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
+    async fn has_ended(&mut self) {
+        eventually((&self.id, "ends"), async || self.elector.has_ended()).await;
         self.elector.wait_ended_well();
     }
 
-    pub fn kill(&mut self) {
+    fn kill(&mut self) {
         let killed = self.elector.kill();
         self.gone.get_or_insert(killed);
     }
 
-    pub fn pause(&mut self) {
+    fn pause(&mut self) {
         self.gone = Some(self.elector.pause());
     }
 
-    pub fn resume(&mut self) {
+    fn resume(&mut self) {
         self.elector.resume();
         self.gone = None;
     }
 
     /// Whether it leads, and has never stopped.
-    pub fn has_led_once(&self) -> bool {
+    fn has_led_once(&self) -> bool {
         self.elector.leads(&self.lease) && self.spans().len() == 1
     }
 
     /// When it led. If it was resumed, this includes its pause.
-    pub fn spans(&self) -> Vec<Span> {
+    fn spans(&self) -> Vec<Span> {
         Span::of(&self.elector.events(), &self.lease, self.gone)
     }
 }

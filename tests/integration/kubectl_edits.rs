@@ -13,10 +13,12 @@ use std::{
 
 use leasewarden::{LockError, lock::NotHeld};
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_harness::{electors::overlaps, now};
+use leasewarden_harness::{
+    electors::{Ours, Terms, overlaps},
+    kubectl, now, output,
+};
 
-use super::{Log, Ours, assert_tokens_rise};
-use crate::support::{Replica, World, eventually};
+use crate::support::{Namespace, Replica, eventually};
 
 const STREAMS: [&str; 4] = ["orders", "payments", "refunds", "stock"];
 const TTL: u64 = 3;
@@ -52,8 +54,7 @@ impl Edit {
     }
 
     fn command(self, plane: &ControlPlane, namespace: &str, lease: &str, nth: usize) -> Command {
-        let mut kubectl = plane.kubectl();
-        kubectl.args(["--namespace", namespace]);
+        let mut kubectl = kubectl(plane, &["--namespace", namespace]);
         let label = format!("visit={nth}");
         match self {
             Self::Label => kubectl.args(["label", "--overwrite", "lease", lease, &label]),
@@ -91,23 +92,21 @@ struct Done {
 }
 
 /// Makes all edits to one stream's Lease. Each time, it waits until one of our instances holds the Lease again.
-async fn person(world: &World, stream: &'static str) -> Vec<Done> {
+async fn person(ns: &Namespace, stream: &'static str) -> Vec<Done> {
     let mut all = Vec::new();
     for nth in 0..EDITS.len() * TIMES {
         let edit = EDITS[nth % EDITS.len()];
         let done = eventually((edit, "is made to", stream), || async {
-            let lease = world.lease_if_any(stream).await?;
+            let lease = ns.lease_if_any(stream).await?;
             let holder = lease["spec"]["holderIdentity"].as_str()?.to_owned();
             if !holder.starts_with("ours") {
                 return None;
             }
-            let mut kubectl = edit.command(ControlPlane::shared().await, world.ns(), stream, nth);
+            let mut kubectl = edit.command(ControlPlane::shared().await, ns.name(), stream, nth);
             let from = now();
-            let output = tokio::task::spawn_blocking(move || kubectl.output().unwrap())
-                .await
-                .unwrap();
+            let output = output(&mut kubectl).await;
             let to = now();
-            let said = String::from_utf8_lossy(&output.stdout).into_owned();
+            let said = &output.stdout;
             // Try again if the edit came too late, or found nothing to change.
             let changed = !said.contains("cancelled") && !said.contains("not labeled");
             (output.status.success() && changed).then_some(Done {
@@ -125,23 +124,20 @@ async fn person(world: &World, stream: &'static str) -> Vec<Done> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
-    let world = World::new("kubectl").await;
-    let log = Log::default();
+    let ns = Namespace::new("kubectl").await;
+    let log = Terms::default();
     let ours: Vec<_> = ["ours-1", "ours-2", "ours-3"]
-        .map(|id| Ours::start(world.locks(), id, TTL, &STREAMS, &log))
+        .map(|id| Ours::start(ns.locks(), id, TTL, &STREAMS, &log))
         .into();
     for stream in STREAMS {
-        eventually((stream, "is led"), || async {
-            (!log.spans(stream).is_empty()).then_some(())
-        })
-        .await;
+        eventually((stream, "is led"), async || !log.spans(stream).is_empty()).await;
     }
 
     let mut given_up = 0;
     let finished = AtomicBool::new(false);
     let (done, ()) = tokio::join!(
         async {
-            let done = futures_util::future::join_all(STREAMS.map(|stream| person(&world, stream))).await;
+            let done = futures_util::future::join_all(STREAMS.map(|stream| person(&ns, stream))).await;
             finished.store(true, Ordering::SeqCst);
             done.concat()
         },
@@ -163,7 +159,7 @@ async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
     // After all edits, each stream must have a leader again, and each Lease its labels.
     for stream in STREAMS {
         eventually((stream, "is led and labelled again"), || async {
-            let lease = world.lease_if_any(stream).await?;
+            let lease = ns.lease_if_any(stream).await?;
             let from = now();
             let label = &lease["metadata"]["labels"]["app.kubernetes.io/managed-by"];
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -181,7 +177,7 @@ async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
     for stream in STREAMS {
         let spans = log.spans(stream);
         terms += spans.len();
-        assert_tokens_rise(&log, stream);
+        log.assert_tokens_rise(stream);
         for overlap in overlaps(&spans) {
             let begun = overlap.second.from;
             let excuse = done.iter().find(|d| {
@@ -200,16 +196,14 @@ async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
 }
 
 /// Makes an edit, and checks what the table in `docs/interop.md` says about it.
-async fn edit_a_held_lease(world: &World, edit: Edit) {
+async fn edit_a_held_lease(ns: &Namespace, edit: Edit) {
     // The next renewal is due in minutes, unless the edit causes one.
     let ttl = if edit == Edit::ChangeDuration { 600 } else { 15 };
     let name = format!("{edit:?}").to_lowercase();
-    let replica = Replica::of(&name, world.locks(), "ours", ttl);
+    let replica = Replica::of(&name, ns.locks(), "ours", ttl);
     let leadership = replica.leads().await;
-    let mut kubectl = edit.command(ControlPlane::shared().await, world.ns(), &name, 7);
-    let output = tokio::task::spawn_blocking(move || kubectl.output().unwrap())
-        .await
-        .unwrap();
+    let mut kubectl = edit.command(ControlPlane::shared().await, ns.name(), &name, 7);
+    let output = output(&mut kubectl).await;
     assert!(output.status.success(), "{edit:?}: {output:?}");
     if matches!(edit, Edit::Rewrite | Edit::Delete) {
         match leadership.lost().await.reason {
@@ -223,14 +217,14 @@ async fn edit_a_held_lease(world: &World, edit: Edit) {
         return;
     }
     eventually(("it is restored after", edit), || async {
-        let lease = world.lease(&name).await;
+        let lease = ns.lease(&name).await;
         let (meta, spec) = (&lease["metadata"], &lease["spec"]);
         let ours = spec["holderIdentity"] == leadership.instance() && spec["leaseDurationSeconds"] == ttl;
         (ours && meta["labels"]["app.kubernetes.io/managed-by"] == "leasewarden").then_some(())
     })
     .await;
     replica.renews(usize::from(ttl == 15)).await;
-    let lease = world.lease(&name).await;
+    let lease = ns.lease(&name).await;
     let visits = [
         &lease["metadata"]["labels"]["visit"],
         &lease["metadata"]["annotations"]["visit"],
@@ -246,6 +240,6 @@ async fn edit_a_held_lease(world: &World, edit: Edit) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_deletion_or_another_holder_ends_a_leadership() {
-    let world = World::new("edits").await;
-    futures_util::future::join_all(EDITS.map(|edit| edit_a_held_lease(&world, edit))).await;
+    let ns = Namespace::new("edits").await;
+    futures_util::future::join_all(EDITS.map(|edit| edit_a_held_lease(&ns, edit))).await;
 }

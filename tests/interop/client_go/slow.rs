@@ -14,13 +14,10 @@ use std::{
 use leasewarden::Leadership;
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Rule};
+use leasewarden_harness::{LIMIT, Namespace, Replica, eventually, log};
 use tokio::net::TcpListener;
 
-use crate::{
-    interop::client_go::ClientGo,
-    log,
-    support::{LIMIT, Replica, World, eventually},
-};
+use super::ClientGo;
 
 /// One leader of ours and one of client-go's, each with its own Lease.
 struct Pair {
@@ -30,8 +27,8 @@ struct Pair {
 }
 
 impl Pair {
-    async fn new(ours: Replica, world: &World, kubeconfig: &Path) -> Self {
-        let client_go = ClientGo::start(world, kubeconfig, "client-go", "beside", &[]).await;
+    async fn new(ours: Replica, ns: &Namespace, kubeconfig: &Path) -> Self {
+        let client_go = ClientGo::start(ns, kubeconfig, "client-go", "beside", &[]).await;
         let leadership = ours.leads().await;
         client_go.leads().await;
         Self {
@@ -62,9 +59,9 @@ impl Pair {
 struct DeadWebhook(Arc<AtomicUsize>);
 
 impl DeadWebhook {
-    async fn install(plane: &ControlPlane, world: &World, seconds: u64) -> Self {
+    async fn install(plane: &ControlPlane, ns: &Namespace, seconds: u64) -> Self {
         let backend = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let (port, namespace) = (backend.local_addr().unwrap().port(), world.ns());
+        let (port, namespace) = (backend.local_addr().unwrap().port(), ns.name());
         let calls = Arc::<AtomicUsize>::default();
         let count = Arc::clone(&calls);
         tokio::spawn(async move {
@@ -87,25 +84,22 @@ impl DeadWebhook {
     }
 
     async fn is_called(&self) {
-        eventually("the webhook is called", || async {
-            (self.0.load(Ordering::SeqCst) > 0).then_some(())
+        eventually("the webhook is called", async || {
+            self.0.load(Ordering::SeqCst) > 0
         })
         .await;
     }
 }
 
 async fn behind_a_dead_webhook(plane: &ControlPlane, seconds: u64) {
-    let world = World::on(plane, "webhook").await;
+    let ns = Namespace::on(plane, "webhook").await;
     let stream = format!("webhook-of-{seconds}s");
-    let ours = Replica::of(&stream, world.locks(), "ours", 15);
-    let pair = Pair::new(ours, &world, plane.kubeconfig_path()).await;
-    DeadWebhook::install(plane, &world, seconds)
-        .await
-        .is_called()
-        .await;
+    let ours = Replica::of(&stream, ns.locks(), "ours", 15);
+    let pair = Pair::new(ours, &ns, plane.kubeconfig_path()).await;
+    DeadWebhook::install(plane, &ns, seconds).await.is_called().await;
     pair.keep_their_leaderships(&stream).await;
     // Two writes: it creates the Lease, and then acquires it.
-    let free = Replica::of("free", world.locks(), "ours", 15).leads().await;
+    let free = Replica::of("free", ns.locks(), "ours", 15).leads().await;
     assert!(free.is_valid() && pair.leadership.is_valid());
 }
 
@@ -123,16 +117,16 @@ async fn scenario_03_case_c1_a_dead_admission_webhook_costs_no_leadership_and_th
 
 /// Applies these rules to the writes of a Lease, in order.
 async fn behind_a_proxy(what: &str, rules: &[(Option<u64>, Fault)]) {
-    let world = World::new("slow").await;
-    let (proxy, other_proxy) = (world.proxy(), world.proxy());
+    let ns = Namespace::new("slow").await;
+    let (proxy, other_proxy) = (ns.proxy(), ns.proxy());
     let folder = tempfile::tempdir().unwrap();
     let kubeconfig = folder.path().join("kubeconfig");
     other_proxy.write_kubeconfig(&kubeconfig).unwrap();
-    let ours = Replica::new(world.locks_behind(&proxy), "ours", 15);
-    let pair = Pair::new(ours, &world, &kubeconfig).await;
+    let ours = Replica::new(ns.locks_behind(&proxy), "ours", 15);
+    let pair = Pair::new(ours, &ns, &kubeconfig).await;
     let rules_of = |proxy: &FaultProxy, lease: &str| -> Vec<Rule> {
         let add = |(times, fault): &(Option<u64>, Fault)| {
-            let writes = Match::put(world.path(lease));
+            let writes = Match::put(ns.path(lease));
             let writes = times.map_or(writes.clone(), |times| writes.times(times));
             proxy.rule(writes, fault.clone())
         };
@@ -141,7 +135,7 @@ async fn behind_a_proxy(what: &str, rules: &[(Option<u64>, Fault)]) {
     rules_of(&other_proxy, "beside");
     let faults = [rules_of(&proxy, "orders"), rules_of(&proxy, "free")];
     pair.keep_their_leaderships(what).await;
-    let free = Replica::of("free", world.locks_behind(&proxy), "ours", 15)
+    let free = Replica::of("free", ns.locks_behind(&proxy), "ours", 15)
         .leads()
         .await;
     assert!(free.is_valid() && pair.leadership.is_valid());
