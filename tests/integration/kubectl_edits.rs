@@ -18,7 +18,10 @@ use leasewarden_harness::{
     kubectl, now, output,
 };
 
-use crate::support::{Namespace, Replica, eventually};
+use crate::{
+    clock::JumpingClock,
+    support::{Namespace, Replica, eventually, within},
+};
 
 const STREAMS: [&str; 4] = ["orders", "payments", "refunds", "stock"];
 const TTL: u64 = 3;
@@ -60,12 +63,12 @@ impl Edit {
             Self::Label => kubectl.args(["label", "--overwrite", "lease", lease, &label]),
             Self::Unlabel => kubectl.args(["label", "lease", lease, "app.kubernetes.io/managed-by-"]),
             Self::Annotate => kubectl.args(["annotate", "--overwrite", "lease", lease, &label]),
-            // The editor is a command, which is quicker than a person.
-            Self::ChangeDuration => kubectl.args(["edit", "lease", lease]).env(
+            // The editor is a command, which is quicker than a person. To validate, kubectl would download the schema of the API.
+            Self::ChangeDuration => kubectl.args(["edit", "--validate=false", "lease", lease]).env(
                 "KUBE_EDITOR",
                 "sed -i 's/leaseDurationSeconds: .*/leaseDurationSeconds: 2/'",
             ),
-            Self::Rewrite => kubectl.args(["edit", "lease", lease]).env(
+            Self::Rewrite => kubectl.args(["edit", "--validate=false", "lease", lease]).env(
                 "KUBE_EDITOR",
                 "sed -i 's/holderIdentity: .*/holderIdentity: somebody/'",
             ),
@@ -76,7 +79,7 @@ impl Edit {
                 "--type=merge",
                 r#"--patch={"spec":{"holderIdentity":""}}"#,
             ]),
-            Self::Delete => kubectl.args(["delete", "--wait=false", "lease", lease]),
+            Self::Delete => kubectl.args(["delete", "--wait=false", "--ignore-not-found", "lease", lease]),
         };
         kubectl
     }
@@ -196,34 +199,51 @@ async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
 }
 
 /// Makes an edit, and checks what the table in `docs/interop.md` says about it.
+///
+/// The TTL is longer than the test, which moves the clock instead of waiting. With a short TTL, a leader rightly gives up if the API
+/// server stalls for some seconds, whatever the edit was.
 async fn edit_a_held_lease(ns: &Namespace, edit: Edit) {
-    // The next renewal is due in minutes, unless the edit causes one.
-    let ttl = if edit == Edit::ChangeDuration { 600 } else { 15 };
+    const TTL: u64 = 3600;
+    let until_the_next_renewal = Duration::from_secs(TTL) * 11 / 30;
     let name = format!("{edit:?}").to_lowercase();
-    let replica = Replica::of(&name, ns.locks(), "ours", ttl);
+    let clock = JumpingClock::default();
+    let replica = Replica::of(&name, clock.locks(ns), "ours", TTL);
     let leadership = replica.leads().await;
     let mut kubectl = edit.command(ControlPlane::shared().await, ns.name(), &name, 7);
-    let output = output(&mut kubectl).await;
-    assert!(output.status.success(), "{edit:?}: {output:?}");
+    // kubectl gives up on a server that stalls. A second try changes nothing more.
+    eventually((edit, "is made"), async || {
+        let output = output(&mut kubectl).await;
+        output.status.success().then_some(()).ok_or(output)
+    })
+    .await;
+    // This edit must cause a renewal by itself.
+    if edit != Edit::ChangeDuration {
+        clock.sleep(until_the_next_renewal);
+    }
     if matches!(edit, Edit::Rewrite | Edit::Delete) {
-        match leadership.lost().await.reason {
+        match within((edit, "ends the leadership"), leadership.lost())
+            .await
+            .reason
+        {
             LockError::Held { holder, .. } => assert_eq!((edit, &*holder), (Edit::Rewrite, "somebody")),
             reason => assert_eq!(
                 (edit, reason),
                 (Edit::Delete, LockError::NotHeld(NotHeld::Deleted))
             ),
         }
-        drop(replica.competes().succeeds(&leadership).await);
+        let standby = replica.stands_by().await;
+        clock.sleep(Duration::from_secs(TTL));
+        drop(standby.succeeds(&leadership).await);
         return;
     }
     eventually(("it is restored after", edit), || async {
         let lease = ns.lease(&name).await;
         let (meta, spec) = (&lease["metadata"], &lease["spec"]);
-        let ours = spec["holderIdentity"] == leadership.instance() && spec["leaseDurationSeconds"] == ttl;
+        let ours = spec["holderIdentity"] == leadership.instance() && spec["leaseDurationSeconds"] == TTL;
         (ours && meta["labels"]["app.kubernetes.io/managed-by"] == "leasewarden").then_some(())
     })
     .await;
-    replica.renews(usize::from(ttl == 15)).await;
+    tokio::join!(biased; replica.renews(1), async { clock.sleep(until_the_next_renewal) });
     let lease = ns.lease(&name).await;
     let visits = [
         &lease["metadata"]["labels"]["visit"],

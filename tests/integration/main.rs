@@ -9,6 +9,7 @@
     missing_docs
 )]
 
+mod clock;
 mod support;
 
 #[cfg(feature = "cli")]

@@ -21,7 +21,7 @@ async fn after_a_requested_stop_a_worker_gets_one_sigterm_and_all_the_time_it_ne
         let renewed = async || place.ns.lease("orders").await["spec"]["renewTime"].clone();
         let before = renewed().await;
         eventually("it renews", async || renewed().await != before).await;
-        assert!(pids.iter().all(|pid| is_alive(pid)) && !place.ns.is_free("orders").await);
+        assert!(pids.iter().all(is_alive) && !place.ns.is_free("orders").await);
         run.signal(Signal::INT);
         place.written("parent", 3).await;
         place.written("child", 1 + child.len()).await;
@@ -54,7 +54,7 @@ async fn without_a_requested_stop_what_is_left_is_killed_and_the_log_says_so() {
     for (option, logs) in [("--log-format=json", true), ("--log=off", false)] {
         let mut run = place.start(&["--grace-period=50ms", option, "--", "sh", "-c", script]);
         assert_eq!(run.code().await, Some(130));
-        assert!(!is_alive(&place.text("pid")));
+        assert!(!is_alive(place.text("pid")));
         let log = run.stderr();
         assert_eq!(log.contains("killing"), logs, "{log}");
         assert!(log.lines().all(|line| line.starts_with('{')), "{log}");

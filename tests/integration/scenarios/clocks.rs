@@ -1,62 +1,20 @@
 //! Clocks that jump, and a machine that slept.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::{Duration, SystemTime},
+use std::time::Duration;
+
+use leasewarden::LockService;
+
+use crate::{
+    clock::JumpingClock,
+    support::{Namespace, Replica, STEADY_TTL, granted, secs},
 };
-
-use leasewarden::{
-    LeaseLockService, LockService,
-    lock::{Clock, Moment, SystemClock},
-};
-use leasewarden_controlplane::ControlPlane;
-
-use crate::support::{Namespace, Replica, STEADY_TTL, granted, secs};
-
-/// The machine's clocks, and how far they have jumped.
-#[derive(Debug, Clone, Default)]
-struct JumpingClock(Arc<Mutex<(Duration, i64)>>);
-
-impl JumpingClock {
-    /// Both clocks move forward, as after a suspend.
-    fn sleep(&self, by: Duration) {
-        self.0.lock().unwrap().0 += by;
-    }
-
-    /// As when an administrator sets the wall clock.
-    fn set_wall(&self, ahead_secs: i64) {
-        self.0.lock().unwrap().1 = ahead_secs;
-    }
-
-    async fn locks(&self, ns: &Namespace) -> LeaseLockService {
-        let config = ControlPlane::shared().await.kube_config();
-        let builder = LeaseLockService::builder(config).namespace(ns.name());
-        builder.clock(self.clone()).build().unwrap()
-    }
-}
-
-impl Clock for JumpingClock {
-    fn now(&self) -> Moment {
-        SystemClock.now() + self.0.lock().unwrap().0
-    }
-
-    fn wall(&self) -> SystemTime {
-        let ahead = self.0.lock().unwrap().1;
-        let by = Duration::from_secs(ahead.unsigned_abs());
-        if ahead < 0 {
-            SystemTime::now() - by
-        } else {
-            SystemTime::now() + by
-        }
-    }
-}
 
 #[tokio::test]
 async fn scenario_05_a_clock_that_jumps_does_not_change_the_time_of_a_takeover() {
     let ns = Namespace::new("waits").await;
     let (holder, clock) = (ns.locks(), JumpingClock::default());
     let first = granted(&holder, "orders", "a", secs(5)).await;
-    let standby = Replica::new(clock.locks(&ns).await, "b", 5).stands_by().await;
+    let standby = Replica::new(clock.locks(&ns), "b", 5).stands_by().await;
     for ahead in [60, -60, 3600, -3600].into_iter().cycle() {
         if !standby.is_waiting() {
             break;
@@ -73,7 +31,7 @@ async fn scenario_05_a_clock_that_jumps_does_not_change_the_time_of_a_takeover()
 async fn a_leader_survives_a_clock_jump_but_not_a_long_suspend() {
     let ns = Namespace::new("jumps").await;
     let clock = JumpingClock::default();
-    let sleeper = Replica::new(clock.locks(&ns).await, "a", STEADY_TTL);
+    let sleeper = Replica::new(clock.locks(&ns), "a", STEADY_TTL);
     let leadership = sleeper.leads().await;
     let standby = Replica::new(ns.locks(), "b", STEADY_TTL).stands_by().await;
     for ahead in [3600, -3600] {
