@@ -37,3 +37,4 @@ mod reading;
 mod rust;
 mod stored;
 mod support;
+mod takeovers;

@@ -1,6 +1,6 @@
 //! Pauses and notes during a rolling update: each version obeys those of the other.
 
-use leasewarden_harness::{Process, Release, Signal, Store, eventually};
+use leasewarden_harness::{Process, Release, Signal, Store, eventually, output};
 use serde_json::json;
 
 use crate::support::Stage;
@@ -62,15 +62,20 @@ async fn each_version_moves_and_pauses_the_other(store: Store) {
 }
 
 async fn a_pause_holds_back(release: &Release, store: Store) {
+    let prefix = store.namespace().map(|_| ("LEASEWARDEN_NAME_PREFIX", "shop"));
     let [released, today] = Stage::both(release, store);
-    let mut leader = Process::start(today.command("run orders --ttl=10m -- sh -c").arg(WORK));
+    let ends = async |stage: &Stage, line| output(stage.command(line).envs(prefix)).await;
+    let mut run = today.command("run orders --ttl=10m -- sh -c");
+    let mut leader = Process::start(run.arg(WORK).envs(prefix));
     leader.prints("working").await;
-    let pause = today.output("pause orders --reason=migration --timeout=50s");
-    pause.await.assert(0, "orders is paused");
-    let once = "run orders --no-wait --ttl=5m -- true";
-    released.output(once).await.assert(75, "");
-    today.output("resume orders").await.assert(0, "is resumed");
-    released.output(once).await.success();
+    let (pause, once) = (
+        "pause orders --reason=migration --timeout=50s",
+        "run orders --no-wait --ttl=5m -- true",
+    );
+    ends(&today, pause).await.assert(0, "orders is paused");
+    ends(&released, once).await.assert(75, "");
+    ends(&today, "resume orders").await.assert(0, "is resumed");
+    ends(&released, once).await.success();
 }
 
 macro_rules! on {

@@ -24,8 +24,6 @@ mod redis;
 mod run;
 #[cfg(feature = "sqlite")]
 mod sqlite;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod versions;
 
 use leasewarden::{InstanceId, StreamName};
 use leasewarden_harness::{LIMIT, Mongo, Redis, eventually, free_port};

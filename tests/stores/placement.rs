@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
-use leasewarden_harness::{Output, Process, Signal, Store, command, eventually_within, output_within};
+use leasewarden_harness::{
+    Output, Process, Release, Signal, Store, command, eventually_within, output_within,
+};
 use serde_json::Value;
 
-use crate::{Redis, versions::released};
+use crate::Redis;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_leasewarden");
 /// On a busy machine, a claim may fail. Its replica then waits for a minute or two.
@@ -178,7 +180,7 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
         matches!(about_it[..], [line] if line.starts_with("hint")),
         "{doctor}"
     );
-    for program in released::programs() {
+    for program in [Release::latest().program(), PROGRAM.into()] {
         let mut once = site.command(program, "run orders --no-wait --ttl=5m");
         output_within(PATIENCE, once.args(["--", "true"]))
             .await

@@ -27,7 +27,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// Starts etcd, kube-apiserver and NODES processes. Each process competes for all STREAMS through a proxy of its own. Leaders hand
 /// over. Processes are paused and killed, connections are cut, requests and replies are lost, delayed or refused, the API server is
 /// killed, and Leases are edited and deleted. Every leader writes to a store that checks fencing tokens, and to one that does not.
-/// Further streams are spread, transferred and paused, beside one more process that runs the latest release.
+/// Further streams are spread, transferred and paused, beside one more process that runs version 0.1.0.
 ///
 /// It fails if two processes led a stream at once, if a token did not rise, if a paused stream was led, if a stream stayed without
 /// a leader, or if work was lost or doubled in the store that checks tokens. It also fails if it proves too little: too few
@@ -70,7 +70,7 @@ pub(crate) struct Run {
     /// The number of streams whose leaders hand over by themselves
     #[arg(long, default_value_t = 24)]
     streams: usize,
-    /// Spread 5 × N more streams. 2 × N of them are also transferred and paused, and the latest release competes for half of those.
+    /// Spread 5 × N more streams. 2 × N of them are also transferred and paused, and version 0.1.0 competes for half of those.
     /// 0 leaves all this out
     #[arg(long, default_value_t = 2, value_name = "N")]
     spread: usize,

@@ -33,7 +33,7 @@ pub(crate) struct Options {
     pub(crate) ttl: u64,
     pub(crate) term_ms: u64,
     pub(crate) seed: u64,
-    /// The program of the latest release, if the process runs that instead.
+    /// The program of version 0.1.0, if the process runs that instead.
     pub(crate) released: Option<PathBuf>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Options {
 const NAME: &CStr = c"soak-node";
 
 /// Has the kernel end this process when the driver ends. The end of its standard input says so too, but a process that is paused
-/// just then would not notice. Does not return if the process becomes the latest release.
+/// just then would not notice. Does not return if the process becomes version 0.1.0.
 pub(crate) fn end_with_driver(options: &Options) -> Result<(), Error> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     match &options.released {
@@ -80,7 +80,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
         ));
     }
     // Each coordinator is a replica with a load of its own. In a single one, transfers would even out the loads, and claims that the
-    // latest release wins would keep it in reserve. So hardly any stream would move by spreading.
+    // old version wins would keep it in reserve. So hardly any stream would move by spreading.
     let mut coordinators = Vec::new();
     for groups in [&[Group::Spread][..], &[Group::Commanded, Group::Mixed]] {
         let coordinator = LeaderElectionCoordinator::new(elector.clone()).spread();

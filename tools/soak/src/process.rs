@@ -97,7 +97,7 @@ pub(crate) struct Node {
     child: Option<Child>,
     output: Output,
     reading: JoinSet<()>,
-    /// Only for the latest release.
+    /// Only for version 0.1.0.
     clients: JoinSet<Result<(), Error>>,
 }
 

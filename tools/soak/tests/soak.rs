@@ -50,7 +50,7 @@ fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
             .map(|name| processes_of(&driver, name))
             .concat()
     };
-    eventually_within(PATIENCE, "three processes and the latest release contend", || {
+    eventually_within(PATIENCE, "three processes and version 0.1.0 contend", || {
         nodes().len() == 4
     });
     let nodes = nodes();

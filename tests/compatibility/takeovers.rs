@@ -1,9 +1,13 @@
-//! A rolling upgrade: replicas of the latest release and of this version compete for one stream.
+//! A rolling upgrade: replicas of a release and of this version compete for one stream.
 
-#[path = "../compatibility/released.rs"]
-pub(crate) mod released;
+use leasewarden_harness::{Process, Release, Signal, Store, built, command, eventually, output};
 
-use leasewarden_harness::{Process, Signal, Store, command, eventually, output};
+with_each_release! {
+    two_versions_take_turns_in_kubernetes,
+    two_versions_take_turns_in_redis,
+    two_versions_take_turns_in_mongodb,
+    two_versions_take_turns_in_a_file,
+}
 
 /// `flock` fails while another command has the lock on the file. The kernel frees it when that command has ended.
 const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors
@@ -22,9 +26,9 @@ const ENDS: [(Signal, &str); 7] = [
     (Signal::TERM, "1h"),
 ];
 
-async fn lead_in_turn_and_never_at_once(store: Store) {
+async fn lead_in_turn_and_never_at_once(release: &Release, store: Store) {
     let folder = store.folder();
-    let programs = released::programs();
+    let programs = [release.program(), built("leasewarden")];
     // The name is no valid name of a Lease, so both versions must also encode it alike.
     let run = |turn: usize| {
         let mut command = command(&programs[turn % 2]);
@@ -62,22 +66,18 @@ async fn lead_in_turn_and_never_at_once(store: Store) {
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
-#[tokio::test]
-async fn two_versions_take_turns_in_kubernetes() {
-    lead_in_turn_and_never_at_once(Store::kubernetes().await).await;
+async fn two_versions_take_turns_in_kubernetes(release: &Release) {
+    lead_in_turn_and_never_at_once(release, Store::kubernetes().await).await;
 }
 
-#[tokio::test]
-async fn two_versions_take_turns_in_redis() {
-    lead_in_turn_and_never_at_once(Store::redis().await).await;
+async fn two_versions_take_turns_in_redis(release: &Release) {
+    lead_in_turn_and_never_at_once(release, Store::redis().await).await;
 }
 
-#[tokio::test]
-async fn two_versions_take_turns_in_mongodb() {
-    lead_in_turn_and_never_at_once(Store::mongodb().await).await;
+async fn two_versions_take_turns_in_mongodb(release: &Release) {
+    lead_in_turn_and_never_at_once(release, Store::mongodb().await).await;
 }
 
-#[tokio::test]
-async fn two_versions_take_turns_in_a_file() {
-    lead_in_turn_and_never_at_once(Store::file()).await;
+async fn two_versions_take_turns_in_a_file(release: &Release) {
+    lead_in_turn_and_never_at_once(release, Store::file()).await;
 }
