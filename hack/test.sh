@@ -131,9 +131,9 @@ downloads=
 get cargo-nextest cargo-nextest
 
 # As the default filter, ours narrows those in the arguments. With --filterset, it would add to them.
-choice=(--tool-config-file "make:$work/filter.toml" --color never "${features[@]}" "${packages[@]}" "${targets[@]}" "$@")
+choice=(--tool-config-file "make:$work/filter.toml" --profile tier --color never "${features[@]}" "${packages[@]}" "${targets[@]}" "$@")
 list() { # filter, options...
-    printf "[profile.default]\ndefault-filter = '''%s'''\n" "$1" >"$work/filter.toml"
+    printf "[profile.tier]\ndefault-filter = '''%s'''\n" "$1" >"$work/filter.toml"
     cargo-nextest nextest list --message-format oneline "${@:2}" "${choice[@]}" | sort
 }
 list "$filter" --run-ignored all >"$work/all"
