@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
     sync::{
         Arc, LazyLock, Mutex,
         mpsc::{Receiver, channel},
@@ -178,33 +179,50 @@ fn the_page_lists_all_targets_of_the_library() {
     assert_eq!(column("## Log targets"), targets);
 }
 
-/// Also on paths that no test takes.
+/// The path and the text of each source file in this folder of the repository.
+fn sources(folder: impl AsRef<Path>) -> Vec<(PathBuf, String)> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(sources(path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = std::fs::read_to_string(&path).unwrap();
+            found.push((path, text));
+        }
+    }
+    found
+}
+
+/// Also on paths that no test takes. Otherwise, moving a file would change the target.
 #[test]
-fn every_event_of_the_library_names_its_target() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+fn every_event_names_its_target() {
     let mut events = 0;
-    for module in ["election", "lease", "lock"] {
-        let mut folders = vec![root.join(module)];
-        while let Some(folder) = folders.pop() {
-            for entry in std::fs::read_dir(folder).unwrap() {
-                let path = entry.unwrap().path();
-                if path.is_dir() {
-                    folders.push(path);
-                    continue;
-                }
-                let source = std::fs::read_to_string(&path).unwrap();
-                for level in ["trace", "debug", "info", "warn", "error"] {
-                    for event in source.split(&format!("tracing::{level}!(")).skip(1) {
-                        events += 1;
-                        assert!(
-                            event.trim_start().starts_with("target:"),
-                            "{}: {event:.60}",
-                            path.display()
-                        );
-                    }
-                }
+    for (path, source) in sources("src") {
+        for level in ["trace", "debug", "info", "warn", "error"] {
+            for event in source.split(&format!("tracing::{level}!(")).skip(1) {
+                events += 1;
+                assert!(
+                    event.trim_start().starts_with("target:"),
+                    "{}: {event:.60}",
+                    path.display()
+                );
             }
         }
     }
     assert!(events > 10, "found only {events}");
+}
+
+#[test]
+fn only_the_root_of_the_library_knows_of_the_program() {
+    let program: BTreeSet<_> = sources("src/program").into_iter().map(|(path, _)| path).collect();
+    let mut library = sources("src");
+    library.retain(|(path, _)| !program.contains(path) && !path.ends_with("src/lib.rs"));
+    assert!(library.len() > 10);
+    for (path, source) in library {
+        for word in ["program::", "feature = \"cli\""] {
+            assert!(!source.contains(word), "{} has {word}", path.display());
+        }
+    }
 }

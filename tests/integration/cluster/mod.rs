@@ -5,6 +5,7 @@ mod certificates;
 mod credentials;
 mod formats;
 mod kubeconfigs;
+mod lazy;
 mod oidc;
 mod plugins;
 mod proxies;

@@ -104,3 +104,14 @@ async fn kubectl_runs_and_completes_it_as_a_plugin() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_name_of_a_pod_may_have_underscores() {
+    let store = leasewarden_harness::Store::file();
+    let mut run = store.command(&["run", "orders", "--ttl=1h", "--", "sleep", "600"]);
+    let _run = Process::start(run.env("POD_NAME", "billing_eu"));
+    for (state, timeout, code) in [("holder=billing_eu", "50s", 0), ("holder=billing", "0s", 1)] {
+        let mut wait = store.command(&["wait", "orders", "--for", state, "--timeout", timeout]);
+        output(&mut wait).await.assert(code, "billing_eu_");
+    }
+}

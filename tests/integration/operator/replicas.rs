@@ -192,3 +192,21 @@ async fn without_the_permission_for_its_lock_a_replica_stands_by_and_says_why() 
     let missing = "missing permission (403): get leases";
     assert!(replica.stderr().contains(missing));
 }
+
+#[tokio::test]
+async fn a_replica_that_is_stopped_while_it_acquires_the_lock_releases_it() {
+    let mut stage = Stage::empty("just-acquired").await;
+    let proxy = stage.ns.behind_proxy();
+    let held = proxy.rule(Match::put("/leases/leasewarden-operator"), Fault::HoldReply);
+    let mut replica = stage.replica_by(&stage.ns.kubeconfig, &["--leader-election-ttl=1h"]);
+    held.wait_fired(1, LIMIT).await.unwrap();
+    eventually("it has the lock", async || {
+        !stage.ns.is_free("leasewarden-operator").await
+    })
+    .await;
+    replica.signal(Signal::TERM);
+    replica.says("stopping").await;
+    held.release();
+    assert_eq!(replica.code().await, Some(0));
+    assert!(stage.ns.is_free("leasewarden-operator").await);
+}

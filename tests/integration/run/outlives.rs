@@ -170,3 +170,62 @@ async fn a_command_that_would_have_to_stop_at_once_waits_for_a_renewal() {
         assert_eq!(folder.path().join("started").exists(), code == 0);
     }
 }
+
+/// Here, the grace period is longer than the test waits.
+#[tokio::test]
+async fn with_crash_takeover_the_command_is_killed_at_once_if_run_dies() {
+    let place = Place::new("run-crash").await;
+    let run = place.script(&["--crash-takeover", "--ttl=1h"], STUBBORN);
+    let old = place.stubborn().await;
+    run.signal(Signal::KILL);
+    for pid in &old {
+        is_gone(pid).await;
+    }
+}
+
+#[tokio::test]
+async fn with_crash_takeover_a_grace_period_ends_when_run_dies() {
+    let place = Place::new("run-crash-late").await;
+    let script = "trap 'echo term >> log' TERM; echo $$ > child; while :; do sleep 0.1; done";
+    let line = [
+        "supervise",
+        "--lock=0",
+        "--grace-period=1h",
+        "--crash-takeover",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ];
+    let mut supervisor = Process::start(place.ns.command(&line).stdin(Stdio::piped()));
+    let valid_for = |minutes: u64| {
+        let end = SystemClock.now() + Duration::from_secs(minutes * 60);
+        u64::try_from(end.since_origin().as_nanos())
+            .unwrap()
+            .to_be_bytes()
+    };
+    supervisor.write(valid_for(120));
+    let child = place.written("child", 1).await.remove(0);
+    supervisor.write(valid_for(30));
+    place.shows("log", "term").await;
+    supervisor.close_stdin();
+    assert_eq!(supervisor.code().await, Some(76));
+    assert!(!is_alive(child));
+}
+
+#[tokio::test]
+async fn if_run_dies_and_standbys_must_wait_the_command_gets_its_grace_period() {
+    let script =
+        "trap 'sleep 1; echo finished >> log; exit' TERM; echo $$ > child; while :; do sleep 0.1; done";
+    for options in [
+        &["--ttl=1h"][..],
+        &["--ttl=1h", "--crash-takeover", "--min-hold=1h"],
+    ] {
+        let place = Place::new("run-grace").await;
+        let run = place.script(options, script);
+        let child = place.written("child", 1).await.remove(0);
+        run.signal(Signal::KILL);
+        place.shows("log", "finished").await;
+        is_gone(&child).await;
+    }
+}
