@@ -49,14 +49,14 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// A [`command`] for the program `leasewarden`, with no store.
+/// A [`command()`] for the program `leasewarden`, with no store.
 pub fn leasewarden(arguments: &[&str]) -> Command {
     let mut command = command(built("leasewarden"));
     command.args(arguments);
     command
 }
 
-/// A [`command`] for kubectl, with all permissions on this control plane.
+/// A [`command()`] for kubectl, with all permissions on this control plane.
 pub fn kubectl(plane: &ControlPlane, arguments: &[&str]) -> Command {
     let mut command = command(plane.kubectl().get_program());
     command.args(arguments).env("KUBECONFIG", plane.kubeconfig_path());

@@ -3,7 +3,7 @@
 //! | to | use |
 //! |---|---|
 //! | wait for a condition | [`eventually`], which gives up after [`LIMIT`] |
-//! | make a command that ignores the developer's settings | [`command`], [`leasewarden()`], [`kubectl`], and [`built`] for our other programs |
+//! | make a command that ignores the developer's settings | [`command()`], [`leasewarden()`], [`kubectl`], and [`built`] for our other programs |
 //! | run it to its end | [`output`] |
 //! | run it in the background | [`Process`] |
 //! | get an empty store of any kind, with commands and lock services for it | [`Store`] |
