@@ -34,6 +34,7 @@ pub struct LockRequest<'a> {
     /// How long the lock stays held after this request. A release ignores it.
     pub ttl: Ttl,
     /// How long before the end of its grant the instance stops working. A service that holds back a renewal must send it before then.
+    /// Of the callers in this crate, only `leasewarden run` sets it.
     pub grace_period: Duration,
     /// Whether the instance's work ends with this process. If it is set for an acquisition, the service may free the lock before its TTL
     /// ends, as soon as it has proof that the process has ended. Never use `instance` in another process then.

@@ -103,7 +103,7 @@ pub trait LockService: Send + Sync {
     /// Acquires, renews or releases a lock, and tells the store more than the methods above can. Returns the grant, or `None` after a
     /// release.
     ///
-    /// A [`LeaderElector`](crate::LeaderElector) makes all its changes through this method. By default, it calls the method for the
+    /// [`LeaderElector::lead`](crate::LeaderElector::lead) uses only this method for that. By default, it calls the method for the
     /// request's operation, so you need it only to use the hints. If your service wraps another one, pass the call on, and do here
     /// whatever you add to the methods above.
     ///

@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Contract;
 use crate::lock::{
-    FencingToken, Grant, InstanceId, LockError, LockService, LockState, Moment, StreamName, Ttl,
+    FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment, Operation,
+    StreamName, Ttl, granted,
 };
 
 /// How long a service may take for a call, or to grant a lock that has expired.
@@ -150,20 +151,37 @@ impl Contender {
         }
     }
 
+    /// The first process sends requests, as an elector does. The second one calls the single methods. Both must change the same lock.
+    async fn change(&self, operation: Operation, ttl: Ttl) -> Result<Option<Grant>, LockError> {
+        let (service, stream, id) = (self.service(), &self.stream, &self.id);
+        match (self.process, operation) {
+            (0, _) => {
+                service
+                    .lock_request(LockRequest::new(operation, stream, id, ttl))
+                    .await
+            }
+            (_, Operation::Acquire) => service.try_acquire(stream, id, ttl).await.map(Some),
+            (_, Operation::Renew) => service.renew(stream, id, ttl).await.map(Some),
+            (_, Operation::Release) => service.release(stream, id).await.map(|()| None),
+        }
+    }
+
     pub(super) async fn acquire(&self, ttl: Ttl) -> Result<Grant, LockError> {
-        let call = || self.service().try_acquire(&self.stream, &self.id, ttl);
-        self.ask("try_acquire", call).await
+        granted(
+            self.ask("try_acquire", || self.change(Operation::Acquire, ttl))
+                .await,
+        )
     }
 
     pub(super) async fn renew(&self, ttl: Ttl) -> Result<Grant, LockError> {
-        let call = || self.service().renew(&self.stream, &self.id, ttl);
-        self.ask("renew", call).await
+        granted(self.ask("renew", || self.change(Operation::Renew, ttl)).await)
     }
 
     /// Releases, which always succeeds.
     pub(super) async fn releases(&self) {
-        let call = || self.service().release(&self.stream, &self.id);
-        let answer = self.ask("release", call).await;
+        let answer = self
+            .ask("release", || self.change(Operation::Release, long()))
+            .await;
         answer.unwrap_or_else(|error| panic!("{}'s release failed: {error}", self.name));
     }
 

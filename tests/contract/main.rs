@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod faulty;
+mod wrapper;
 
 use std::collections::BTreeSet;
 
