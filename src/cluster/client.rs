@@ -24,7 +24,7 @@ use kube::{
     Client, Config,
     client::{Body, ClientBuilder, ConfigExt},
 };
-use tokio::time::timeout;
+use tokio::{runtime::Handle, time::timeout};
 use tower::{BoxError, Service, ServiceBuilder};
 use tower_http::timeout::TimeoutBody;
 
@@ -47,13 +47,16 @@ const PING: Duration = Duration::from_secs(3);
 /// It never repeats a request, whatever `config` says. If the credentials come from a plugin that has not run yet, this blocks until
 /// it answers.
 pub(crate) fn client(config: &Config) -> Result<Client, ClusterError> {
-    let [client] = clients(config)?;
+    let [client] = clients(config, &Handle::current())?;
     Ok(client)
 }
 
 /// Like [`client`], but several, each with connections of its own. They share their credentials, because some OIDC providers accept a
 /// refresh token only once.
-pub(crate) fn clients<const N: usize>(config: &Config) -> Result<[Client; N], ClusterError> {
+pub(crate) fn clients<const N: usize>(
+    config: &Config,
+    runtime: &Handle,
+) -> Result<[Client; N], ClusterError> {
     if config.cluster_url.scheme().is_none() {
         // kube would panic.
         let server = &config.cluster_url;
@@ -64,6 +67,8 @@ pub(crate) fn clients<const N: usize>(config: &Config) -> Result<[Client; N], Cl
     let mut config = config.clone();
     let user = &mut config.auth_info;
     let current = credentials(user)?;
+    // Connections belong to the runtime in which they are created.
+    let _entered = runtime.enter();
     // kube would read these again, run the plugin, or panic at a line break in the token.
     (user.exec, user.auth_provider, user.token, user.token_file) = (None, None, None, None);
     let invalid =

@@ -3,7 +3,11 @@
 //! kube can do this too, but it ignores the provider's CA and the proxy, and does not save a new refresh token. Providers such as Dex
 //! accept each refresh token only once, so a single command would log the user out of kubectl.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Mutex,
+    time::Duration,
+};
 
 use data_encoding::{BASE64, BASE64URL_NOPAD};
 use http::{
@@ -23,7 +27,7 @@ use super::{
     login::{Login, TOKENS, Tokens},
     route::connector,
 };
-use crate::support::{log::emit, telemetry::LEASE};
+use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
 
 /// A setting that we add in memory: the file that has the other settings.
 pub(super) const KUBECONFIG: &str = "leasewarden.dev/kubeconfig";
@@ -32,17 +36,30 @@ pub(super) const USER: &str = "leasewarden.dev/user";
 /// How long the provider may take to answer. A refresh begins this long before the token expires.
 const LIMIT: Duration = Duration::from_secs(20);
 
+/// The latest tokens, by those of the `Config`. Its refresh token is spent, but it may be used for another client after the last has gone.
+static ROTATED: Mutex<BTreeMap<Tokens, Tokens>> = Mutex::new(BTreeMap::new());
+
 pub(super) struct Oidc {
     /// The `config` of the auth provider, with the latest tokens.
     settings: HashMap<String, String>,
     /// The tokens that were last seen in the kubeconfig. They are older than ours if saving has failed.
     saved: Tokens,
+    /// The tokens of the `Config`.
+    first: Tokens,
 }
 
 impl Oidc {
     pub(super) fn new(settings: HashMap<String, String>) -> Self {
         let saved = TOKENS.map(|name| settings.get(name).cloned());
-        Self { settings, saved }
+        let mut oidc = Self {
+            settings,
+            first: saved.clone(),
+            saved,
+        };
+        if let Some(latest) = lock(&ROTATED).get(&oidc.first) {
+            oidc.adopt(latest);
+        }
+        oidc
     }
 
     /// Returns the ID token, and how long to use it.
@@ -108,6 +125,7 @@ impl Oidc {
         let tokens = [Some(id.to_owned()), rotated.map(str::to_owned)];
         self.adopt(&tokens);
         if rotated.is_some() {
+            lock(&ROTATED).insert(self.first.clone(), tokens.clone());
             match spawn_blocking(move || login?.1.save(tokens.clone()).map(|()| tokens)).await? {
                 Ok(tokens) => self.saved = tokens,
                 Err(error) => emit(move || {

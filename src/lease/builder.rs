@@ -109,11 +109,7 @@ impl LeaseLockServiceBuilder {
             return Err(ConnectError::Namespace(namespace));
         }
         let prefix = self.prefix.as_deref().map(Prefix::new).transpose()?;
-        let [clients @ .., for_named_watches] = {
-            // Connections belong to the runtime in which they are created.
-            let _entered = runtime().enter();
-            clients::<4>(&self.config)?
-        };
+        let [clients @ .., for_named_watches] = clients::<4>(&self.config, runtime().handle())?;
         let client = clients[0].clone();
         let mut service = LeaseLockService {
             api: Api::new(clients, &namespace).into(),

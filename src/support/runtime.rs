@@ -14,7 +14,7 @@ use std::{
 };
 
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime, RuntimeFlavor},
     task::block_in_place,
 };
 use tracing::{
@@ -57,8 +57,9 @@ pub(crate) fn wait_for<T: Send + 'static>(task: impl Future<Output = T> + Send +
         runtime().spawn(async move { drop(sender.send(task.await)) });
         output.recv().ok()
     };
-    // On a runtime of the user, `block_in_place` may panic.
-    if IS_OUR_THREAD.get() {
+    // On a runtime of the user, `block_in_place` may panic. One may also run inside `spawn_blocking`, on another thread of ours.
+    let has_threads = |handle: Handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread;
+    if IS_OUR_THREAD.get() && Handle::try_current().is_ok_and(has_threads) {
         block_in_place(wait)
     } else {
         wait()
@@ -90,4 +91,18 @@ pub(crate) fn is_alive() -> bool {
     let last = LAST_BEAT.load(Relaxed);
     let last = Moment::from_origin(Duration::from_secs(last));
     last == Moment::ORIGIN || SystemClock.now().since(last) < Duration::from_secs(10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn any_thread_can_wait_for_a_task() {
+        let wait = async || wait_for(async { 7 });
+        assert_eq!(wait().await, Some(7));
+        assert_eq!(runtime().spawn(wait()).await.unwrap(), Some(7));
+        let nested = move || Builder::new_current_thread().build().unwrap().block_on(wait());
+        assert_eq!(runtime().spawn_blocking(nested).await.unwrap(), Some(7));
+    }
 }
