@@ -66,8 +66,11 @@
 
 #![warn(missing_debug_implementations)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// Only the program calls some private items of the library. A build with the program still finds those that nothing calls.
-#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
+// Only the program calls some private items of the library. A build with all of the program still finds those that nothing calls.
+#![cfg_attr(
+    not(all(feature = "cli", target_os = "linux")),
+    allow(dead_code, unused_imports)
+)]
 // Links to a feature that is off are broken. `make docs` and docs.rs turn all of them on.
 #![cfg_attr(
     not(all(

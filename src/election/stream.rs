@@ -138,7 +138,9 @@ impl RegisteredStream {
             }
             self.status.send_modify(|status| status.last_end = Some(end));
             // Another process may lead long before the release has an answer.
-            self.set_role(Role::Standby, None);
+            if role == Role::Leader || ended_by_itself {
+                self.set_role(Role::Standby, None);
+            }
             leadership.release().await;
             if ended_by_itself {
                 failures = failures.saturating_add(1);

@@ -29,13 +29,15 @@ const WATCH_SECONDS: u32 = 30;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// After an outage, all statuses may be late by this much.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
+/// For [`Recovery::List`], whose user may be allowed to list, but never to watch.
+const LONGEST_LIST_PAUSE: Duration = Duration::from_secs(30);
 
 /// What to do after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recovery {
     /// Go on without a new list where that is possible. The caller does not learn when the watch works again.
     Resume,
-    /// Always list again, so that [`Event::InitDone`] says when the watch works again.
+    /// Always list again, so that [`Event::InitDone`] says when the watch works again. An object that cannot be read is an error too.
     List,
 }
 
@@ -53,9 +55,12 @@ where
     let state = (start(), start, Retries::default());
     let events = unfold(state, move |(mut events, start, mut retries)| async move {
         retries.wait().await;
-        let event = events.next().await?;
+        let mut event = events.next().await?;
+        if recovery == Recovery::List {
+            event = event.and_then(refuse_unreadable);
+        }
         if let Err(error) = &event {
-            retries.failed(&K::plural(&()), error);
+            retries.failed(&K::plural(&()), error, recovery);
             if recovery == Recovery::List || !can_resume(error) {
                 events = start();
             }
@@ -82,7 +87,7 @@ struct Retries {
 }
 
 impl Retries {
-    fn failed(&mut self, resource: &str, error: &Error) {
+    fn failed(&mut self, resource: &str, error: &Error, recovery: Recovery) {
         // A list that succeeds does not show that the watch after it works. Only time does.
         if self
             .last_try
@@ -91,7 +96,11 @@ impl Retries {
             self.failures = 0;
         }
         self.failures += 1;
-        self.pause = Some(backoff(FIRST_PAUSE, LONGEST_PAUSE, self.failures).max(retry_after(error)));
+        let longest = match recovery {
+            Recovery::Resume => LONGEST_PAUSE,
+            Recovery::List => LONGEST_LIST_PAUSE,
+        };
+        self.pause = Some(backoff(FIRST_PAUSE, longest, self.failures).max(retry_after(error)));
         if is_unexpected(error) && self.logged.is_due((), LOG_AGAIN) {
             tracing::warn!(target: targets::OPERATOR_WATCH, %resource, %error, "the watch reported an error. Trying again");
         } else {
@@ -146,6 +155,15 @@ fn retry_after(error: &Error) -> Duration {
         .as_ref()
         .map_or(0, |details| details.retry_after_seconds);
     Duration::from_secs(seconds.into()).min(crate::support::retry_after::LONGEST)
+}
+
+fn refuse_unreadable<K>(event: Event<DeserializeGuard<K>>) -> Result<Event<DeserializeGuard<K>>, Error> {
+    match &event {
+        Event::Apply(DeserializeGuard(Err(error))) | Event::InitApply(DeserializeGuard(Err(error))) => Err(
+            Error::WatchFailed(kube::Error::SerdeError(serde::de::Error::custom(error))),
+        ),
+        _ => Ok(event),
+    }
 }
 
 /// An object that cannot be read counts as missing, in a list and in a watch alike.
