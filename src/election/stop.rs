@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 pub(crate) enum StopReason {
     /// A clone of the leadership was released.
     Released,
-    /// The lock is lost, or could not be renewed in time to finish the work.
+    /// The runner of the work has given up on the lock. `run` does that a grace period before the leadership ends. A leadership that is
+    /// no longer valid needs no request.
     Lost,
     /// The stream is transferred or paused, or another replica has claimed it. This process stands by again.
     Moved,

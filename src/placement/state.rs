@@ -19,7 +19,7 @@ const CLAIMANT_HEAD_START: Duration = Duration::from_secs(3);
 pub(super) const NOTICE: Duration = Duration::from_secs(2);
 
 /// Asks the work of a leadership to stop.
-pub(super) type Stop = Box<dyn FnOnce() + Send>;
+pub(super) type Mover = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 pub(super) struct State {
@@ -42,7 +42,7 @@ pub(super) struct Attempt {
     /// `None` for a standby.
     pub(super) token: Option<i64>,
     /// `None` for a standby, and once a claim has used it.
-    pub(super) stop: Option<Stop>,
+    pub(super) stop: Option<Mover>,
 }
 
 impl State {
@@ -76,7 +76,7 @@ impl State {
     }
 
     /// The leaderships that must now make way for a claim. Each is returned once.
-    pub(super) fn due_to_move(&mut self, now: Instant) -> Vec<(StreamName, Stop)> {
+    pub(super) fn due_to_move(&mut self, now: Instant) -> Vec<(StreamName, Mover)> {
         let view = &self.view;
         self.noticed
             .retain(|&stream, (claim, _)| view.claim(stream) == Some(claim));

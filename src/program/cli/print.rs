@@ -65,7 +65,7 @@ impl Table {
         for row in rows {
             let cells = row.iter().zip(&self.widths);
             let cells =
-                cells.map(|(cell, &width)| format!("{:width$}", shorten(cell, width), width = width + GAP));
+                cells.map(|(cell, &width)| format!("{:width$}", elide(cell, width), width = width + GAP));
             writeln!(out, "{}", cells.collect::<Vec<_>>().concat().trim_end())?;
         }
         Ok(())
@@ -101,7 +101,7 @@ pub(crate) fn without_secrets(url: &str) -> String {
 }
 
 /// Shortens a text in the middle. The name of an instance begins with its program, and ends with what is unique.
-fn shorten(text: &str, width: usize) -> String {
+fn elide(text: &str, width: usize) -> String {
     let text: Vec<_> = printable(text).chars().collect();
     if text.len() <= width {
         return text.into_iter().collect();
@@ -134,9 +134,9 @@ mod tests {
     #[test]
     fn a_long_text_keeps_its_beginning_and_its_end() {
         let holder = "orders-6c9f-b7wnq_6b398be920b2";
-        assert_eq!(shorten(holder, 30), holder);
-        assert_eq!(shorten(holder, 20), "orders-6c…398be920b2");
-        assert_eq!(shorten("a\u{1b}[31m", 11), r"a\u001b[31m");
+        assert_eq!(elide(holder, 30), holder);
+        assert_eq!(elide(holder, 20), "orders-6c…398be920b2");
+        assert_eq!(elide("a\u{1b}[31m", 11), r"a\u001b[31m");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Checks that a client may read a page: its token must have the permission `get` for the path. The API server decides that, so the
+//! Checks that a client may use a route: its token must have the permission `get` for the path. The API server decides that, so the
 //! usual roles for Prometheus work.
 
 use axum::{

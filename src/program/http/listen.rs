@@ -20,8 +20,8 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::Address;
-use crate::program::{http, targets};
+use super::{Address, server::run};
+use crate::program::targets;
 
 /// If a caller's machine crashes while it leads, the connection ends after this time. Otherwise, the lock would stay held for up to 15
 /// minutes.
@@ -72,7 +72,7 @@ impl Listen {
                 let listener = address.listen("locks", "--listen").await?;
                 let server = Server::<SocketAddr>::from_listener(listener).acceptor(TcpOptions);
                 let server = server.handle(Handle::with_control(control)).http1_only();
-                tokio::spawn(http::run(server, routes))
+                tokio::spawn(run(server, routes))
             }
             Self::Unix(path) => {
                 let listener = bind(path).map_err(|error| {
@@ -81,7 +81,7 @@ impl Listen {
                 tracing::info!(target: targets::SERVE_LISTEN, address = %self, pages = "locks", "serving");
                 let server = Server::<UnixAddr>::from_listener(listener);
                 let server = server.handle(Handle::with_control(control)).http1_only();
-                tokio::spawn(http::run(server, routes))
+                tokio::spawn(run(server, routes))
             }
         })
     }

@@ -27,7 +27,7 @@ const KEEP: (&str, &str) = ("helm.sh/resource-policy", "keep");
 /// A longer TTL is reported as a problem. `run --min-hold` of a daily job stays within it.
 pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The parts of a Lease that the operator needs. Thousands of them are kept in memory.
+/// The parts of a Lease that its observers need. Thousands of them are kept in memory.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "wire::Lease")]
 pub(crate) struct ObservedLease {
@@ -165,7 +165,7 @@ impl ObservedLease {
     }
 }
 
-/// The operator watches and reads Leases as this type.
+/// Lets kube watch and read Leases as this type.
 impl Resource for ObservedLease {
     type DynamicType = ();
     type Scope = NamespaceResourceScope;

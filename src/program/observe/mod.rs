@@ -23,7 +23,7 @@
 //! | `watch` | lists and watches any kind of object, also after errors |
 //! | `connection` | sends requests to the API server, and knows that server's time |
 //!
-//! Nothing here prints, writes to a store, or decides who may lead.
+//! Nothing here prints a result, writes to a store, or decides who may lead.
 
 pub(crate) mod connection;
 mod kubernetes;

@@ -1,5 +1,4 @@
 //! Writes a stream as a `ChangeStreamLeader`, for the operator and for `status -o json`, and reads back what an operator has recorded.
-//! It decides nothing.
 
 use std::time::Duration;
 

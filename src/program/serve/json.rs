@@ -65,3 +65,11 @@ impl<S: Send + Sync> FromRequestParts<S> for StreamPath {
         Ok(Self(StreamName::new(name)?))
     }
 }
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let kind = [(CONTENT_TYPE, "application/problem+json")];
+        (status, kind, Json(self)).into_response()
+    }
+}

@@ -1,13 +1,9 @@
 //! Errors, as `application/problem+json` (RFC 9457).
 
-use axum::{
-    http::{StatusCode, header::CONTENT_TYPE},
-    response::{IntoResponse, Response},
-};
+use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::json::Json;
 use crate::{
     LockError,
     lock::{InvalidInput, NotHeld},
@@ -17,7 +13,7 @@ use crate::{
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub(super) struct Problem {
     /// The status code of the response.
-    status: u16,
+    pub(super) status: u16,
     /// The reason, for programs.
     code: Code,
     /// A text for people: what happened, and what to do.
@@ -109,13 +105,5 @@ impl From<LockError> for Problem {
 impl From<InvalidInput> for Problem {
     fn from(error: InvalidInput) -> Self {
         Self::bad_request(error.to_string())
-    }
-}
-
-impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let kind = [(CONTENT_TYPE, "application/problem+json")];
-        (status, kind, Json(self)).into_response()
     }
 }

@@ -1,0 +1,292 @@
+//! Runs the checks and prints their findings. Those of Kubernetes as a whole are here too.
+
+use std::{error::Error, time::Duration};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::admissionregistration::v1::{ValidatingWebhook, ValidatingWebhookConfiguration};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::{
+    Client, ResourceExt,
+    api::{ListParams, ObjectList},
+};
+
+use super::{
+    crash_takeover,
+    permissions::Permissions,
+    records,
+    timing::{self, clock_difference, long_hold},
+};
+use crate::{
+    Ttl, cluster,
+    crd::ChangeStreamLeader,
+    lease::wire::LABEL_SELECTOR,
+    program::{
+        admin::Finding::{self, Fine, Fix, Hint},
+        cli::{doctor::Args, print::step},
+        observe::{LeaseReader, explain, lease::ObservedLease},
+    },
+};
+
+/// The Lease of the operator's replicas.
+const OPERATOR: &str = "leasewarden-operator";
+/// The oldest Kubernetes 1.x that the operator works with.
+const OPERATOR_MINOR: u32 = 32;
+
+/// Returns whether there is nothing to fix.
+pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
+    let mut is_fine = true;
+    let mut report = |findings: Vec<Finding>| {
+        findings.into_iter().try_for_each(|finding| {
+            let (word, text) = match finding {
+                Fine(text) => ("ok", text),
+                Hint(text) => ("hint", text),
+                Fix(text) => {
+                    is_fine = false;
+                    ("fix", text)
+                }
+            };
+            step(&format!("{word:<6}{text}"))
+        })
+    };
+    if let Some(store) = args.store.outside_kubernetes()? {
+        if args.user.is_some() {
+            return Err("--as is only for kubernetes. Put the user into the URL of --store".into());
+        }
+        report(records::check(&*store, args.stream.as_ref(), args.ttl).await)?;
+        return Ok(is_fine);
+    }
+    let (mut config, prefix) = args.store.locks.config().await?;
+    let streams = LeaseReader::new(config.clone(), prefix.as_deref())?;
+    let lease = args.stream.map(|stream| streams.lease_name(&stream));
+    if args.user.is_some() {
+        config.auth_info.impersonate = args.user;
+    }
+    match streams.client.apiserver_version().await {
+        Ok(version) => report(vec![server(
+            &config.cluster_url,
+            &version.git_version,
+            &version.minor,
+        )])?,
+        Err(error) => {
+            let text = format!(
+                "{}: {}. Does `kubectl get leases` work?",
+                config.cluster_url,
+                explain(error)
+            );
+            report(vec![Fix(text)])?;
+            return Ok(false);
+        }
+    }
+    report(vec![clock(streams.now()), latency(&streams, args.ttl).await])?;
+    let permissions = Permissions {
+        user: cluster::client(&config)?,
+        streams: &streams,
+    };
+    if let Some(problem) = permissions.namespace_problem().await {
+        report(vec![Fix(problem)])?;
+        return Ok(false);
+    }
+    let names = match lease {
+        Some(name) => vec![name],
+        None => permissions.named_leases().await,
+    };
+    report(permissions.check(&names).await)?;
+    report(locks(&streams, &names).await)?;
+    report(operator(&streams).await)?;
+    report(webhooks(&streams.client, args.ttl).await)?;
+    Ok(is_fine)
+}
+
+fn server(url: &http::Uri, version: &str, minor: &str) -> Finding {
+    // Some providers add a plus sign.
+    let minor: u32 = minor.trim_end_matches('+').parse().unwrap_or(OPERATOR_MINOR);
+    let text = format!("{url} runs Kubernetes {version}");
+    if minor < OPERATOR_MINOR {
+        return Hint(format!(
+            "{text}. Locks work, but the operator needs 1.{OPERATOR_MINOR}"
+        ));
+    }
+    Fine(text)
+}
+
+fn clock(server: Timestamp) -> Finding {
+    // The server's time is rounded down to a second.
+    let Some(difference) = clock_difference(server.checked_add(Duration::from_millis(500)).unwrap_or(server))
+    else {
+        return Fine("the clock of this machine agrees with that of the API server".to_owned());
+    };
+    Hint(format!(
+        "the clock of this machine is {difference} that of the API server. Locks stay safe, but a program that starts here may \
+         wait for a whole TTL before it takes over from a crashed leader. Synchronize the clock, for example with chrony"
+    ))
+}
+
+async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
+    let request = async || match streams.api::<ObservedLease>(false).get_opt(OPERATOR).await {
+        Ok(_) => Ok(()),
+        // Programs need no permission for this Lease.
+        Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
+        Err(error) => Err(format!("{}. Does `kubectl get leases` work?", explain(error))),
+    };
+    timing::latency("the API server", ttl, request).await
+}
+
+/// Finds locks that would block their streams for days if their holders have crashed.
+async fn locks(streams: &LeaseReader, names: &[String]) -> Vec<Finding> {
+    let api = streams.api::<ObservedLease>(false);
+    let leases = if names.is_empty() {
+        api.list(&ListParams::default().labels(LABEL_SELECTOR))
+            .await
+            .map(|list| list.items)
+    } else {
+        stream::iter(names)
+            .map(Ok)
+            .try_filter_map(|name| api.get_opt(name))
+            .try_collect()
+            .await
+    };
+    match leases {
+        Ok(leases) => leases
+            .iter()
+            .filter_map(|lease| stuck(lease, streams.now()))
+            .chain(crash_takeover::check(streams, &leases).await)
+            .collect(),
+        Err(error) => vec![Hint(format!("cannot check the locks: {}", explain(error)))],
+    }
+}
+
+fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
+    let holder = &lease.lock.term.as_ref()?.holder;
+    if lease.lock.is_pause() && lease.lock.end(now).is_none() {
+        return timing::pause(lease.stream(), holder);
+    }
+    let left = lease.blocked_until?.duration_since(now).unsigned_abs();
+    let (name, namespace) = (lease.name_any(), lease.namespace()?);
+    let remedy = format!("run `kubectl delete lease {name} -n {namespace}`, and restart the standbys");
+    lease
+        .is_blocked(now)
+        .then(|| long_hold(holder, &format!("the Lease {name}"), left, &remedy))
+}
+
+async fn operator(streams: &LeaseReader) -> Vec<Finding> {
+    let objects = streams
+        .api::<ChangeStreamLeader>(false)
+        .list(&ListParams::default().limit(1))
+        .await;
+    match objects {
+        Ok(_) => {}
+        Err(kube::Error::Api(status)) if status.code == 404 => {
+            return vec![Hint(
+                "the operator is not installed. Locks do not need it. It adds `kubectl get csleaders`, earlier leaders and alerts".to_owned(),
+            )];
+        }
+        Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
+    }
+    let params = ListParams::default().fields(&format!("metadata.name={OPERATOR}"));
+    let leases = match streams.api::<ObservedLease>(true).list(&params).await {
+        Ok(leases) => leases.items,
+        Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
+    };
+    let finding = |lease: &ObservedLease| {
+        let namespace = lease.namespace().unwrap_or_default();
+        match lease.lock.end(streams.now()) {
+            None => Fine(format!("the operator runs in namespace {namespace}")),
+            Some(_) => Fix(format!(
+                "the operator in namespace {namespace} is not running, so `kubectl get csleaders` is out of date. Your leaders keep \
+                 running. Check its Pods: kubectl get pods -n {namespace}"
+            )),
+        }
+    };
+    if leases.is_empty() {
+        return vec![Hint(format!(
+            "the CRD of the operator is installed, but there is no Lease {OPERATOR}. If the operator is not running, \
+             `kubectl get csleaders` is out of date"
+        ))];
+    }
+    leases.iter().map(finding).collect()
+}
+
+async fn webhooks(client: &Client, ttl: Ttl) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for kind in ["mutating", "validating"] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        let request = http::Request::get(path)
+            .body(Vec::new())
+            .map_err(kube::Error::HttpError);
+        // Both kinds have the same fields.
+        let list = match request {
+            Ok(request) => {
+                client
+                    .request::<ObjectList<ValidatingWebhookConfiguration>>(request)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
+        match list {
+            Ok(list) => {
+                let webhooks = list
+                    .items
+                    .into_iter()
+                    .flat_map(|item| item.webhooks.unwrap_or_default());
+                findings.extend(
+                    webhooks
+                        .filter(sees_leases)
+                        .map(|webhook| judge(&webhook, kind, ttl)),
+                );
+            }
+            Err(error) => findings.push(Hint(format!("cannot check {kind} webhooks: {}", explain(error)))),
+        }
+    }
+    if findings.is_empty() {
+        findings.push(Fine("no webhook can delay or reject a renewal".to_owned()));
+    }
+    findings
+}
+
+fn sees_leases(webhook: &ValidatingWebhook) -> bool {
+    let has = |list: &Option<Vec<String>>, names: &[&str]| {
+        list.iter().flatten().any(|item| names.contains(&item.as_str()))
+    };
+    webhook.rules.iter().flatten().any(|rule| {
+        has(&rule.api_groups, &["*", "coordination.k8s.io"])
+            && has(&rule.resources, &["*", "*/*", "leases"])
+            && has(&rule.operations, &["*", "CREATE", "UPDATE"])
+    })
+}
+
+fn judge(webhook: &ValidatingWebhook, kind: &str, ttl: Ttl) -> Finding {
+    let text = format!("the {kind} webhook {} is called for each renewal", webhook.name);
+    let advice = "Exclude leases.coordination.k8s.io from its rules";
+    let limit = Duration::from_secs(
+        webhook
+            .timeout_seconds
+            .and_then(|limit| limit.try_into().ok())
+            .unwrap_or(10),
+    );
+    let may_refuse = webhook.failure_policy.as_deref() != Some("Ignore");
+    // A leader renews after a third of the TTL, and needs time for a second try.
+    let is_slow = limit > ttl.as_duration() / 4;
+    // Selectors may exclude Leases. This does not evaluate them.
+    let selectors = [&webhook.namespace_selector, &webhook.object_selector];
+    let has_conditions = webhook
+        .match_conditions
+        .as_ref()
+        .is_some_and(|list| !list.is_empty())
+        || selectors
+            .into_iter()
+            .flatten()
+            .any(|selector| *selector != LabelSelector::default());
+    match (may_refuse, is_slow) {
+        (false, false) => Fine(format!("{text}, but cannot keep a leader from renewing in time")),
+        _ if has_conditions => Hint(format!(
+            "{text}, unless its selectors or conditions exclude Leases. If they do not: {advice}"
+        )),
+        (true, _) => Fix(format!(
+            "{text}. While it is down, no lock can be acquired or renewed. {advice}"
+        )),
+        (false, true) => Fix(format!(
+            "{text}. If it does not respond, each renewal takes {limit:?}, and leaders with a TTL of {ttl} may lose their locks. {advice}"
+        )),
+    }
+}

@@ -1,0 +1,195 @@
+//! Waits for the lock and runs the command, once or again and again.
+
+use std::{error::Error, process::ExitCode, sync::Arc, time::Duration};
+
+use tokio::{
+    select,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    command::run_command,
+    exit::{LOST, OTHER_FAILURE, UNREACHABLE, USAGE},
+    metrics::Metrics,
+    processes,
+    signals::Signals,
+    standby::{EXIT_TIMEOUT, LastError, Standby},
+};
+use crate::{
+    LeaderElector,
+    election::StopReason,
+    lock::chain,
+    program::{
+        cli::{print::note, run::Args, values::warn_of_typo},
+        http::StandbysMetric,
+        process::{block_on, start_log},
+        targets,
+    },
+    support::{
+        backoff::backoff,
+        log::{emit, flush},
+    },
+};
+
+/// With `--restart`, the bounds of the backoff before the next try. It starts over if the command has run for longer than `PAUSE_MAX`.
+const PAUSE: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) fn run(args: Args) -> ExitCode {
+    let code = start(args).unwrap_or_else(|error| {
+        note(chain(&*error));
+        OTHER_FAILURE
+    });
+    ExitCode::from(code)
+}
+
+fn start(args: Args) -> Result<u8, Box<dyn Error>> {
+    let longest = args.ttl.as_duration() / 4;
+    let grace_period = args.grace_period.unwrap_or(longest);
+    if grace_period > longest {
+        note(format!(
+            "--grace-period {grace_period:?} is more than a quarter of --ttl {}, so a single failed renewal could stop the command. Use \
+             at most {longest:?}, or a longer TTL",
+            args.ttl
+        ));
+        return Ok(USAGE);
+    }
+    if args.spread && !args.restart {
+        note(
+            "--spread (LEASEWARDEN_SPREAD) needs --restart, because it stops the command whenever the stream moves",
+        );
+        return Ok(USAGE);
+    }
+    let signals = Signals::listen()?;
+    if let Err(error) = start_log(&args.log) {
+        note(error);
+        return Ok(USAGE);
+    }
+    block_on(async {
+        let code = lead(args, grace_period, signals).await;
+        flush().await;
+        code
+    })
+}
+
+async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
+    processes::adopt_orphans()?;
+    let connected = select! {
+        connected = args.store.connect() => connected,
+        // A credential plugin may wait for a login.
+        signal = signals.next_end() => return Ok(signal.exit_code()),
+    };
+    let locks = match connected {
+        Ok(locks) => locks,
+        Err(error) => {
+            note(chain(&*error));
+            return Ok(UNREACHABLE);
+        }
+    };
+    warn_of_typo("stream name", args.stream.as_str());
+    let mut elector = LeaderElector::new(locks.clone())
+        .ttl(args.ttl)
+        .grace_period(grace_period)
+        .crash_takeover(args.crash_takeover)
+        .min_hold(args.min_hold)
+        .obeying_claims();
+    if args.spread {
+        elector.spread(true);
+    }
+    if args.crash_takeover && !args.min_hold.is_zero() {
+        emit(|| {
+            tracing::warn!(
+                target: targets::RUN, "--crash-takeover has no effect, because --min-hold keeps the lock after this process has ended"
+            );
+        });
+    }
+    let (metrics, last_error) = (Metrics::default(), LastError::default());
+    elector = elector.on_event_immediately({
+        let (metrics, last_error) = (metrics.clone(), last_error.clone());
+        move |event| {
+            metrics.count_error(&event);
+            last_error.record(&event);
+        }
+    });
+    if let Some(address) = &args.metrics_bind_address {
+        metrics
+            .clone()
+            .serve(address, &args.stream, StandbysMetric(elector.replica.clone()))
+            .await?;
+    }
+    let mut wait = args.wait;
+    if args.no_wait {
+        elector = elector.without_waiting();
+        // If the API server does not answer.
+        wait = Some(args.ttl.as_duration());
+    }
+    let standby = Standby {
+        elector,
+        last_error,
+        locks,
+        stream: args.stream.clone(),
+        wait,
+        retries_refusals: args.restart,
+        conflict_exit_code: args.conflict_exit_code,
+    };
+    let code = take_turns(&args, grace_period, &standby, &metrics, &mut signals).await;
+    standby.elector.leave(EXIT_TIMEOUT).await;
+    code
+}
+
+/// Runs the command whenever this process leads, or only once without `--restart`.
+async fn take_turns(
+    args: &Args,
+    grace_period: Duration,
+    standby: &Standby,
+    metrics: &Metrics,
+    signals: &mut Signals,
+) -> Result<u8, Box<dyn Error>> {
+    let mut restarts = 0;
+    loop {
+        let leadership = match standby.lead(signals).await {
+            Ok(leadership) => leadership,
+            Err(code) => return Ok(code),
+        };
+        let begun = Instant::now();
+        let stop = Arc::clone(leadership.stop());
+        metrics.lead(&leadership);
+        let code = run_command(args, grace_period, &leadership, signals).await;
+        metrics.end();
+        let code = code?;
+        let has_moved = stop.reason() == Some(StopReason::Moved);
+        // Without a reply, the lock expires by itself.
+        let patience = if code == LOST {
+            EXIT_TIMEOUT
+        } else {
+            args.ttl.as_duration()
+        };
+        select! {
+            _ = timeout(patience, leadership.release()) => {}
+            () = async {
+                signals.next_end().await;
+                stop.request(StopReason::Shutdown);
+                sleep(EXIT_TIMEOUT).await;
+            } => {}
+        }
+        if !args.restart || stop.has(StopReason::Shutdown) {
+            return Ok(if has_moved { LOST } else { code });
+        }
+        if has_moved {
+            continue;
+        }
+        restarts = if begun.elapsed() > PAUSE_MAX {
+            1
+        } else {
+            restarts + 1
+        };
+        let (stream, pause) = (args.stream.clone(), backoff(PAUSE, PAUSE_MAX, restarts));
+        emit(move || {
+            tracing::warn!(target: targets::RUN, %stream, "the command has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}");
+        });
+        select! {
+            () = sleep(pause) => {}
+            signal = signals.next_end() => return Ok(signal.exit_code()),
+        }
+    }
+}
