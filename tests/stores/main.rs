@@ -24,9 +24,11 @@ mod redis;
 mod run;
 #[cfg(feature = "sqlite")]
 mod sqlite;
+#[cfg(all(feature = "mongodb", feature = "redis"))]
+mod urls;
 
 use leasewarden::{InstanceId, StreamName};
-use leasewarden_harness::{LIMIT, Mongo, Redis, eventually, free_port};
+use leasewarden_harness::{LIMIT, Mongo, Redis, eventually};
 
 fn orders() -> StreamName {
     StreamName::new("orders").unwrap()

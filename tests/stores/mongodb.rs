@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use leasewarden::{
-    LeaderElector, LockError, LockService, StreamName, Ttl, stores::MongoLockService, testkit::Contract,
-};
+use leasewarden::{LeaderElector, LockService, StreamName, Ttl, stores::MongoLockService, testkit::Contract};
 use mongodb::{Client, bson::doc};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    LIMIT, Mongo, eventually, free_port, instance,
+    LIMIT, Mongo, eventually, instance,
     network::{Network, keeps_its_lock_after_a_late_release},
     orders, stays_the_leader,
 };
@@ -154,29 +152,4 @@ async fn a_release_does_not_overtake_a_cancelled_acquisition() {
         assert_eq!(locks.record(&stream).await, Ok(None));
         sleep(Duration::from_millis(50)).await;
     }
-}
-
-#[test]
-fn an_error_does_not_show_the_password() {
-    for url in [
-        "mongodb://shop:hunter?2@localhost/shop",
-        "mongodb://shop:123?hunter@localhost/shop",
-        "mongodb://shop:12/3?hunter=2@localhost/shop",
-        "mongodb://shop:a@b?hunter=2&c@localhost/shop",
-        "mongodb://shop:hunter2%40localhost/shop",
-        "mongodb://shop:%aéhunter@localhost/shop",
-        "mongodb://localhost/shop?password=hunter2",
-        "mongodb://localhost/shop?tlsCertificateKeyFilePassword=a&hunter2",
-        "mongodb://localhost/shop?authMechanismProperties=hunter2",
-    ] {
-        let error = MongoLockService::new(url).unwrap_err().to_string();
-        assert!(!error.contains("hunter"), "{error}");
-    }
-}
-
-#[tokio::test]
-async fn without_a_server_nobody_knows_who_holds_the_lock() {
-    let locks = MongoLockService::new(&format!("mongodb://127.0.0.1:{}", free_port())).unwrap();
-    let answer = timeout(LIMIT, locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT)).await;
-    assert!(matches!(answer, Ok(Err(LockError::Unknown(_)))), "{answer:?}");
 }

@@ -1,6 +1,6 @@
 //! URLs, passwords, TLS and rights. Each password in these tests contains `secret`.
 
-use leasewarden::{LockError, LockService, stores::RedisLockService};
+use leasewarden::{LockError, LockService};
 
 use super::{
     cluster,
@@ -28,42 +28,6 @@ async fn add_documented_user(server: &Redis, name: &str) {
         &documented(&format!("ACL SETUSER {name}")).replace("PASSWORD", "secret+@"),
     )
     .await;
-}
-
-#[test]
-fn a_wrong_url_is_refused_with_the_right_spelling() {
-    for (url, says) in [
-        ("localhost", "redis://"),
-        ("redis+sentinel://localhost", "redis+sentinel://HOST:PORT/NAME"),
-        (
-            "redis-sentinel://:secret@localhost#shop",
-            "redis+sentinel://HOST:PORT/NAME",
-        ),
-        (
-            "redis://localhost?sentinelMasterId=shop",
-            "redis+sentinel://HOST:PORT/NAME",
-        ),
-        ("redis://localhost:1,localhost:2", "A list of addresses"),
-        ("redis+cluster://localhost:1,password=secret", "must be like"),
-        ("redis+cluster://localhost:1,", "must be like"),
-        ("redis://:secret@localhost:port", "must be like"),
-        ("redis://localhost?ssl=true", "rediss://"),
-        ("valkey+cluster://localhost?TLS=1", "rediss://"),
-        ("rediss://localhost?ssl=False", "redis:// for plain text"),
-        ("redis://localhost?ssl_ca_certs=ca.pem", "rediss://"),
-        ("redis://localhost?db=3", "redis://HOST/3"),
-        ("redis://localhost/2?database=3", "use database 2"),
-        ("redis://localhost?password=secret", "USER:PASSWORD@"),
-        ("redis+unix:///socket?password=secret", "pass=PASSWORD"),
-        ("redis://user:1?secret@localhost", "%3F"),
-        ("redis+sentinel://user:1/secret@localhost/shop", "%2F"),
-    ] {
-        let problem = RedisLockService::new(url).unwrap_err().to_string();
-        assert!(
-            problem.contains(says) && !problem.contains("secret"),
-            "{url}: {problem}"
-        );
-    }
 }
 
 #[tokio::test]

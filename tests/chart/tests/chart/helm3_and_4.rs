@@ -5,9 +5,7 @@ use std::path::Path;
 use leasewarden_harness::command;
 use serde_json::{Map, Value, json};
 
-use crate::support::{
-    NAMESPACE, RELEASE, args, chart, container, objects, one, output, program, read, template, values_file,
-};
+use crate::support::{RELEASE, args, chart, container, objects, one, output, program, read, values_file};
 
 const HELMS: [&str; 2] = ["helm", "helm3"];
 
@@ -129,24 +127,6 @@ fn a_number_is_rendered_like_any_other_name() {
                 "{helm}"
             );
         }
-    }
-}
-
-#[test]
-fn numbers_that_yaml_may_have_changed_or_that_need_a_unit_are_refused() {
-    for (values, path) in [
-        (json!({"image": {"tag": 1.1}}), "/image/tag"),
-        (
-            json!({"image": {"tag": 12_345_678_901_234_567_u64}}),
-            "/image/tag",
-        ),
-        (
-            json!({"operator": {"leaderElection": {"ttl": 150}}}),
-            "/operator/leaderElection/ttl",
-        ),
-    ] {
-        let said = template(NAMESPACE, &values).unwrap_err();
-        assert!(said.contains(&format!("at '{path}'")), "{said}");
     }
 }
 

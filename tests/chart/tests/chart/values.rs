@@ -90,6 +90,24 @@ fn wrong_values_are_refused_with_their_path() {
     }
 }
 
+#[test]
+fn numbers_that_yaml_may_have_changed_or_that_need_a_unit_are_refused() {
+    for (values, path) in [
+        (json!({"image": {"tag": 1.1}}), "/image/tag"),
+        (
+            json!({"image": {"tag": 12_345_678_901_234_567_u64}}),
+            "/image/tag",
+        ),
+        (
+            json!({"operator": {"leaderElection": {"ttl": 150}}}),
+            "/operator/leaderElection/ttl",
+        ),
+    ] {
+        let said = template(NAMESPACE, &values).unwrap_err();
+        assert!(said.contains(&format!("at '{path}'")), "{said}");
+    }
+}
+
 /// The paths of all objects that allow only their own keys.
 fn closed(path: &str, schema: &Value, found: &mut Vec<String>) {
     if let (Some(properties), Some(false)) = (
