@@ -11,10 +11,13 @@ use leasewarden_harness::{Mongo, Process, Redis, command, eventually, output_wit
 /// The default of FlowWarden.
 const MINUTE: u64 = 60_000;
 
+/// Maven may have to download the drivers, and Java compiles its program at each start.
+const PATIENCE: Duration = Duration::from_secs(600);
+
 /// A process with a clock that may be wrong.
 struct Java(Process);
 
-/// The drivers. Maven may have to download them.
+/// The drivers.
 async fn class_path() -> String {
     require("mvn");
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -25,9 +28,7 @@ async fn class_path() -> String {
     maven
         .arg("dependency:build-classpath")
         .arg(format!("-Dmdep.outputFile={}", file.path().display()));
-    output_within(Duration::from_secs(600), &mut maven)
-        .await
-        .success();
+    output_within(PATIENCE, &mut maven).await.success();
     std::fs::read_to_string(file.path()).unwrap()
 }
 
@@ -44,7 +45,7 @@ impl Java {
             .arg(folder().join("Locks.java"))
             .arg(url)
             .arg(fast.to_string());
-        Self(Process::start(java.stdin(Stdio::piped())))
+        Self(Process::start(java.stdin(Stdio::piped())).with_limit(PATIENCE))
     }
 
     /// Sends a request, and returns whether it succeeded.

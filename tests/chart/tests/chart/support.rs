@@ -3,10 +3,11 @@
 use std::{
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
 use leasewarden_controlplane::{ControlPlane, locate};
-use leasewarden_harness::{blocking, command};
+use leasewarden_harness::{blocking, command, output_within};
 use serde_json::Value;
 
 pub(crate) const RELEASE: &str = "lw";
@@ -54,7 +55,8 @@ pub(crate) fn helm(control_plane: &ControlPlane) -> Command {
 
 /// Runs a command. Returns its output, or the output of a failure as an error.
 pub(crate) fn output(command: &mut Command) -> Result<String, String> {
-    let output = blocking::output(command);
+    // promtool computes for more than a minute on a busy machine.
+    let output = blocking::run(output_within(Duration::from_secs(300), command));
     if output.status.success() {
         Ok(output.stdout)
     } else {
