@@ -15,13 +15,16 @@
 //! | do these things in code that is not async | [`blocking`] |
 //! | compare electors that run in processes of their own | [`electors`] |
 //!
-//! ```ignore
+//! ```no_run
+//! # use leasewarden_harness::*;
+//! # async fn test() {
 //! let store = Store::redis().await;
 //! let mut run = Process::start(&mut store.command(&["run", "orders", "--", "sh", "-c", "echo leading; exec sleep 600"]));
 //! run.prints("leading").await;
 //! output(&mut store.command(&["status"])).await.assert(0, "orders");
 //! run.signal(Signal::TERM);
 //! assert_eq!(run.code().await, Some(143));
+//! # }
 //! ```
 //!
 //! Whatever a value has started ends when the value is dropped. A function panics if it fails, unless it returns a `Result`.
