@@ -88,9 +88,9 @@ image: $(TOOLS)/cargo-auditable ## Make the image without a container engine: ta
 
 # Optimizing the program takes 8 more minutes on two cores, so only `make e2e OPTIMIZED=1` does it.
 ifndef OPTIMIZED
-e2e e2e-programs bench-crash: export CARGO_PROFILE_DIST_OPT_LEVEL := 0
-e2e e2e-programs bench-crash: export CARGO_PROFILE_DIST_LTO := off
-e2e e2e-programs bench-crash: export CARGO_PROFILE_DIST_CODEGEN_UNITS := 16
+e2e e2e-programs bench-crash: export CARGO_PROFILE_LTO_OPT_LEVEL := 0
+e2e e2e-programs bench-crash: export CARGO_PROFILE_LTO_LTO := off
+e2e e2e-programs bench-crash: export CARGO_PROFILE_LTO_CODEGEN_UNITS := 16
 endif
 
 .PHONY: e2e

@@ -28,5 +28,5 @@ command -v cargo-auditable >/dev/null || {
 
 # With --target, these flags apply only to the program, and not to build scripts.
 export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$PWD=/build --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
-cargo auditable build --locked --profile dist --target "$target" -p leasewarden --features cli --bin leasewarden
-cp "${CARGO_TARGET_DIR:-target}/$target/dist/leasewarden" "$out/"
+cargo auditable build --locked --profile lto --target "$target" -p leasewarden --features cli --bin leasewarden
+cp "${CARGO_TARGET_DIR:-target}/$target/lto/leasewarden" "$out/"

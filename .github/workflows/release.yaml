@@ -51,14 +51,14 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-      - run: cargo build --locked --profile dist -p leasewarden --features cli --bin leasewarden
+      - run: cargo build --locked --profile lto -p leasewarden --features cli --bin leasewarden
       - name: Pack the program
         env:
           PLATFORM: ${{ matrix.platform }}
           PROGRAM: ${{ matrix.program }}
         run: |
           mkdir dist
-          tar -czf "dist/leasewarden-${GITHUB_REF_NAME#v}-$PLATFORM.tar.gz" LICENSE -C target/dist "$PROGRAM"
+          tar -czf "dist/leasewarden-${GITHUB_REF_NAME#v}-$PLATFORM.tar.gz" LICENSE -C target/lto "$PROGRAM"
       - uses: actions/upload-artifact@v7.0.1
         with:
           name: dist-${{ matrix.platform }}
