@@ -86,3 +86,12 @@ async fn python_releases_at_once_if_a_cancelled_block_has_no_thread() {
     server.releases().await;
     assert!(program.is_running());
 }
+
+#[tokio::test]
+async fn python_lets_the_caller_handle_an_exit_of_the_work() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let output = start(&server, "exits", LONG).output().await;
+    assert!(!output.stderr.contains("Traceback"), "{output:?}");
+    output.success();
+}

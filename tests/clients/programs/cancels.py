@@ -45,6 +45,8 @@ async def work(leadership: Leadership) -> None:
             await asyncio.get_running_loop().run_in_executor(ThreadPoolExecutor(), blocking, leadership)
         elif mode == "work-fails":
             await asyncio.gather(asyncio.to_thread(blocking, leadership), fail())
+        elif mode == "exits":
+            sys.exit(3)
         elif mode == "no-thread":
             begun.set()
             await asyncio.Event().wait()
@@ -65,6 +67,10 @@ async def leader() -> None:
 
 
 async def main() -> None:
+    if mode == "exits":
+        with suppress(SystemExit):
+            await leader()
+        return
     if mode == "task-group":
         with suppress(Exception):
             async with asyncio.TaskGroup() as group:

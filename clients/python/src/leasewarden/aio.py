@@ -1,9 +1,10 @@
 """Leading with asyncio. To acquire, renew or release a lock yourself, use `asyncio.to_thread`."""
 
 import asyncio
+import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 
 from ._campaign import RETRY_PAUSE, Campaign, Cancelled
 from ._jobs import Jobs
@@ -68,25 +69,45 @@ async def lead_until_shutdown(
     while not shutdown.is_set():
         with suppress(Cancelled):
             async with lead(stream, ttl, shutdown=shutdown, url=url) as leadership:
-                await _supervise(asyncio.ensure_future(work(leadership)), leadership, ttl)
+                await _supervise(work, leadership, ttl)
                 is_early = leadership.is_valid()
             if is_early:
                 # Work that returns at once must not flood the store.
                 await asyncio.sleep(RETRY_PAUSE)
 
 
-async def _supervise(work: asyncio.Future[None], leadership: Leadership, ttl: float) -> None:
+async def _supervise(work: Callable[[Leadership], Awaitable[None]], leadership: Leadership, ttl: float) -> None:
     """Returns or raises only when the work has ended."""
+    exits: list[BaseException] = []
+
+    async def run() -> None:
+        try:
+            await work(leadership)
+        except (SystemExit, KeyboardInterrupt) as error:
+            # Out of a task, these would stop the event loop before the caller can handle them.
+            exits.append(error)
+
+    task = asyncio.create_task(run())
     try:
-        await asyncio.wait([work])
+        await asyncio.wait([task])
     except asyncio.CancelledError:
         leadership._campaign.ask_to_stop()
         deadline = time.monotonic() + ttl
-        while not work.done() and leadership.remaining() and time.monotonic() < deadline:
-            # Frameworks cancel a task more than once, which must not shorten the time to finish.
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([work], timeout=0.1)
-        work.cancel()
-        await work
-        raise
-    await work
+        with _anyio_shield():
+            while not task.done() and leadership.remaining() and time.monotonic() < deadline:
+                # Frameworks cancel a task more than once, which must not shorten the time to finish.
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([task], timeout=0.1)
+        task.cancel()
+        await task
+        if not exits:
+            raise
+    await task
+    if exits:
+        raise exits[0]
+
+
+def _anyio_shield() -> AbstractContextManager[object]:
+    """Without it, a cancel scope of AnyIO cancels again in each turn of the loop, which keeps a processor busy."""
+    anyio = sys.modules.get("anyio")
+    return anyio.CancelScope(shield=True) if anyio else nullcontext()
