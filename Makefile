@@ -53,7 +53,7 @@ test: ## Run the tests that need only Rust and the servers, and install those
 	@FEATURES=$(FEATURES) hack/test.sh $(if $(ARGS),all $(ARGS),core)
 
 .PHONY: test-all
-test-all: ## Run all tests, also those that need Go, Java, Node.js, Python, a browser or an earlier release
+test-all: ## Run both tiers of tests, also those that need Go, Java, Node.js, Python, a browser or an earlier release
 	@FEATURES=$(FEATURES) hack/test.sh all $(ARGS)
 
 .PHONY: test-rest
