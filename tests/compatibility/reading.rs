@@ -114,7 +114,7 @@ async fn leases_in_each_state_look_the_same() {
 /// These stores keep no history, so a dashboard concludes it from what it reads.
 async fn records_look_the_same(store: Store) {
     let locks = store.locks();
-    // MongoDB gets the token with a second write. A dashboard that reads before it sees one more leader, so it must start later.
+    // MongoDB gets the token with a second write. The dashboard of 0.1.1 that reads before it sees one more leader, so it must start later.
     let acquires_in_one_write = !store.url().starts_with("mongodb");
     let stages = Stage::both(&Release::latest(), store);
     let (orders, hour) = (StreamName::new("orders").unwrap(), Ttl::from_secs(HOUR).unwrap());

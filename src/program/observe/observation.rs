@@ -120,15 +120,17 @@ impl Term {
 
     /// Whether both are the same leadership. Their ends may differ.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let same_acquisition = match (self.transitions, other.transitions) {
-            (Some(own), Some(other)) => own == other,
+        let same_acquisition = match (self.transitions, other.transitions, self.token, other.token) {
+            (Some(own), Some(others), ..) => own == others && self.token == other.token,
             // Other stores than Kubernetes count no transitions, and older operators wrote none into the history.
-            _ => self.token.is_some() || self.from == other.from,
+            (.., Some(own), Some(others)) => own == others,
+            // Other tools have no token. MongoDB gets it with a later write than the holder.
+            _ => self.from == other.from,
         };
         // One may come from a Lease, and the other from a status.
         let same_holder =
             || self.holder == other.holder || escaped_holder(&self.holder) == escaped_holder(&other.holder);
-        self.token == other.token && same_acquisition && same_holder()
+        same_acquisition && same_holder()
     }
 }
 

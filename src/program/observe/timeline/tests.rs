@@ -102,6 +102,16 @@ fn a_renewal_ends_nothing() {
 }
 
 #[test]
+fn a_token_that_comes_after_its_holder_makes_no_second_leadership() {
+    let mut early = led_by("a", 1);
+    early.leader.as_mut().unwrap().token = None;
+    let mut timeline = early.clone();
+    timeline.observe(None, &Observation::held(term("a", 1), None), second(2));
+    timeline.merge(early);
+    assert_eq!(timeline, led_by("a", 1));
+}
+
+#[test]
 fn an_end_during_an_outage_is_unknown_until_the_operator_tells() {
     let mut seen = led_by("b", 25);
     seen.merge(led_by("a", 1));
