@@ -7,7 +7,7 @@ use kube::Resource as _;
 
 use super::{
     lease::ObservedLease,
-    observation::{Observation, Term},
+    observation::{Observation, Term, whole_seconds},
     state::{Condition, conditions},
     timeline::Timeline,
 };
@@ -119,6 +119,10 @@ impl ObservedStream {
             }
             Some(_) => self.timeline.lose_track(),
         }
+        // An end is the same time whether it was seen here, or was read back from a status.
+        for end in self.timeline.past.iter_mut().filter_map(|term| term.end.as_mut()) {
+            end.at = end.at.map(whole_seconds);
+        }
         self.expires_at = self
             .timeline
             .leader
@@ -190,5 +194,19 @@ impl ObservedStream {
             (None, Some(held)) => held.message.to_string(),
             (None, None) => "Nobody leads.".to_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::program::observe::lease::tests::{lease, second};
+
+    #[test]
+    fn on_kubernetes_an_end_has_whole_seconds() {
+        let mut lease = lease("a", 1, 100);
+        lease.lock.expiry = Some(second(115) + Duration::from_millis(258));
+        let stream = ObservedStream::of_lease("orders", "shop", "orders", Some(Arc::new(lease)), second(120));
+        assert_eq!(stream.timeline.since(), Some(second(115)));
     }
 }
