@@ -75,7 +75,7 @@ test-oldest: ## Test the lock and the operator, each on the oldest Kubernetes th
 # them again.
 .PHONY: demo
 demo: ## See takeovers, and a new replica get its share, on a real API server or without Kubernetes (STORE=local)
-	@echo "Compiling the demo. The first time, this takes about 5 minutes on two idle cores."
+	@echo "Compiling the demo. The first time, this takes about 4 minutes on two idle cores."
 	cargo build $(WORKSPACE) --bin leasewarden --bin leasewarden-demo --bin controlplane --example worker
 	@$(if $(filter redis,$(STORE)),PATH=$$PATH:$$(dirname "$$(type -P redis-server || hack/tools.sh redis-server)")) \
 	  $(BIN)/leasewarden-demo $(if $(STORE),--store=$(STORE)) $(if $(filter current,$(CLUSTER)),--current-cluster) $(if $(KEEP),--keep)
