@@ -80,6 +80,7 @@ fn a_lock_is_released_after_its_container_has_ended_and_never_before() {
         });
         scope.spawn(|| each_crash_of_a_loop_is_released(&namespace));
         each_end_of_a_container_is_released(&namespace);
+        an_eviction_is_released(&namespace);
     });
     some_holders_write_no_hash(&namespace);
     faults_of_the_node_prove_nothing(&namespace);
@@ -102,30 +103,45 @@ fn each_crash_of_a_loop_is_released(namespace: &Namespace) {
 }
 
 fn each_end_of_a_container_is_released(namespace: &Namespace) {
-    let [evicted, deleted, shared, host] = Pair::start(
+    let [deleted, shared, host] = Pair::start(
         namespace,
         [
-            ("evicted", json!({})),
             ("deleted", json!({})),
             ("shared", json!({"shareProcessNamespace": true})),
             ("host", json!({"hostPID": true})),
         ],
     );
     // A stopped holder cannot release its lock during the grace period.
-    signal("-STOP", evicted.process);
     signal("-STOP", deleted.process);
-    fs::write(
-        format!("/proc/{}/root/scratch/too-much", evicted.process),
-        vec![1; 2 << 20],
-    )
-    .unwrap();
     namespace.kubectl(&["delete", "pod", deleted.name, "--wait=false"]);
     shared.crash();
     host.crash();
     deleted.is_taken_over_after_its_end();
-    evicted.is_taken_over_after_its_end();
     // The released program must not pass on the hash of its predecessor.
     assert_eq!(term(namespace, host.name)["container"], Value::Null);
+}
+
+/// The kubelet sometimes removes an evicted container before it has read the exit (kubernetes/kubernetes#122160). Then no proof
+/// exists, and the lock must expire. So this evicts Pods until the kubelet reports an exit.
+fn an_eviction_is_released(namespace: &Namespace) {
+    for attempt in 1..=10 {
+        let [evicted] = Pair::start(namespace, [(format!("evicted-{attempt}").leak(), json!({}))]);
+        signal("-STOP", evicted.process);
+        fs::write(
+            format!("/proc/{}/root/scratch/too-much", evicted.process),
+            vec![1; 2 << 20],
+        )
+        .unwrap();
+        let end = eventually(format!("the kubelet evicts {}", evicted.name), || {
+            let status = container_status(namespace, evicted.name);
+            status["state"].get("terminated").cloned().ok_or(status)
+        });
+        if end["reason"] != "ContainerStatusUnknown" {
+            return evicted.is_taken_over_after_its_end();
+        }
+        println!("the kubelet lost the exit of {}", evicted.name);
+    }
+    panic!("the kubelet reported the exit of no evicted container");
 }
 
 fn some_holders_write_no_hash(namespace: &Namespace) {
