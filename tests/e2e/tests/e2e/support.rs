@@ -73,6 +73,11 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
+        // The node ends with the run, so nobody can look at it after a failure.
+        if thread::panicking() {
+            let left = node().kubectl(&["get", "pods,leases", "-n", &self.0]);
+            println!("{}", left.unwrap_or_else(|error| error.to_string()));
+        }
         let _ = node().kubectl(&["delete", "namespace", &self.0, "--wait=false"]);
     }
 }
