@@ -284,8 +284,12 @@ impl Instance {
                 return true; // The last request may have been applied. If not, the lock expires by itself.
             }
             let ttl = Ttl::new(end.since(now)).unwrap_or(Ttl::MAX);
-            // No grace period applies, because the work has ended.
-            let request = LockRequest::new(Operation::Renew, &self.stream, &self.id, ttl);
+            let request = LockRequest {
+                ttl,
+                // The work has ended.
+                grace_period: Duration::ZERO,
+                ..self.request(Operation::Renew)
+            };
             match self.locks.lock_request(request).await {
                 // `Expired`: the last grant has ended, but an extension without a reply may have been applied. Either way, the lock
                 // expires by itself.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     error::LockError,
+    service::Grant,
     types::{InstanceId, StreamName, Ttl},
 };
 
@@ -56,7 +57,7 @@ impl<'a> LockRequest<'a> {
 }
 
 /// The answer to an acquisition or a renewal, which must have a grant.
-pub(crate) fn granted<G>(answer: Result<Option<G>, LockError>) -> Result<G, LockError> {
+pub(crate) fn granted(answer: Result<Option<Grant>, LockError>) -> Result<Grant, LockError> {
     answer?.ok_or_else(|| {
         LockError::ActionRequired(
             "the lock service reported a success without a grant. Its `lock_request` may return None only for a release".to_owned(),
