@@ -1,6 +1,10 @@
 //! [`LeaderElector`]: waits for its turn to lead.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::TaskTracker;
@@ -15,6 +19,9 @@ use crate::{
     placement::Replica,
     support::{log::emit, telemetry::ELECTION},
 };
+
+/// A shorter watchdog would stop healthy work whenever the machine is busy. It is most likely meant in another unit.
+const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 
 /// Waits until this process leads a stream, and keeps its lock renewed. Cheap to clone.
 ///
@@ -41,6 +48,10 @@ pub struct LeaderElector {
     grace_period: Duration,
     waits: bool,
     crash_takeover: bool,
+    watchdog: Option<Duration>,
+    reports: bool,
+    /// The streams whose last work in this process has stalled.
+    stalled: Arc<Mutex<HashSet<StreamName>>>,
     listener: Listener,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
@@ -62,6 +73,9 @@ impl LeaderElector {
             grace_period: Duration::ZERO,
             waits: true,
             crash_takeover: false,
+            watchdog: None,
+            reports: true,
+            stalled: Arc::default(),
             listener: Listener::default(),
             replica: None,
             releases: TaskTracker::new(),
@@ -118,6 +132,27 @@ impl LeaderElector {
     pub fn crash_takeover(mut self, enabled: bool) -> Self {
         self.crash_takeover = enabled;
         self
+    }
+
+    /// Ends a leadership whose work has not called [`Leadership::progress`] for this long, so that a standby takes over. If the work never
+    /// calls it, this limits the time of a job. Default: no watchdog.
+    ///
+    /// The leadership is then [lost](Leadership::lost), so [`Leadership::run`] drops async work, and the lock is released. A blocked thread
+    /// cannot be stopped. While it has a clone of the leadership, the lock is left to expire. **It may wake up beside the next leader**, so
+    /// send the [token](Leadership::token) with its writes.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
+    /// let elector = LeaderElector::new(InMemoryLockService::new()).watchdog(Duration::from_secs(60))?;
+    /// # Ok::<(), leasewarden::lock::InvalidInput>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`InvalidInput`] if the time is shorter than 100 ms.
+    pub fn watchdog(mut self, time: Duration) -> Result<Self, InvalidInput> {
+        self.watchdog = Some(check_watchdog(time)?);
+        Ok(self)
     }
 
     /// Calls `listener` for each [`ElectionEvent`]. It runs on the thread that also writes this library's log, so it cannot delay a
@@ -219,6 +254,12 @@ impl LeaderElector {
         }
     }
 
+    /// For work whose end this process cannot know, such as that of an older client of `serve`.
+    pub(crate) fn without_reports(mut self) -> Self {
+        self.reports = false;
+        self
+    }
+
     pub(crate) fn without_waiting(mut self) -> Self {
         self.waits = false;
         self
@@ -258,6 +299,9 @@ impl LeaderElector {
             waits: self.waits,
             // A minimum hold must outlast the process.
             crash_takeover: self.crash_takeover && self.min_hold.is_zero(),
+            watchdog: self.watchdog,
+            reports: self.reports,
+            stalled: Arc::clone(&self.stalled),
             listener: self.listener.clone(),
             replica: self.replica.clone(),
             releases: self.releases.clone(),
@@ -265,6 +309,16 @@ impl LeaderElector {
             is_simulated: self.is_simulated,
         })
     }
+}
+
+/// Refuses a time that cannot be meant for a watchdog.
+pub(crate) fn check_watchdog(time: Duration) -> Result<Duration, InvalidInput> {
+    if time < WATCHDOG_MIN {
+        return Err(InvalidInput(format!(
+            "a watchdog of {time:?} would stop healthy work. Use at least {WATCHDOG_MIN:?}, or leave it out to have no watchdog"
+        )));
+    }
+    Ok(time)
 }
 
 async fn outcome(elected: oneshot::Receiver<Answer>) -> Result<Leadership, LockError> {

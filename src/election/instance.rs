@@ -3,7 +3,11 @@
 //! All this is one task on our own runtime. So nothing that blocks the program's runtime delays a request, and a standby that
 //! learns of a release writes at once.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::{
     sync::{oneshot, watch},
@@ -14,19 +18,21 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     events::{ElectionEvent, Listener},
     leadership::{Leadership, LeadershipState},
-    schedule::{bounded, first_try, last_try, retry_after},
+    schedule::bounded,
     stop::{Stop, StopReason},
+    work::Work,
 };
 use crate::{
     lock::{
-        FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, Moment, NotHeld, Operation,
-        StreamName, Ttl, granted,
+        FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, Message, Moment, NotHeld,
+        Operation, Outcome, StreamName, Ttl, WorkReport, granted,
     },
     placement::{Replica, Seat},
     support::{
         backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
         log::{emit, flush},
+        mutex::lock,
         runtime::runtime,
         telemetry::ELECTION,
     },
@@ -40,6 +46,7 @@ pub(super) type Answer = Result<(Leadership, oneshot::Sender<()>), LockError>;
 struct Elected {
     state: watch::Sender<LeadershipState>,
     stop: Arc<Stop>,
+    work: Arc<Work>,
     /// The caller's confirmation of the [`Answer`].
     accepted: oneshot::Receiver<()>,
 }
@@ -58,6 +65,12 @@ pub(super) struct Instance {
     pub(super) waits: bool,
     /// Whether the lock may be freed as soon as this process has ended.
     pub(super) crash_takeover: bool,
+    /// How long the work may show no progress.
+    pub(super) watchdog: Option<Duration>,
+    /// Whether requests tell the store how the work is doing.
+    pub(super) reports: bool,
+    /// The streams whose last work in this process has stalled.
+    pub(super) stalled: Arc<Mutex<HashSet<StreamName>>>,
     pub(super) listener: Listener,
     pub(super) replica: Option<Arc<Replica>>,
     pub(super) releases: TaskTracker,
@@ -96,22 +109,46 @@ impl Instance {
         let Some(Elected {
             state,
             stop,
+            work,
             mut accepted,
         }) = self.compete(seat.as_ref(), elected, released).await
         else {
             return;
         };
         let held_until = state.borrow().grant.sent + self.min_hold;
-        let stays_held = match self.renew_until_end(state).await {
+        let valid_until = self.renew_until_end(state, &work).await;
+        let was_accepted = accepted.try_recv().is_ok();
+        let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);
+        let report = self.last_report(&work, valid_until.is_none(), was_stopped);
+        let stays_held = match valid_until {
             // After a move, a minimum hold would keep the next leader waiting.
-            Some(valid_until) if accepted.try_recv().is_ok() && !stop.has(StopReason::Moved) => {
-                self.extend_to(held_until, valid_until).await
+            Some(valid_until) if was_accepted && !stop.has(StopReason::Moved) => {
+                self.extend_to(held_until, valid_until, &report).await
             }
             _ => false,
         };
         if !stays_held {
-            self.release().await;
+            self.release(&report).await;
         }
+    }
+
+    /// How the work has ended, now that the last clone of the [`Leadership`] is gone.
+    fn last_report(&self, work: &Work, was_lost: bool, was_stopped: bool) -> WorkReport {
+        // Other programs release the lock in the same way when they are done, and when they shut down. So they have no outcome.
+        let is_job = !self.waits || !self.min_hold.is_zero();
+        let outcome = match (was_stopped, is_job) {
+            (true, _) => Some(Outcome::Stopped),
+            (false, true) => Some(Outcome::Finished),
+            (false, false) => None,
+        };
+        if was_lost && !was_stopped {
+            work.fail(Message::new("lost the lock"));
+        }
+        let now = self.locks.clock().now();
+        work.close(now, outcome);
+        let mut report = work.report(now, self.watchdog);
+        report.has_recovered |= report.outcome.is_none();
+        report
     }
 
     /// Answers the call of `lead`. Returns `None` after giving up.
@@ -129,21 +166,29 @@ impl Instance {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant, released);
                     let stop = Arc::clone(leadership.stop());
+                    let work = Arc::clone(leadership.work());
                     if let Some(seat) = seat {
-                        let stop = Arc::clone(&stop);
-                        seat.lead(leadership.token(), move || stop.request(StopReason::Moved));
+                        let (stop, work, locks) = (Arc::clone(&stop), Arc::clone(&work), Arc::clone(&self.locks));
+                        seat.lead(leadership.token(), move || {
+                            work.moved(locks.clock().now());
+                            stop.request(StopReason::Moved);
+                        });
                     }
                     let (accept, accepted) = oneshot::channel();
                     // If the receiver is gone, this drops the Leadership, and the renewals end.
                     let _ = elected.send(Ok((leadership, accept)));
-                    return Some(Elected { state, stop, accepted });
+                    return Some(Elected { state, stop, work, accepted });
                 }
                 Err(error) => drop(elected.send(Err(error))),
             },
         }
         // No request has succeeded, but one without an answer may still be applied.
         if !was_refused && self.locks.may_hold(&self.stream, &self.id).await {
-            self.release().await;
+            let report = WorkReport {
+                outcome: Some(Outcome::Stopped),
+                ..WorkReport::default()
+            };
+            self.release(&report).await;
         }
         None
     }
@@ -154,7 +199,13 @@ impl Instance {
         let mut last_logged = LastLogged::default();
         let mut action_required_since = None;
         let mut failures = 0;
+        let has_stalled = lock(&self.stalled).remove(&self.stream);
         loop {
+            if has_stalled && self.waits && failures == 0 {
+                *was_refused = true;
+                // The work may hang here again, so a standby elsewhere gets a head start.
+                sleep(bounded(self.ttl.as_duration() / 3)).await;
+            }
             if let Some(seat) = seat.filter(|_| self.waits && failures == 0) {
                 *was_refused = true;
                 // Boxed, so that the task keeps no room for it while it leads.
@@ -163,7 +214,15 @@ impl Instance {
             let asked = Instant::now();
             *was_refused = false;
             let error = {
-                let answer = granted(self.locks.lock_request(self.request(Operation::Acquire)).await);
+                let report = WorkReport {
+                    watchdog: self.watchdog,
+                    ..WorkReport::default()
+                };
+                let answer = granted(
+                    self.locks
+                        .lock_request(self.request(Operation::Acquire, report))
+                        .await,
+                );
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
                 let Err(error) = answer else { return answer };
                 error
@@ -209,71 +268,9 @@ impl Instance {
         Leadership::new(self.stream.clone(), self.id.to_string(), grant, locks, released)
     }
 
-    /// Renews the lock until the leadership is lost, or until the last clone of the [`Leadership`] is dropped, which closes `state`.
-    /// Returns the end of the last grant, or `None` if the leadership was lost.
-    async fn renew_until_end(&self, state: watch::Sender<LeadershipState>) -> Option<Moment> {
-        let now = || self.locks.clock().now();
-        let mut failures = 0;
-        let mut is_last_try = false;
-        let lost = loop {
-            let last = state.borrow().grant.clone();
-            let answer = tokio::select! {
-                biased;
-                // All clones are dropped. If the grant had already ended, the leadership was lost, and not released.
-                () = state.closed() => break !state.borrow().is_valid(now()),
-                answer = async {
-                    self.wait_for_next_renewal(&last, failures, is_last_try).await;
-                    is_last_try = now() >= last_try(&last, self.ttl, self.grace_period);
-                    // Boxed, so that the task keeps no room for it between renewals.
-                    Box::pin(self.renew(&last, is_last_try)).await
-                } => answer,
-            };
-            let Some(answer) = answer else { break true };
-            failures = if answer.is_ok() { 0 } else { failures + 1 };
-            match answer {
-                // With a new token, `renew` has acquired the lock again, for example because another program released it. Somebody else may
-                // have led in between, so this leadership is over.
-                Ok(grant) if grant.token != last.token => {
-                    state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Released)));
-                    break true;
-                }
-                Ok(grant) => {
-                    // A leadership that has ended never resumes.
-                    state.send_if_modified(|state| {
-                        let valid = state.is_valid(now());
-                        if valid {
-                            *state = LeadershipState::new(grant);
-                        }
-                        valid
-                    });
-                }
-                Err(error) => {
-                    state.send_modify(|state| state.error = Some(error.clone()));
-                    if error.is_definite() {
-                        break true;
-                    }
-                    let stream = self.stream.clone();
-                    emit(move || {
-                        tracing::warn!(target: ELECTION, %stream, %error, "could not renew the lock, trying again");
-                    });
-                }
-            }
-        };
-        if lost {
-            self.report_lost(&state).await;
-        } else {
-            self.listener.notify(|| ElectionEvent::Released {
-                stream: self.stream.clone(),
-            });
-        }
-        // The lock must not be released while anything may still act as the leader.
-        state.closed().await;
-        (!lost).then(|| state.borrow().grant.valid_until)
-    }
-
     /// Renews the lock a last time, so that it stays held until `end` without this process. Tries until `valid_until`, when the last
     /// grant ends. Returns false if the lock should be released now.
-    async fn extend_to(&self, end: Moment, valid_until: Moment) -> bool {
+    async fn extend_to(&self, end: Moment, valid_until: Moment, report: &WorkReport) -> bool {
         let clock = self.locks.clock();
         for failures in 1.. {
             let now = clock.now();
@@ -288,7 +285,7 @@ impl Instance {
                 ttl,
                 // The work has ended.
                 grace_period: Duration::ZERO,
-                ..self.request(Operation::Renew)
+                ..self.request(Operation::Renew, report.clone())
             };
             match self.locks.lock_request(request).await {
                 // `Expired`: the last grant has ended, but an extension without a reply may have been applied. Either way, the lock
@@ -301,15 +298,16 @@ impl Instance {
         false
     }
 
-    fn request(&self, operation: Operation) -> LockRequest<'_> {
+    pub(super) fn request(&self, operation: Operation, report: WorkReport) -> LockRequest<'_> {
         LockRequest {
             grace_period: self.grace_period,
             crash_takeover: self.crash_takeover,
+            report: self.reports.then_some(report),
             ..LockRequest::new(operation, &self.stream, &self.id, self.ttl)
         }
     }
 
-    fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
+    pub(super) fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
         self.listener.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),
             operation,
@@ -319,62 +317,13 @@ impl Instance {
     }
 
     /// The pause before another try of a request other than a renewal.
-    fn pause(&self, failures: u32) -> Duration {
+    pub(super) fn pause(&self, failures: u32) -> Duration {
         let ttl = self.ttl.as_duration();
         backoff(bounded(ttl / 24), bounded(ttl / 6), failures)
     }
 
-    /// When a renewal, and the pause after it, must end: for the last try, or after that with the `last` grant.
-    fn end_of_try(&self, last: &Grant, is_last_try: bool) -> Moment {
-        if is_last_try {
-            last.valid_until
-        } else {
-            last_try(last, self.ttl, self.grace_period)
-        }
-    }
-
-    /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since,
-    /// and `is_last_try` is about the latest of them.
-    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool) {
-        let clock = self.locks.clock();
-        if failures > 0 {
-            let due = clock.now() + retry_after(self.ttl, failures);
-            return clock
-                .sleep_until(due.min(self.end_of_try(last, is_last_try)))
-                .await;
-        }
-        let due = first_try(last, self.ttl, self.grace_period);
-        tokio::select! {
-            () = clock.sleep_until(due.min(last.valid_until)) => {}
-            // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
-            () = async {
-                self.locks.changed(&self.stream, &self.id, true).await;
-                // A webhook that changes each of our writes would otherwise keep us renewing without a pause.
-                clock.sleep_until(last.sent + retry_after(self.ttl, 1)).await;
-            } => {}
-        }
-    }
-
-    /// Returns `None` if the `last` grant ends before there is an answer.
-    async fn renew(&self, last: &Grant, is_last_try: bool) -> Option<Result<Grant, LockError>> {
-        let began = Instant::now();
-        let answer = tokio::select! {
-            biased;
-            () = self.locks.clock().sleep_until(self.end_of_try(last, is_last_try)) => {
-                if self.locks.clock().now() >= last.valid_until {
-                    return None;
-                }
-                // A request that was sent during an outage may never get a reply.
-                Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
-            }
-            answer = self.locks.lock_request(self.request(Operation::Renew)) => granted(answer),
-        };
-        self.report_request(Operation::Renew, began, answer.as_ref().err());
-        Some(answer)
-    }
-
     /// Releases the lock. Tries again until the lock would have expired anyway.
-    async fn release(&self) {
+    async fn release(&self, report: &WorkReport) {
         let _under_way = self.releases.token();
         let clock = self.locks.clock();
         let expired = clock.now() + self.ttl.as_duration();
@@ -382,7 +331,7 @@ impl Instance {
             let began = Instant::now();
             let answer = tokio::select! {
                 biased;
-                answer = self.locks.lock_request(self.request(Operation::Release)) => answer,
+                answer = self.locks.lock_request(self.request(Operation::Release, report.clone())) => answer,
                 () = clock.sleep_until(expired) => return,
             };
             self.report_request(Operation::Release, began, answer.as_ref().err());
@@ -395,25 +344,6 @@ impl Instance {
                     sleep(self.pause(failures)).await;
                 }
                 _ => return,
-            }
-        }
-    }
-
-    async fn report_lost(&self, state: &watch::Sender<LeadershipState>) {
-        let lost = state.borrow().why_lost(&self.stream);
-        self.listener.notify(|| ElectionEvent::Lost(lost.clone()));
-        let (stream, instance) = (self.stream.clone(), self.id.clone());
-        emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));
-        // From this moment on, a contender whose clock runs too fast may take the lock.
-        let late = self.locks.clock().now() + self.ttl.as_duration() / 21;
-        tokio::select! {
-            () = state.closed() => {}
-            () = self.locks.clock().sleep_until(late) => {
-                let stream = self.stream.clone();
-                emit(move || tracing::error!(
-                    target: ELECTION, %stream,
-                    "this process no longer leads {stream}, but its work may still run: a clone of the Leadership has not been dropped yet"
-                ));
             }
         }
     }

@@ -11,10 +11,14 @@ use std::{
 use tokio::{sync::watch, time::sleep};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::stop::{Stop, StopReason};
+use super::{
+    stop::{Stop, StopReason},
+    work::Work,
+};
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, LockError, LockService, Moment, NoopLockService, NotHeld, StreamName,
+        Clock, FencingToken, Grant, LockError, LockService, Message, Moment, NoopLockService, NotHeld,
+        Outcome, StreamName,
     },
     support::{log::emit, mutex::lock, runtime::runtime, telemetry::ELECTION},
 };
@@ -69,6 +73,7 @@ struct Shared {
     /// Dropped with the last clone, which tells the instance to release the lock.
     state: watch::Receiver<LeadershipState>,
     stop: Arc<Stop>,
+    work: Arc<Work>,
     /// Cancelled when the lock was released.
     released: CancellationToken,
 }
@@ -121,6 +126,13 @@ pub struct LeadershipLost {
     pub last_error: Option<LockError>,
 }
 
+impl LeadershipLost {
+    /// Whether the [watchdog](super::LeaderElector::watchdog) has ended the leadership.
+    pub fn is_stall(&self) -> bool {
+        self.reason == LockError::NotHeld(NotHeld::Stalled)
+    }
+}
+
 fn because(error: Option<&LockError>) -> String {
     error.map_or_else(String::new, |error| format!(" ({error})"))
 }
@@ -134,12 +146,14 @@ impl Leadership {
         released: CancellationToken,
     ) -> (Self, watch::Sender<LeadershipState>) {
         let (sender, state) = watch::channel(LeadershipState::new(grant));
+        let work = Arc::new(Work::new(locks.clock().now()));
         let shared = Shared {
             stream,
             instance,
             locks,
             state,
             stop: Arc::default(),
+            work,
             released,
         };
         (Self(Arc::new(shared)), sender)
@@ -191,6 +205,51 @@ impl Leadership {
     /// The id under which this process holds the lock: the elector's name and a random part, as `kubectl get lease` shows it.
     pub fn instance(&self) -> &str {
         &self.0.instance
+    }
+
+    /// Tells the [watchdog](super::LeaderElector::watchdog) that the work is alive. This only reads the clock, so you can call it for each
+    /// event. Call it also when the work has found nothing to do.
+    pub fn progress(&self) {
+        self.0.work.progress(self.0.locks.clock().now());
+    }
+
+    /// Says that the work has failed, and asks all clones to [stop](Self::stop_requested). Then [`release`](Self::release) the lock, or
+    /// return from the work of a coordinator. The stream shows as `Failing` until a later leader's work goes well. A panic counts as a
+    /// failure without this call.
+    ///
+    /// **Everybody who may read the lock can read `message`**, so keep secrets and your users' data out of it. It is cut after 256 bytes.
+    /// Only the first call counts.
+    ///
+    /// ```
+    /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
+    /// # async fn export() -> std::io::Result<()> { Ok(()) }
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let elector = LeaderElector::new(InMemoryLockService::new());
+    /// let leadership = elector.lead("export").await?;
+    /// if let Err(error) = leadership.run(export()).await? {
+    ///     leadership.fail(format!("could not export: {}", error.kind()));
+    /// }
+    /// leadership.release().await;
+    /// # Ok(()) }
+    /// ```
+    pub fn fail(&self, message: impl std::fmt::Display) {
+        self.0.work.fail(Message::new(&message.to_string()));
+        self.stop().request(StopReason::Released);
+    }
+
+    /// For a runner that knows how the work has ended. The watchdog no longer watches it. After [`fail`](Self::fail), it has failed.
+    pub(crate) fn end_work(&self, outcome: Outcome) {
+        self.0.work.end(outcome);
+    }
+
+    /// Reports how far the work is behind its input, with the next renewal.
+    pub(crate) fn set_lag(&self, lag: Duration) {
+        self.0.work.set_lag(lag);
+    }
+
+    pub(super) fn work(&self) -> &Arc<Work> {
+        &self.0.work
     }
 
     /// Runs `work` while this process leads, and returns its result. If leadership is lost first, `work` is dropped. A request that it
@@ -322,6 +381,14 @@ impl Leadership {
         let _warning = (clones.strong_count() > 0)
             .then(|| AbortOnDropHandle::new(runtime().spawn(warn_of(clones, stream))));
         released.cancelled().await;
+    }
+}
+
+impl Drop for Leadership {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.work.panicked(self.0.locks.clock().now());
+        }
     }
 }
 

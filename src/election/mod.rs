@@ -6,7 +6,7 @@
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
-// Each call of `lead` is one task, in `instance`: it acquires, renews and releases the lock.
+// Each call of `lead` is one task, in `instance` and `renewal`: it acquires, renews and releases the lock.
 
 mod control;
 mod coordinator;
@@ -15,15 +15,18 @@ mod events;
 mod fencing;
 mod instance;
 mod leadership;
+mod renewal;
 mod schedule;
 mod shutdown;
 #[cfg(test)]
 pub(crate) mod simulation;
 mod stop;
 mod stream;
+mod work;
 
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
 pub use elector::LeaderElector;
+pub(crate) use elector::check_watchdog;
 pub use events::ElectionEvent;
 pub use fencing::{StaleToken, TokenChecker};
 pub use leadership::{Leadership, LeadershipLost};

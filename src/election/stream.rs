@@ -132,6 +132,10 @@ impl RegisteredStream {
             self.set_role(role, leadership.token());
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;
+            if matches!(end, WorkEnd::Panicked(_)) {
+                // Its text may have users' data, so only the log has that.
+                leadership.fail("panicked");
+            }
             let ended_by_itself = matches!(end, WorkEnd::Returned | WorkEnd::Panicked(_));
             if !ended_by_itself || began.elapsed() >= ttl() {
                 failures = 0;

@@ -11,7 +11,7 @@ use super::{
     api::Api,
     evidence,
     known::{InstanceState, Known, Step},
-    write::release_after_crash,
+    write::{fail_work, release_after_crash},
 };
 use crate::lock::{Clock, InstanceId, LockError, Moment, Operation, StreamName, SystemClock};
 
@@ -91,11 +91,15 @@ impl Abandoned {
             uuid::Uuid::new_v4().simple().to_string(),
         );
         let (now, wall) = (SystemClock.now(), SystemClock.wall());
-        let write = match self.known.decide(now, wall, &own, Operation::Release, true) {
+        let mut write = match self.known.decide(now, wall, &own, Operation::Release, true) {
             Step::Write(write) => write,
             Step::Done(Err(error)) => return Err(error),
             _ => return Ok(()),
         };
+        fail_work(
+            &mut write.body,
+            "stopped renewing the lock, and somebody released it",
+        );
         let mut lease = self.api.update(&write.body, REPLY_LIMIT).await?;
         if lease.is_none() {
             // If the first reply was late, the write was sent twice, and the conflict may be with itself.

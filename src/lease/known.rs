@@ -20,7 +20,9 @@ use super::{
     wire::Lease,
     write::{self, Write},
 };
-use crate::lock::{Grant, InstanceId, LockError, LockState, Moment, NotHeld, Operation, StreamName, Ttl};
+use crate::lock::{
+    Grant, InstanceId, LockError, LockState, Moment, NotHeld, Operation, StreamName, Ttl, WorkReport,
+};
 
 /// The next step of a call.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub(crate) struct InstanceState {
     pub(crate) writer: String,
     /// Stored with each write, if the instance has asked for crash takeover.
     pub(crate) container: Option<MarkHash>,
+    /// Stored with each write. No decision depends on it.
+    pub(crate) report: Option<WorkReport>,
     /// The TTL of the last call.
     pub(crate) ttl: Ttl,
     pub(crate) grant: Option<Grant>,
@@ -53,6 +57,7 @@ impl InstanceState {
             id,
             writer,
             container: None,
+            report: None,
             ttl: Ttl::DEFAULT,
             grant: None,
             unconfirmed: None,

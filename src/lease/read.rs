@@ -12,7 +12,7 @@ use super::{
     time,
     wire::{Lease, Term},
 };
-use crate::lock::{FencingToken, LockError, Ttl};
+use crate::lock::{FencingToken, LockError, Ttl, WorkRecord};
 
 impl Lease {
     /// Checks that the Lease can be a lock.
@@ -94,6 +94,11 @@ impl Lease {
     /// The hash of the holder's [mark](super::mark), if it has asked for crash takeover.
     pub(crate) fn container(&self) -> Option<&str> {
         self.term().filter(|term| !term.released)?.container.as_deref()
+    }
+
+    /// What the present or the last holder has reported about its work.
+    pub(crate) fn work(&self) -> Option<&WorkRecord> {
+        self.term()?.work.as_deref()
     }
 
     /// How long a contender must see this Lease unchanged before it may take the lock. If somebody shortened

@@ -36,7 +36,7 @@ use super::{
 use crate::{
     lock::{
         Clock, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment, Notes, Operation,
-        StreamName, Ttl, granted, random_below,
+        StreamName, Ttl, WorkReport, granted, random_below,
     },
     support::{mutex::lock, runtime::runtime},
 };
@@ -61,6 +61,16 @@ const REFUSED: Duration = Duration::from_secs(1);
 
 /// How often a standby asks if it has no permission to watch.
 const POLL: Duration = Duration::from_secs(1);
+
+/// A [`LockRequest`] for the task that carries it out.
+struct Request {
+    operation: Operation,
+    /// A release has none.
+    ttl: Option<Ttl>,
+    grace_period: Duration,
+    container: Option<MarkHash>,
+    report: Option<WorkReport>,
+}
 
 /// Locks on Kubernetes: one `coordination.k8s.io/v1` Lease for each stream.
 ///
@@ -119,18 +129,16 @@ impl LeaseLockService {
             self.stream(request.stream),
             request.instance.clone(),
         );
-        let LockRequest {
-            operation,
-            ttl,
-            grace_period,
-            ..
-        } = *request;
-        let is_release = operation == Operation::Release;
+        let is_release = request.operation == Operation::Release;
+        let call = Request {
+            operation: request.operation,
+            ttl: (!is_release).then_some(request.ttl),
+            grace_period: request.grace_period,
+            container,
+            report: request.report.clone(),
+        };
         on_our_runtime(async move {
-            let ttl = (!is_release).then_some(ttl);
-            let grant = service
-                .ask(&stream, &id, operation, ttl, grace_period, container)
-                .await?;
+            let grant = service.ask(&stream, &id, call).await?;
             if is_release {
                 service.forget(stream, &id);
             }
@@ -271,11 +279,9 @@ impl LeaseLockService {
         &self,
         stream: &StreamState,
         id: &InstanceId,
-        operation: Operation,
-        ttl: Option<Ttl>,
-        grace_period: Duration,
-        container: Option<MarkHash>,
+        request: Request,
     ) -> Result<Option<Grant>, LockError> {
+        let operation = request.operation;
         let own = stream.instance(id, self.clock.now());
         let mut own = own.lock().await; // one call of an instance at a time
         let started = self.clock.now();
@@ -284,17 +290,18 @@ impl LeaseLockService {
             .as_ref()
             .map(|grant| grant.valid_until)
             .filter(|end| started < *end);
-        own.begin(operation, ttl);
+        own.begin(operation, request.ttl);
         if operation == Operation::Acquire {
-            own.container = container;
+            own.container = request.container;
         }
+        own.report = request.report;
         let limit = own.ttl.holder_share().min(CALL_MAX);
         let (call, left) = match (operation, held_until) {
             (Operation::Release, Some(_)) => (Call::Handover, limit),
             (Operation::Release, None) => (Call::Cleanup, limit),
             (_, Some(end)) => (
                 Call::Renewal(own.ttl),
-                end.since(started).saturating_sub(grace_period),
+                end.since(started).saturating_sub(request.grace_period),
             ),
             (_, None) => (Call::Acquisition, limit),
         };
@@ -323,6 +330,8 @@ impl LeaseLockService {
         slot: &mut Slot,
     ) -> Result<Option<Grant>, LockError> {
         let mut is_fresh = false;
+        let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
+        let mut may_lack_outcome = has_ended && own.unconfirmed.is_some();
         // A renewal takes two rounds. The first one sends the write, and the reply has the new Lease. In the second one, `decide` finds
         // the write in that Lease, and returns the grant.
         for _ in 0..STEPS {
@@ -336,6 +345,10 @@ impl LeaseLockService {
             let reply = match step {
                 Step::Done(answer) => {
                     own.end(&answer);
+                    // The confirmed write may be an earlier one whose reply was lost. No later renewal would carry the outcome.
+                    if matches!(answer, Ok(Some(_))) && std::mem::take(&mut may_lack_outcome) {
+                        continue;
+                    }
                     if operation == Operation::Acquire && answer.is_ok() {
                         stream.won_race();
                     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::{Map, Value};
 
 use super::{mark::MarkHash, time};
+use crate::lock::WorkRecord;
 
 /// The labels of all our Leases. Watches select by them. Otherwise they would also receive the Leases of other programs, and the
 /// operator even the heartbeat of every node.
@@ -130,6 +131,13 @@ pub(crate) struct Term {
     /// Why that container ended, if the operator released the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) crash: Option<Box<str>>,
+    /// How the work is doing. An older version drops it when it takes over.
+    #[serde(
+        default,
+        deserialize_with = "WorkRecord::or_none",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) work: Option<Box<WorkRecord>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

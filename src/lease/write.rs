@@ -10,7 +10,7 @@ use super::{
     time,
     wire::{Lease, Term},
 };
-use crate::lock::{FencingToken, Grant, LockError, Moment, StreamName, Ttl, pause_reason};
+use crate::lock::{FencingToken, Grant, LockError, Moment, StreamName, Ttl, WorkRecord, pause_reason};
 
 /// A PUT that acquires, renews or releases.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ pub(crate) fn acquisition(
     body.spec.acquire_time = time::micro_time(wall);
     let transitions = lease.transitions().saturating_add(1);
     body.spec.lease_transitions = Some(transitions.clamp(0, i64::from(i32::MAX)));
-    Ok(with_holder(body, own, grant))
+    Ok(with_holder(body, own, grant, first_work(lease, own)))
 }
 
 /// Renews the lock. The holder keeps its token, so the write must be confirmed before the `current` grant ends.
@@ -66,7 +66,8 @@ pub(crate) fn renewal(
     // client-go notices only a change by whole seconds. With a TTL below 3 s, renewals are too frequent for that.
     let whole_seconds = own.ttl.as_duration() >= Duration::from_secs(3);
     let body = with_new_renew_time(lease, wall, own, if whole_seconds { SECOND } else { MICROSECOND });
-    let mut write = with_holder(body, own, Grant::new(now, own.ttl, current.token));
+    let grant = Grant::new(now, own.ttl, current.token);
+    let mut write = with_holder(body, own, grant, next_work(lease, own));
     write.confirm_by = write.confirm_by.min(current.valid_until);
     write
 }
@@ -75,7 +76,7 @@ pub(crate) fn renewal(
 pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> Write {
     let mut body = with_new_renew_time(lease, wall, own, MICROSECOND);
     body.spec.holder_identity = None;
-    set_term(&mut body, own, true);
+    set_term(&mut body, own, true, next_work(lease, own));
     Write {
         body,
         ttl: own.ttl,
@@ -96,10 +97,36 @@ pub(crate) fn release_after_crash(
     let holder = InstanceState::new(crate::InstanceId::new(&term.holder).ok()?, term.writer.clone());
     let mut body = release(lease, wall, &holder).body;
     body.metadata.annotations.term.as_mut()?.crash = Some(reason.into());
+    fail_work(&mut body, &format!("crashed: {reason}"));
     Some(body)
 }
 
-fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant) -> Write {
+/// For a release in the name of a holder that is gone.
+pub(crate) fn fail_work(release: &mut Lease, why: &str) {
+    let term = release.metadata.annotations.term.as_mut();
+    if let Some(work) = term.and_then(|term| term.work.as_mut()) {
+        work.fail(why);
+    }
+}
+
+fn first_work(lease: &Lease, own: &InstanceState) -> Option<WorkRecord> {
+    WorkRecord::begin(
+        lease.work(),
+        lease.holder_who_may_act(),
+        own.id.as_str(),
+        own.report.as_ref(),
+    )
+}
+
+fn next_work(lease: &Lease, own: &InstanceState) -> Option<WorkRecord> {
+    // A release also follows an acquisition that may never have been applied.
+    if lease.holder_who_may_act() != Some(own.id.as_str()) {
+        return first_work(lease, own);
+    }
+    WorkRecord::next(lease.work(), own.report.as_ref())
+}
+
+fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant, work: Option<WorkRecord>) -> Write {
     body.spec.holder_identity = Some(own.id.to_string());
     body.spec.lease_duration_seconds = Some(i64::from(own.ttl.lease_duration_seconds()));
     // Somebody may have raised the stored token by hand, after a restore from a backup. Keep it, so that the next one is higher.
@@ -111,7 +138,7 @@ fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant) -> Write {
     if let Some(token) = grant.token.max(stored) {
         annotations.fencing_token = Some(token.to_string());
     }
-    set_term(&mut body, own, false);
+    set_term(&mut body, own, false, work);
     Write {
         body,
         ttl: own.ttl,
@@ -134,7 +161,7 @@ fn with_new_renew_time(lease: &Lease, wall: SystemTime, own: &InstanceState, ste
     body
 }
 
-fn set_term(body: &mut Lease, own: &InstanceState, released: bool) {
+fn set_term(body: &mut Lease, own: &InstanceState, released: bool, work: Option<WorkRecord>) {
     body.metadata.annotations.term = Some(Term {
         writer: own.writer.clone(),
         holder: own.id.to_string(),
@@ -142,6 +169,7 @@ fn set_term(body: &mut Lease, own: &InstanceState, released: bool) {
         released,
         container: own.container.clone().filter(|_| !released),
         crash: None,
+        work: work.map(Box::new),
     });
 }
 

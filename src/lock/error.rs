@@ -5,7 +5,7 @@ use std::time::SystemTime;
 /// A name, id or TTL that cannot be used. The text says why, and what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidInput(pub(super) String);
+pub struct InvalidInput(pub(crate) String);
 
 /// Why a lock was not acquired, renewed or released.
 ///
@@ -66,6 +66,9 @@ pub enum NotHeld {
     /// It was not renewed in time.
     #[error("it was not renewed in time")]
     Expired,
+    /// The [watchdog](crate::LeaderElector::watchdog) ended the leadership. No lock service returns this.
+    #[error("its work showed no progress in time")]
+    Stalled,
 }
 
 impl LockError {

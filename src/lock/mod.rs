@@ -18,6 +18,7 @@ mod noop;
 mod request;
 mod service;
 mod types;
+mod work;
 
 pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock};
@@ -31,3 +32,4 @@ pub use request::{LockRequest, Operation};
 pub use service::{Grant, LockService, LockState, Notes};
 pub(crate) use service::{NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
+pub(crate) use work::{Message, Outcome, WorkRecord, WorkReport};

@@ -6,6 +6,7 @@ use super::{
     error::LockError,
     service::Grant,
     types::{InstanceId, StreamName, Ttl},
+    work::WorkReport,
 };
 
 /// A request for [`LockService::lock_request`](super::LockService::lock_request). Later versions may add fields.
@@ -40,6 +41,8 @@ pub struct LockRequest<'a> {
     /// Whether the instance's work ends with this process. If it is set for an acquisition, the service may free the lock before its TTL
     /// ends, as soon as it has proof that the process has ended. Never use `instance` in another process then.
     pub crash_takeover: bool,
+    /// How the work is doing. A store that cannot keep it with the same write ignores it.
+    pub(crate) report: Option<WorkReport>,
 }
 
 impl<'a> LockRequest<'a> {
@@ -52,6 +55,7 @@ impl<'a> LockRequest<'a> {
             ttl,
             grace_period: Duration::ZERO,
             crash_takeover: false,
+            report: None,
         }
     }
 }

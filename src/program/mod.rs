@@ -17,6 +17,7 @@ mod run;
 #[cfg(unix)]
 mod serve;
 mod targets;
-mod text;
 
 pub use entry::main;
+
+use crate::support::text;

@@ -7,3 +7,4 @@ pub(crate) mod mutex;
 pub(crate) mod retry_after;
 pub(crate) mod runtime;
 pub(crate) mod telemetry;
+pub(crate) mod text;

@@ -6,10 +6,9 @@ use std::{
 use async_trait::async_trait;
 use tokio::sync::watch;
 
-use super::retry_after;
 use crate::{
     InstanceId, LeaderElector, StreamName, Ttl,
-    election::ElectionEvent,
+    election::{ElectionEvent, schedule::retry_after},
     lock::{
         Clock, Grant, InMemoryLockService, LockError, LockRequest, LockService, LockState, ManualClock,
         Operation,

@@ -1,0 +1,249 @@
+//! The part of an [`Instance`] that leads: it renews the lock, and ends the leadership if the lock is lost or the work stalls.
+
+use std::{future::pending, time::Duration};
+
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+use super::{
+    events::ElectionEvent,
+    instance::Instance,
+    leadership::LeadershipState,
+    schedule::{first_try, last_try, retry_after},
+    work::Work,
+};
+use crate::{
+    lock::{Grant, LockError, Message, Moment, NotHeld, Operation, Outcome, WorkReport, granted},
+    support::{log::emit, mutex::lock, telemetry::ELECTION},
+};
+
+impl Instance {
+    /// Renews the lock until the leadership is lost, or until the last clone of the [`Leadership`] is dropped, which closes `state`.
+    /// Returns the end of the last grant, or `None` if the lock was lost.
+    pub(super) async fn renew_until_end(
+        &self,
+        state: watch::Sender<LeadershipState>,
+        work: &Work,
+    ) -> Option<Moment> {
+        let now = || self.locks.clock().now();
+        let mut failures = 0;
+        let mut is_last_try = false;
+        let mut has_warned = false;
+        let lost = loop {
+            let last = state.borrow().grant.clone();
+            let answer = tokio::select! {
+                biased;
+                // All clones are dropped. If the grant had already ended, the leadership was lost, and not released.
+                () = state.closed() => break !state.borrow().is_valid(now()),
+                watchdog = self.stall(work) => {
+                    if !state.borrow().is_valid(now()) {
+                        break true;
+                    }
+                    return Box::pin(self.end_stalled(state, work, watchdog)).await;
+                }
+                answer = async {
+                    self.wait_for_next_renewal(&last, failures, is_last_try).await;
+                    is_last_try = now() >= last_try(&last, self.ttl, self.grace_period);
+                    // Boxed, so that the task keeps no room for it between renewals.
+                    Box::pin(self.renew(&last, is_last_try, self.report(work, &mut has_warned))).await
+                } => answer,
+            };
+            let Some(answer) = answer else { break true };
+            failures = if answer.is_ok() { 0 } else { failures + 1 };
+            match answer {
+                // With a new token, `renew` has acquired the lock again, for example because another program released it. Somebody else may
+                // have led in between, so this leadership is over.
+                Ok(grant) if grant.token != last.token => {
+                    state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Released)));
+                    break true;
+                }
+                Ok(grant) => {
+                    // A leadership that has ended never resumes.
+                    state.send_if_modified(|state| {
+                        let valid = state.is_valid(now());
+                        if valid {
+                            *state = LeadershipState::new(grant);
+                        }
+                        valid
+                    });
+                }
+                Err(error) => {
+                    state.send_modify(|state| state.error = Some(error.clone()));
+                    if error.is_definite() {
+                        break true;
+                    }
+                    let stream = self.stream.clone();
+                    emit(move || {
+                        tracing::warn!(target: ELECTION, %stream, %error, "could not renew the lock, trying again");
+                    });
+                }
+            }
+        };
+        if lost {
+            self.report_lost(&state);
+            // From this moment on, a contender whose clock runs too fast may take the lock.
+            self.warn_unless_closed(&state, now()).await;
+        } else {
+            self.listener.notify(|| ElectionEvent::Released {
+                stream: self.stream.clone(),
+            });
+        }
+        // The lock must not be released while anything may still act as the leader.
+        state.closed().await;
+        (!lost).then(|| state.borrow().grant.valid_until)
+    }
+
+    /// Completes when the work has shown no progress for the time of the watchdog, and returns that time. Cancellation safe.
+    async fn stall(&self, work: &Work) -> Duration {
+        let Some(watchdog) = self.watchdog else {
+            return pending().await;
+        };
+        let clock = self.locks.clock();
+        loop {
+            match work.stalls_at(watchdog) {
+                Moment::NEVER => return pending().await,
+                at if at <= clock.now() => return watchdog,
+                at => clock.sleep_until(at).await,
+            }
+        }
+    }
+
+    /// Makes the leadership invalid, and reports the stall with a last renewal. Work that cannot be stopped keeps its clone, so its lock
+    /// expires. Returns the same as [`renew_until_end`](Self::renew_until_end).
+    async fn end_stalled(
+        &self,
+        state: watch::Sender<LeadershipState>,
+        work: &Work,
+        watchdog: Duration,
+    ) -> Option<Moment> {
+        let clock = self.locks.clock();
+        work.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
+        work.end(Outcome::Stalled);
+        lock(&self.stalled).insert(self.stream.clone());
+        state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
+        self.report_lost(&state);
+        let last = state.borrow().grant.clone();
+        let mut valid_until = Some(last.valid_until);
+        for failures in 1.. {
+            match self
+                .renew(&last, true, work.report(clock.now(), self.watchdog))
+                .await
+            {
+                Some(Ok(grant)) => valid_until = (grant.token == last.token).then_some(grant.valid_until),
+                Some(Err(error)) if error.is_definite() => valid_until = None,
+                // Without work, the release carries the report.
+                Some(Err(_)) if !state.is_closed() => {
+                    sleep(self.pause(failures)).await;
+                    continue;
+                }
+                _ => {}
+            }
+            break;
+        }
+        self.warn_unless_closed(&state, valid_until.unwrap_or(clock.now()))
+            .await;
+        state.closed().await;
+        valid_until.filter(|end| clock.now() < *end)
+    }
+
+    /// The report for the next renewal. `has_warned` says whether the log already has a move that waits.
+    fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
+        let (now, ttl) = (self.locks.clock().now(), self.ttl);
+        let mut report = work.report(now, self.watchdog);
+        let blocks_move = work.blocks_move(now, ttl.as_duration(), self.watchdog.is_some());
+        if blocks_move {
+            report.has_recovered = false;
+            report.problem.get_or_insert_with(|| {
+                Message::new("was asked to stop for a move or a pause, but neither ends nor shows progress")
+            });
+        }
+        if !std::mem::replace(has_warned, blocks_move) && blocks_move {
+            let stream = self.stream.clone();
+            emit(move || {
+                tracing::warn!(
+                    target: ELECTION, %stream,
+                    "{stream} should move or pause, but its work has neither ended nor shown progress for {ttl}. It keeps the lock until the work ends. A watchdog would end it"
+                )
+            });
+        }
+        report
+    }
+
+    /// When a renewal, and the pause after it, must end: for the last try, or after that with the `last` grant.
+    fn end_of_try(&self, last: &Grant, is_last_try: bool) -> Moment {
+        if is_last_try {
+            last.valid_until
+        } else {
+            last_try(last, self.ttl, self.grace_period)
+        }
+    }
+
+    /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since,
+    /// and `is_last_try` is about the latest of them.
+    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool) {
+        let clock = self.locks.clock();
+        if failures > 0 {
+            let due = clock.now() + retry_after(self.ttl, failures);
+            return clock
+                .sleep_until(due.min(self.end_of_try(last, is_last_try)))
+                .await;
+        }
+        let due = first_try(last, self.ttl, self.grace_period);
+        tokio::select! {
+            () = clock.sleep_until(due.min(last.valid_until)) => {}
+            // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
+            () = async {
+                self.locks.changed(&self.stream, &self.id, true).await;
+                // A webhook that changes each of our writes would otherwise keep us renewing without a pause.
+                clock.sleep_until(last.sent + retry_after(self.ttl, 1)).await;
+            } => {}
+        }
+    }
+
+    /// Returns `None` if the `last` grant ends before there is an answer.
+    async fn renew(
+        &self,
+        last: &Grant,
+        is_last_try: bool,
+        report: WorkReport,
+    ) -> Option<Result<Grant, LockError>> {
+        let began = Instant::now();
+        let answer = tokio::select! {
+            biased;
+            () = self.locks.clock().sleep_until(self.end_of_try(last, is_last_try)) => {
+                if self.locks.clock().now() >= last.valid_until {
+                    return None;
+                }
+                // A request that was sent during an outage may never get a reply.
+                Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
+            }
+            answer = self.locks.lock_request(self.request(Operation::Renew, report)) => granted(answer),
+        };
+        self.report_request(Operation::Renew, began, answer.as_ref().err());
+        Some(answer)
+    }
+
+    fn report_lost(&self, state: &watch::Sender<LeadershipState>) {
+        let lost = state.borrow().why_lost(&self.stream);
+        self.listener.notify(|| ElectionEvent::Lost(lost.clone()));
+        let (stream, instance) = (self.stream.clone(), self.id.clone());
+        emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));
+    }
+
+    /// Logs an error if the work outlasts the grant that ends at `valid_until`.
+    async fn warn_unless_closed(&self, state: &watch::Sender<LeadershipState>, valid_until: Moment) {
+        let late = valid_until + self.ttl.as_duration() / 21;
+        tokio::select! {
+            () = state.closed() => {}
+            () = self.locks.clock().sleep_until(late) => {
+                let stream = self.stream.clone();
+                emit(move || tracing::error!(
+                    target: ELECTION, %stream,
+                    "this process no longer leads {stream}, but its work may still run: a clone of the Leadership has not been dropped yet"
+                ));
+            }
+        }
+    }
+}

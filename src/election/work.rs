@@ -1,0 +1,139 @@
+//! What is known about the work of one leadership: its progress, and how it ended. The work writes that through its
+//! [`Leadership`](super::Leadership), and the instance reads it for the watchdog and for each [`WorkReport`].
+
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use crate::{
+    lock::{Message, Moment, Outcome, WorkReport},
+    support::mutex::lock,
+};
+
+/// Work that has gone well for this long ends the failures before it. With less, work that fails after 20 s each time would look
+/// healthy in between. With more, one lost node would look like a lasting fault.
+const RECOVERY: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct Work {
+    began: Moment,
+    /// When it last showed progress, in nanoseconds since `began`. It is no part of `facts`, because it may change with each event.
+    progress: AtomicU64,
+    facts: Mutex<Facts>,
+}
+
+#[derive(Debug, Default)]
+struct Facts {
+    /// Set once the work is known to have ended.
+    outcome: Option<Outcome>,
+    /// The first failure. The work may still run.
+    failure: Option<Message>,
+    /// When a panic last dropped a clone of the leadership.
+    panicked: Option<Moment>,
+    /// When the work was asked to stop for a move or a pause.
+    moved: Option<Moment>,
+    lag: Option<Duration>,
+}
+
+impl Work {
+    pub(super) fn new(began: Moment) -> Self {
+        Self {
+            began,
+            progress: AtomicU64::new(0),
+            facts: Mutex::default(),
+        }
+    }
+
+    pub(super) fn progress(&self, now: Moment) {
+        let nanos = now.since(self.began).as_nanos().try_into();
+        self.progress.fetch_max(nanos.unwrap_or(u64::MAX), Relaxed);
+    }
+
+    fn last_progress(&self) -> Moment {
+        self.began + Duration::from_nanos(self.progress.load(Relaxed))
+    }
+
+    /// When the work stalls without further progress. Never, once it has ended.
+    pub(super) fn stalls_at(&self, watchdog: Duration) -> Moment {
+        match lock(&self.facts).outcome {
+            None => self.last_progress() + watchdog,
+            Some(_) => Moment::NEVER,
+        }
+    }
+
+    pub(super) fn fail(&self, why: Message) {
+        let mut facts = lock(&self.facts);
+        if facts.outcome.is_none() {
+            facts.failure.get_or_insert(why);
+        }
+    }
+
+    /// The first end counts, and a failure stays one.
+    pub(super) fn end(&self, outcome: Outcome) {
+        let mut facts = lock(&self.facts);
+        let has_failed = facts.failure.is_some() && !outcome.is_failure();
+        facts
+            .outcome
+            .get_or_insert(if has_failed { Outcome::Failed } else { outcome });
+    }
+
+    pub(super) fn panicked(&self, now: Moment) {
+        lock(&self.facts).panicked = Some(now);
+    }
+
+    pub(super) fn moved(&self, now: Moment) {
+        lock(&self.facts).moved.get_or_insert(now);
+    }
+
+    pub(super) fn set_lag(&self, lag: Duration) {
+        lock(&self.facts).lag = Some(lag);
+    }
+
+    /// The last clone of the leadership is gone. `otherwise` is the outcome unless another one is known.
+    pub(super) fn close(&self, now: Moment, otherwise: Option<Outcome>) {
+        // A program may catch a panic and go on. Then it has shown progress since, or has led for a while longer.
+        let is_fatal = |at: Moment| at >= self.last_progress() && now.since(at) < RECOVERY;
+        if lock(&self.facts).panicked.is_some_and(is_fatal) {
+            self.fail(Message::new("panicked"));
+        }
+        let failed = lock(&self.facts).failure.as_ref().map(|_| Outcome::Failed);
+        if let Some(outcome) = failed.or(otherwise) {
+            self.end(outcome);
+        }
+    }
+
+    /// Whether a move has waited for `patience`, and the work neither ends nor shows progress. With a watchdog, work that has shown
+    /// progress since is left to that.
+    pub(super) fn blocks_move(&self, now: Moment, patience: Duration, is_watched: bool) -> bool {
+        let (facts, progress) = (lock(&self.facts), self.last_progress());
+        let is_silent =
+            |moved: Moment| now.since(moved.max(progress)) >= patience && !(is_watched && progress > moved);
+        facts.outcome.is_none() && facts.moved.is_some_and(is_silent)
+    }
+
+    pub(super) fn report(&self, now: Moment, watchdog: Option<Duration>) -> WorkReport {
+        // Work that hangs at each start must not look healthy while a long watchdog waits.
+        let well_until = if watchdog.is_some() {
+            self.last_progress()
+        } else {
+            now
+        };
+        let facts = lock(&self.facts);
+        let is_well = facts.outcome.is_none() && facts.failure.is_none();
+        WorkReport {
+            outcome: facts.outcome,
+            problem: facts.failure.clone(),
+            has_recovered: is_well && well_until.since(self.began) >= RECOVERY,
+            watchdog,
+            lag: facts.lag,
+            never_renews: false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

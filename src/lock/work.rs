@@ -1,0 +1,214 @@
+//! What a leader tells the store about its work, and what the store keeps of that. All of it is pure.
+//!
+//! A [`WorkReport`] rides on the requests that a leader sends anyway. A store folds it into the [`WorkRecord`] that it keeps with the
+//! lock. The record outlives a leadership, because observers miss short ones. It never decides who leads.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::holder::{pause_reason, replica_name};
+use crate::support::text::{printable, shorten};
+
+/// The most bytes of a [`Message`].
+const MESSAGE_MAX: usize = 256;
+
+/// Text about the work that everybody who may read the lock can see. It is short, and safe to print.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) struct Message(Arc<str>);
+
+impl Message {
+    pub(crate) fn new(text: &str) -> Self {
+        // Cut first, because escaping a megabyte would take six.
+        let text = printable(&shorten(text.trim(), MESSAGE_MAX));
+        let text = if text.is_empty() { "no message" } else { &text };
+        Self(shorten(text, MESSAGE_MAX).into())
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<String> for Message {
+    fn from(text: String) -> Self {
+        Self::new(&text)
+    }
+}
+
+impl From<Message> for String {
+    fn from(message: Message) -> Self {
+        message.as_str().to_owned()
+    }
+}
+
+impl std::fmt::Display for Message {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// How the work of a leadership ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    /// It is done, as a job after a successful run.
+    Finished,
+    /// It was asked to stop: for a shutdown, a move or a pause.
+    Stopped,
+    Failed,
+    /// The watchdog saw no progress. The work may still run, so the lock may be left to expire.
+    Stalled,
+    /// A newer version wrote it.
+    #[serde(other)]
+    Unknown,
+}
+
+impl Outcome {
+    pub(crate) fn is_failure(self) -> bool {
+        matches!(self, Self::Failed | Self::Stalled)
+    }
+}
+
+/// What a leader knows about its own work. With a report, it announces that it will tell how the work ends.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct WorkReport {
+    /// Set once the work has ended. A release has none if the program did not say why it gave up the lock.
+    pub(crate) outcome: Option<Outcome>,
+    /// Why the work has failed, or else what is wrong while it runs.
+    pub(crate) problem: Option<Message>,
+    /// Whether the work has gone well for long enough to end the failures before it.
+    pub(crate) has_recovered: bool,
+    pub(crate) watchdog: Option<Duration>,
+    /// How far the work is behind its input.
+    pub(crate) lag: Option<Duration>,
+    /// Whether the holder takes the lock for the whole length of its job, as ShedLock does. Then no renewal is ever overdue.
+    pub(crate) never_renews: bool,
+}
+
+/// What a store keeps about the work, as JSON. Later versions may add fields, which this one drops.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct WorkRecord {
+    /// How the work of this leadership ended. With a lock that is still held, that is a minimum hold, or a stall. A pause has
+    /// `Finished` if the work before it had, and otherwise `Stopped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) outcome: Option<Outcome>,
+    /// How many leaderships in a row have failed, this one included.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) failures: u32,
+    /// Why the last of them did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<Message>,
+    /// How many leaderships have finished their work. It tells a job from a leader that flaps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) finished: u32,
+    /// What is wrong while the work runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) problem: Option<Message>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) watchdog_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag_s: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) never_renews: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl WorkRecord {
+    /// The record that `holder` begins with. `last` is that of the leadership before, and `expired` is its holder if that never released
+    /// the lock.
+    ///
+    /// A holder without a report gets none, because it could never end a failure. But a pause keeps it for the next leader.
+    pub(crate) fn begin(
+        last: Option<&Self>,
+        expired: Option<&str>,
+        holder: &str,
+        report: Option<&WorkReport>,
+    ) -> Option<Self> {
+        let mut last = last.cloned();
+        // An instance acquires again if the reply to its first try was lost.
+        if let Some((last, expired)) = last.as_mut().zip(expired.filter(|expired| *expired != holder)) {
+            last.fail(&format!(
+                "{} did not renew the lock in time",
+                replica_name(expired)
+            ));
+        }
+        let carried = |last: Self| Self {
+            failures: last.failures,
+            failure: last.failure,
+            finished: last.finished,
+            ..Self::default()
+        };
+        if pause_reason(holder).is_some() {
+            let last = last?;
+            let finished = last.outcome.filter(|outcome| *outcome == Outcome::Finished);
+            return Some(Self {
+                outcome: finished.or(Some(Outcome::Stopped)),
+                ..carried(last)
+            });
+        }
+        let mut record = carried(last.unwrap_or_default());
+        record.update(report?);
+        Some(record)
+    }
+
+    /// The record after a renewal or the release. `own` is the one that the same leadership has written before.
+    pub(crate) fn next(own: Option<&Self>, report: Option<&WorkReport>) -> Option<Self> {
+        let Some(report) = report else { return own.cloned() };
+        let mut record = own.cloned().unwrap_or_default();
+        record.update(report);
+        Some(record)
+    }
+
+    /// Somebody else ends a leadership whose holder is gone. That is a failure, unless the holder has left an outcome.
+    pub(crate) fn fail(&mut self, why: &str) {
+        self.update(&WorkReport {
+            outcome: Some(Outcome::Failed),
+            problem: Some(Message::new(why)),
+            ..WorkReport::default()
+        });
+    }
+
+    fn update(&mut self, report: &WorkReport) {
+        // Several requests may carry the same outcome, and it counts once.
+        if self.outcome.is_some() {
+            return;
+        }
+        self.outcome = report.outcome;
+        if report.has_recovered || report.outcome == Some(Outcome::Finished) {
+            (self.failures, self.failure) = (0, None);
+        }
+        match report.outcome {
+            Some(Outcome::Finished) => self.finished = self.finished.saturating_add(1),
+            Some(outcome) if outcome.is_failure() => {
+                self.failures = self.failures.saturating_add(1);
+                self.failure.clone_from(&report.problem);
+            }
+            _ => {}
+        }
+        let is_running = report.outcome.is_none();
+        self.problem = report.problem.clone().filter(|_| is_running);
+        self.lag_s = report.lag.filter(|_| is_running).map(|lag| lag.as_secs());
+        self.watchdog_ms = report
+            .watchdog
+            .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
+        self.never_renews = report.never_renews;
+    }
+
+    /// Reads a record inside other JSON. One that is unreadable counts as none, so that it never costs the lock around it.
+    pub(crate) fn or_none<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Box<Self>>, D::Error> {
+        let value = serde_json::Value::deserialize(json)?;
+        Ok(value
+            .is_object()
+            .then(|| serde_json::from_value(value).ok())
+            .flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests;
