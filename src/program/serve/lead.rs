@@ -115,7 +115,14 @@ impl App {
                 }
             }
         };
-        let leadership = match self.elector.clone().ttl(ttl).lead_unless(stream, give_up).await {
+        let leadership = match self
+            .elector
+            .clone()
+            .without_reports()
+            .ttl(ttl)
+            .lead_unless(stream, give_up)
+            .await
+        {
             Some(Ok(leadership)) => leadership,
             Some(Err(error)) => {
                 tell.send_replace(Line::Ended(error.into()));
