@@ -32,6 +32,10 @@ spec:
       jsonPath: .status.expirationTime
       name: Expires
       type: string
+    - description: "Whether the work gets done: Leading, Idle, Paused, Overdue, Failing or NoLeader"
+      jsonPath: .status.conditions[?(@.type=="Working")].reason
+      name: State
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -60,6 +64,16 @@ spec:
       name: Reason
       priority: 1
       type: string
+    - description: About how many seconds the work is behind its input
+      jsonPath: .status.work.lagSeconds
+      name: Lag
+      priority: 1
+      type: integer
+    - description: Why the stream is in its state
+      jsonPath: .status.conditions[?(@.type=="Working")].message
+      name: Why
+      priority: 1
+      type: string
     name: v1beta1
     schema:
       openAPIV3Schema:
@@ -70,6 +84,24 @@ spec:
           spec:
             description: The stream whose leader is shown.
             properties:
+              alertLabels:
+                additionalProperties:
+                  maxLength: 256
+                  minLength: 1
+                  pattern: ^\P{Cc}+$
+                  type: string
+                description: "Labels for the alerts about this stream, such as team: shop, so that they reach its team. There can be 16. A name is a Prometheus label name of at most 63 characters. A value has 1 to 256 characters, and no control characters."
+                maxProperties: 16
+                type: object
+                x-kubernetes-validations:
+                - message: >-
+                    a label name must have at most 63 letters, digits and underscores, and must not
+                    begin with a digit
+                  rule: self.all(name, name.matches('^[a-zA-Z_][a-zA-Z0-9_]{0,62}$'))
+                - message: "namespace, name, stream, alertname, job, instance, state and names that begin with __ are reserved: choose another label name"
+                  rule: >-
+                    self.all(name, !name.startsWith('__') && !(name in ['namespace', 'name',
+                    'stream', 'alertname', 'job', 'instance', 'state']))
               leaseName:
                 description: >-
                   The name of the Lease that is the stream's lock, in the same namespace. Set it
@@ -81,7 +113,7 @@ spec:
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
               statusPolicy:
-                description: "When the status is written. Full: on every change of leadership, and in between to keep expirationTime in the future. TransitionsOnly: only on changes of leadership, and without expirationTime."
+                description: "When the status is written. Full: on every change of leadership or state, and in between to keep expirationTime and the lag up to date. TransitionsOnly: only on changes of leadership or state, and without expirationTime and the lag."
                 enum:
                 - Full
                 - TransitionsOnly
@@ -121,7 +153,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: "Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed."
+                description: "Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle, Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -176,8 +208,9 @@ spec:
                 description: >-
                   The instance leads at least until this time, and longer if it renews the lock.
                   If this time has passed and Held is True, the operator is down. Absent if no
-                  instance leads, with statusPolicy TransitionsOnly, for a TTL below 3 seconds, and if
-                  there are too many streams to keep it up to date for all.
+                  instance leads, for a pause without an end, with statusPolicy TransitionsOnly, for a
+                  TTL below 3 seconds, and if there are too many streams to keep it up to date for
+                  all.
                 format: date-time
                 nullable: true
                 type: string
@@ -200,7 +233,7 @@ spec:
                       nullable: true
                       type: string
                     ended:
-                      description: "How that leadership ended. Released: the leader released the lock. Expired: it did not renew the lock in time. TakenOver: somebody made another instance the holder before the lock had expired. Wiped: somebody else removed the holder from the Lease. Deleted: the Lease was deleted. Reacquired: the leader acquired the lock again. Unknown: the operator did not see it."
+                      description: "How that leadership ended. Released: the leader released the lock, or its minimum hold ran out. Expired: it did not renew the lock in time. TakenOver: somebody made another instance the holder before the lock had expired. Wiped: somebody else removed the holder from the Lease. Deleted: the Lease was deleted. Reacquired: the leader acquired the lock again. Unknown: the operator did not see it."
                       enum:
                       - Released
                       - Expired
@@ -209,6 +242,10 @@ spec:
                       - Deleted
                       - Reacquired
                       - Unknown
+                      type: string
+                    failure:
+                      description: Why the work failed or stalled.
+                      nullable: true
                       type: string
                     fencingToken:
                       description: The fencing token of that leadership, if it had one.
@@ -228,6 +265,10 @@ spec:
                       format: int32
                       nullable: true
                       type: integer
+                    outcome:
+                      description: "How the work of that leadership ended. Finished: it was done. Stopped: it was asked to stop. Failed: see failure. Stalled: the watchdog saw no progress. Absent if that is not known."
+                      nullable: true
+                      type: string
                     to:
                       description: When that leadership ended. Absent if the operator did not see that.
                       format: date-time
@@ -273,6 +314,47 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              work:
+                description: >-
+                  What the present or the last leader has reported about its work. Absent for
+                  older versions and other tools, which report nothing.
+                nullable: true
+                properties:
+                  failures:
+                    default: 0
+                    description: >-
+                      How many leaderships in a row have failed. A finished run sets it back to 0,
+                      and so does a minute of work.
+                    format: int64
+                    type: integer
+                  finishedRuns:
+                    default: 0
+                    description: How many leaderships have finished their work, as the runs of a job do.
+                    format: int64
+                    type: integer
+                  lagSeconds:
+                    description: >-
+                      About how many seconds the work is behind its input. Absent if it does not
+                      report that, and with statusPolicy TransitionsOnly.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  lastFailure:
+                    description: Why the last of those leaderships failed.
+                    nullable: true
+                    type: string
+                  problem:
+                    description: What is wrong while the work runs.
+                    nullable: true
+                    type: string
+                  watchdogSeconds:
+                    description: >-
+                      For how many seconds the work may show no progress before it is stopped,
+                      rounded up. Absent without a watchdog.
+                    format: int64
+                    nullable: true
+                    type: integer
+                type: object
             type: object
         required:
         - spec

@@ -27,6 +27,8 @@
 // kubectl prints the comments, and backticks would make its text harder to read. Clippy mistakes the columns for a repeated attribute.
 #![allow(clippy::doc_markdown, clippy::duplicated_attributes)]
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, CustomResourceExt, KubeSchema};
@@ -37,6 +39,8 @@ use serde::{Deserialize, Serialize};
 pub const READY: &str = "Ready";
 /// The condition that says whether an instance leads the stream.
 pub const HELD: &str = "Held";
+/// The condition that says whether the work gets done. Its reason is the state of the stream, and it is only true for `Leading`.
+pub const WORKING: &str = "Working";
 /// The condition that says whether the operator releases the lock as soon as the leader has crashed. It is absent in namespaces without
 /// crash takeover.
 pub const CRASH_TAKEOVER: &str = "CrashTakeover";
@@ -86,6 +90,12 @@ pub const HISTORY_MAX: usize = 10;
         json_path = ".status.expirationTime",
         description = "The instance leads at least until this time (UTC)"
     ),
+    printcolumn(
+        name = "State",
+        type_ = "string",
+        json_path = r#".status.conditions[?(@.type=="Working")].reason"#,
+        description = "Whether the work gets done: Leading, Idle, Paused, Overdue, Failing or NoLeader"
+    ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(
         name = "Lease",
@@ -121,6 +131,20 @@ pub const HISTORY_MAX: usize = 10;
         json_path = r#".status.conditions[?(@.type=="Held")].reason"#,
         priority = 1,
         description = "Why the stream has a leader or not"
+    ),
+    printcolumn(
+        name = "Lag",
+        type_ = "integer",
+        json_path = ".status.work.lagSeconds",
+        priority = 1,
+        description = "About how many seconds the work is behind its input"
+    ),
+    printcolumn(
+        name = "Why",
+        type_ = "string",
+        json_path = r#".status.conditions[?(@.type=="Working")].message"#,
+        priority = 1,
+        description = "Why the stream is in its state"
     )
 )]
 #[serde(rename_all = "camelCase")]
@@ -152,6 +176,23 @@ pub struct ChangeStreamLeaderSpec {
     /// When the status is written. Default: what the operator is set to, which is Full unless somebody has changed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status_policy: Option<StatusPolicy>,
+
+    /// Labels for the alerts about this stream, such as team: shop, so that they reach its team. There can be 16. A name is a
+    /// Prometheus label name of at most 63 characters. A value has 1 to 256 characters, and no control characters.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend(
+        "maxProperties" = 16,
+        "additionalProperties" = {"type": "string", "minLength": 1, "maxLength": 256, "pattern": r"^\P{Cc}+$"}
+    ))]
+    #[x_kube(
+        validation = Rule::new("self.all(name, name.matches('^[a-zA-Z_][a-zA-Z0-9_]{0,62}$'))")
+            .message("a label name must have at most 63 letters, digits and underscores, and must not begin with a digit"),
+        validation = Rule::new(
+            "self.all(name, !name.startsWith('__') && !(name in ['namespace', 'name', 'stream', 'alertname', 'job', 'instance', 'state']))"
+        )
+        .message("namespace, name, stream, alertname, job, instance, state and names that begin with __ are reserved: choose another label name")
+    )]
+    pub alert_labels: BTreeMap<String, String>,
 }
 
 impl ChangeStreamLeaderSpec {
@@ -161,20 +202,21 @@ impl ChangeStreamLeaderSpec {
             stream_name: stream.into(),
             lease_name: None,
             status_policy: None,
+            alert_labels: BTreeMap::new(),
         }
     }
 }
 
 // `kubectl explain` prints this text for the field.
-/// When the status is written. Full: on every change of leadership, and in between to keep expirationTime in the future.
-/// TransitionsOnly: only on changes of leadership, and without expirationTime.
+/// When the status is written. Full: on every change of leadership or state, and in between to keep expirationTime and the lag up
+/// to date. TransitionsOnly: only on changes of leadership or state, and without expirationTime and the lag.
 #[derive(Serialize, Deserialize, JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StatusPolicy {
-    /// On every change of leadership, and in between to keep `expirationTime` in the future.
+    /// On every change of leadership or state, and in between to keep `expirationTime` and the lag up to date.
     #[default]
     Full,
-    /// Only on changes of leadership.
+    /// Only on changes of leadership or state.
     TransitionsOnly,
 }
 
@@ -208,8 +250,8 @@ pub struct ChangeStreamLeaderStatus {
     pub lease_transitions: Option<i32>,
 
     /// The instance leads at least until this time, and longer if it renews the lock. If this time has passed and Held is True, the
-    /// operator is down. Absent if no instance leads, with statusPolicy TransitionsOnly, for a TTL below 3 seconds, and if there
-    /// are too many streams to keep it up to date for all.
+    /// operator is down. Absent if no instance leads, for a pause without an end, with statusPolicy TransitionsOnly, for a TTL below
+    /// 3 seconds, and if there are too many streams to keep it up to date for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration_time: Option<Time>,
 
@@ -226,6 +268,10 @@ pub struct ChangeStreamLeaderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_resource_version: Option<String>,
 
+    /// What the present or the last leader has reported about its work. Absent for older versions and other tools, which report nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work: Option<WorkStatus>,
+
     /// The last 10 leaderships before the present one, the latest first. Gaps in leaseTransitions are leaderships that were too
     /// short for the operator to see.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -234,7 +280,8 @@ pub struct ChangeStreamLeaderStatus {
     pub history: Vec<PastLeader>,
 
     /// Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the
-    /// message says what to do. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed.
+    /// message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle,
+    /// Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
@@ -246,6 +293,36 @@ impl ChangeStreamLeaderStatus {
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.type_ == type_)
     }
+}
+
+/// What the leaders of a stream have reported about their work.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct WorkStatus {
+    /// How many leaderships in a row have failed. A finished run sets it back to 0, and so does a minute of work.
+    #[serde(default)]
+    pub failures: i64,
+
+    /// Why the last of those leaderships failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<String>,
+
+    /// What is wrong while the work runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+
+    /// How many leaderships have finished their work, as the runs of a job do.
+    #[serde(default)]
+    pub finished_runs: i64,
+
+    /// For how many seconds the work may show no progress before it is stopped, rounded up. Absent without a watchdog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog_seconds: Option<i64>,
+
+    /// About how many seconds the work is behind its input. Absent if it does not report that, and with statusPolicy TransitionsOnly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_seconds: Option<i64>,
 }
 
 /// A leadership that is over.
@@ -272,7 +349,7 @@ pub struct PastLeader {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Time>,
 
-    /// How that leadership ended. Released: the leader released the lock. Expired: it did not renew the lock in time. TakenOver:
+    /// How that leadership ended. Released: the leader released the lock, or its minimum hold ran out. Expired: it did not renew the lock in time. TakenOver:
     /// somebody made another instance the holder before the lock had expired. Wiped: somebody else removed the holder from the
     /// Lease. Deleted: the Lease was deleted. Reacquired: the leader acquired the lock again. Unknown: the
     /// operator did not see it.
@@ -283,6 +360,16 @@ pub struct PastLeader {
     // Not a value of `ended`, because released programs cannot read an object with an unknown one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash_reason: Option<String>,
+
+    /// How the work of that leadership ended. Finished: it was done. Stopped: it was asked to stop. Failed: see failure. Stalled: the
+    /// watchdog saw no progress. Absent if that is not known.
+    // No enum, so that a later version can add a value without a new schema.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<String>,
+
+    /// Why the work failed or stalled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 /// How a leadership ended.

@@ -31,7 +31,8 @@ fn the_schema_is_structural_and_pruned() {
                 schema["anyOf"].is_null() && schema["oneOf"].is_null() && schema["allOf"].is_null(),
                 "{path}"
             );
-            assert!(schema["additionalProperties"].is_null(), "{path}");
+            let is_map = path == ".spec.alertLabels";
+            assert_eq!(!schema["additionalProperties"].is_null(), is_map, "{path}");
         },
     );
 }
@@ -74,12 +75,15 @@ fn the_columns_are_as_documented() {
             "Since date 0 .status.acquireTime",
             // A date that lies in the future is printed as <invalid>.
             "Expires string 0 .status.expirationTime",
+            r#"State string 0 .status.conditions[?(@.type=="Working")].reason"#,
             "Age date 0 .metadata.creationTimestamp",
             "Lease string 1 .status.leaseName",
             "TTL integer 1 .status.leaseDurationSeconds",
             "Transitions integer 1 .status.leaseTransitions",
             "Token integer 1 .status.fencingToken",
             r#"Reason string 1 .status.conditions[?(@.type=="Held")].reason"#,
+            "Lag integer 1 .status.work.lagSeconds",
+            r#"Why string 1 .status.conditions[?(@.type=="Working")].message"#,
         ]
     );
 }

@@ -179,7 +179,10 @@ impl<'a> Printer<'a> {
             let lease = details.lease.as_ref();
             let node = row.namespace().zip(row.pod()).and_then(|pod| nodes.get(&pod));
             cells.extend([
-                ("TTL", lease.and_then(|lease| Some(format!("{:?}", lease.ttl?)))),
+                (
+                    "TTL",
+                    lease.and_then(|lease| Some(format!("{:?}", lease.lock.ttl?))),
+                ),
                 (
                     "TRANSITIONS",
                     lease.and_then(|lease| Some(lease.transitions?.to_string())),

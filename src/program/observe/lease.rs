@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::observation::{HOLDER_MAX, Holding, Observation, Term, timestamp, whole_seconds};
 use crate::{
     lease::{mark::MarkHash, wire},
-    lock::{FencingToken, LockError, pause_reason},
+    lock::{FencingToken, LockError, WorkRecord, pause_reason},
     program::{
         admin::HIDDEN,
         text::{printable, shorten},
@@ -41,8 +41,6 @@ pub(crate) struct ObservedLease {
     pub(crate) container: Option<MarkHash>,
     pub(crate) transitions: Option<i32>,
     pub(crate) duration: Option<Duration>,
-    /// The holder's exact TTL.
-    pub(crate) ttl: Option<Duration>,
     /// The stored token, or the annotation's text if that is not a usable token.
     pub(crate) token: Result<Option<FencingToken>, String>,
     /// Until when standbys wait, if a holder makes them wait for more than [`LONGEST_TTL`].
@@ -75,7 +73,6 @@ impl TryFrom<wire::Lease> for ObservedLease {
             container: lease.container().map(Into::into),
             transitions: i32::try_from(lease.transitions()).ok(),
             duration: lease.duration(),
-            ttl: lease.shown_ttl(),
             token: lease.token(),
             blocked_until: blocks.then(|| takeover.unwrap_or(Timestamp::MAX)),
             is_labelled: lease.is_labelled(),
@@ -123,8 +120,10 @@ fn observation(lease: &wire::Lease, takeover: Option<Timestamp>) -> Observation 
             .expires_at()
             .and_then(timestamp)
             .or(takeover.filter(|_| acting.is_some())),
+        ttl: lease.shown_ttl(),
         written: lease.metadata.written.and_then(timestamp),
         crash_reason: crash_reason.map(|reason| shorten(&printable(reason), HOLDER_MAX)),
+        work: lease.work().cloned().map(Box::new),
         previous: None,
     }
 }
@@ -159,9 +158,14 @@ impl ObservedLease {
     /// All fields that stay the same when the leader renews the lock, except the leadership itself.
     fn rest(&self) -> impl PartialEq {
         let flags = (self.is_labelled, self.is_hidden, self.is_kept);
-        let times = (self.transitions, self.duration, self.ttl);
+        let times = (self.transitions, self.duration, self.lock.ttl);
         let names = (&self.metadata.uid, &self.named_stream, &self.container);
-        (names, self.lock.holding, times, &self.token, flags)
+        // The lag may differ with each renewal.
+        let work = self.lock.work.as_deref().map(|work| WorkRecord {
+            lag_s: work.lag_s.map(|_| 0),
+            ..work.clone()
+        });
+        (names, self.lock.holding, times, &self.token, flags, work)
     }
 }
 

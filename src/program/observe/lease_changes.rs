@@ -92,10 +92,13 @@ fn changes(
 
 /// Everything whose change is reported.
 fn news(stream: &ObservedStream, renewals: bool) -> impl PartialEq + use<> {
-    let conditions = stream
-        .details
-        .as_ref()
-        .map(|details| (details.ready.clone(), details.held.clone()));
+    let conditions = stream.details.as_ref().map(|details| {
+        (
+            details.ready.clone(),
+            details.held.clone(),
+            details.working.clone(),
+        )
+    });
     let lease = stream.lease().map(|lease| {
         (
             lease.duration,
@@ -103,7 +106,13 @@ fn news(stream: &ObservedStream, renewals: bool) -> impl PartialEq + use<> {
             lease.lock.expiry.filter(|_| renewals),
         )
     });
-    (stream.timeline.clone(), conditions, lease)
+    let lag = stream.work.as_ref().and_then(|work| work.lag_s);
+    (
+        stream.timeline.clone(),
+        conditions,
+        lease,
+        lag.filter(|_| renewals),
+    )
 }
 
 fn lease_ref(stream: &ObservedStream) -> ObjectRef<ObservedLease> {

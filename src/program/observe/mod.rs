@@ -6,6 +6,7 @@
 //! | `observation` | what one read of a store says about a lock |
 //! | `timeline` | **decides who leads, who led, and how each leadership ended** |
 //! | `state` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
+//! | `work` | **decides whether the work gets done**: the one state of a stream, and why |
 //! | `stream` | [`ObservedStream`]: a stream with all that |
 //! | `resource` | writes a stream as a `ChangeStreamLeader`, and reads it back |
 //! | `standbys` | reads the standbys from the notes of replicas |
@@ -39,6 +40,7 @@ pub(crate) mod state;
 mod stream;
 pub(crate) mod timeline;
 pub(crate) mod watch;
+pub(crate) mod work;
 
 pub(crate) use connection::explain;
 pub(crate) use kubernetes::{LeaseReader, Nodes};

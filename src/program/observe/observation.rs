@@ -1,13 +1,16 @@
 //! What one read of a store says about a lock, in the same form for all stores. [`timeline`](super::timeline) draws the conclusions.
 
-use std::{fmt, time::SystemTime};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use jiff::Timestamp;
 
 use crate::{
     FencingToken, LockState,
     crd::Ended,
-    lock::{pause_reason, replica_name},
+    lock::{Message, Outcome, WorkRecord, pause_reason, replica_name},
     program::text::{printable, shorten},
 };
 
@@ -22,10 +25,14 @@ pub(crate) struct Observation {
     pub(crate) holding: Holding,
     /// When the lock expires unless it is renewed.
     pub(crate) expiry: Option<Timestamp>,
+    /// The holder's exact TTL. Without it, the holder is never overdue.
+    pub(crate) ttl: Option<Duration>,
     /// When the store wrote this version.
     pub(crate) written: Option<Timestamp>,
     /// Why the last leader's container ended, if the operator released the lock for it.
     pub(crate) crash_reason: Option<String>,
+    /// What the holder of [`term`](Self::term) has reported. `None` for older replicas and other tools.
+    pub(crate) work: Option<Box<WorkRecord>>,
     /// The leadership before [`term`](Self::term), if an earlier version has shown how it ended.
     pub(crate) previous: Option<Box<Term>>,
 }
@@ -60,6 +67,10 @@ pub(crate) struct End {
     pub(crate) how: Ended,
     pub(crate) at: Option<Timestamp>,
     pub(crate) crash_reason: Option<String>,
+    /// How the work ended, if that is known. A pause has none.
+    pub(crate) outcome: Option<Outcome>,
+    /// Why the work failed or stalled.
+    pub(crate) failure: Option<Message>,
 }
 
 impl Observation {
@@ -90,6 +101,20 @@ impl Observation {
     /// Whether the last holder is a pause, even if that has ended.
     pub(crate) fn is_pause(&self) -> bool {
         self.term.as_ref().and_then(Term::pause).is_some()
+    }
+
+    /// How the holder's work has ended. A pause does no work: its record only passes that of the last leader on.
+    pub(crate) fn outcome(&self) -> Option<Outcome> {
+        self.work.as_ref()?.outcome.filter(|_| !self.is_pause())
+    }
+
+    /// Whether the work has ended, and its holder has left the lock to run out on purpose.
+    pub(crate) fn is_minimum_hold(&self) -> bool {
+        let has_ended = matches!(
+            self.outcome(),
+            Some(Outcome::Finished | Outcome::Stopped | Outcome::Failed)
+        );
+        has_ended && self.holding == Holding::Held
     }
 
     /// Whether the lock was not renewed in time.
@@ -140,6 +165,15 @@ impl End {
             how,
             at,
             crash_reason: None,
+            outcome: None,
+            failure: None,
+        }
+    }
+
+    /// Takes the outcome from another account of the same end, unless this one has it.
+    pub(super) fn complete(&mut self, other: Option<&Self>) {
+        if let Some(other) = other.filter(|_| self.outcome.is_none()) {
+            (self.outcome, self.failure) = (other.outcome, other.failure.clone());
         }
     }
 }

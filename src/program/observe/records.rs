@@ -103,7 +103,10 @@ async fn changes(
                 None => *time.insert(now(store).await),
             };
             seen.follow(
-                &Observation::held(last.clone(), stream.expires_at),
+                &Observation {
+                    work: stream.work.clone(),
+                    ..Observation::held(last.clone(), stream.expires_at)
+                },
                 Gap::Poll(polled),
             );
         }

@@ -14,14 +14,30 @@ use super::{
     state::{Condition, Reason},
     stream::{LeaseDetails, ObservedStream},
     timeline::Timeline,
+    work::State,
 };
-use crate::crd::{
-    ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
-    StatusPolicy,
+use crate::{
+    Ttl,
+    crd::{
+        ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
+        StatusPolicy, WORKING, WorkStatus,
+    },
+    lock::{Message, Outcome, WorkRecord},
 };
+
+/// The label of objects that the operator created.
+pub(crate) const DISCOVERED: (&str, &str) = ("leasewarden.dev/discovered", "true");
 
 /// Below this TTL, a status has no `expirationTime`. It would have to be written every second or two.
 const SHORTEST_TTL: Duration = Duration::from_secs(3);
+
+/// Whether the operator created this object. Such an object has the label, or an empty `generateName` once the operator's cache has
+/// removed its labels. A map with a single label would need half a kilobyte for each of thousands of objects. The API server never sends
+/// an empty name.
+pub(crate) fn is_discovered(object: &ChangeStreamLeader) -> bool {
+    let label = object.labels().get(DISCOVERED.0);
+    label.is_some_and(|value| value == DISCOVERED.1) || object.metadata.generate_name.as_deref() == Some("")
+}
 
 /// The name of the Lease that an object is about.
 pub(crate) fn lease_name_of(object: &ChangeStreamLeader) -> String {
@@ -49,12 +65,22 @@ pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
             past: status.history.iter().map(term).collect(),
             record: status.lease_uid.clone(),
         },
+        // Only the counts, because they may prove how a leadership ended that the operator has missed.
+        work: status.work.as_ref().map(|work| {
+            Box::new(WorkRecord {
+                failures: work.failures.try_into().unwrap_or(u32::MAX),
+                finished: work.finished_runs.try_into().unwrap_or(u32::MAX),
+                ..WorkRecord::default()
+            })
+        }),
+        is_declared: !is_discovered(object),
         details: Some(Box::new(LeaseDetails {
             namespace: object.namespace().unwrap_or_default(),
             lease_name: lease_name_of(object),
             version: version(status),
             ready: condition(status, READY),
             held: condition(status, HELD),
+            working: condition(status, WORKING),
             ..LeaseDetails::default()
         })),
         ..ObservedStream::default()
@@ -69,6 +95,11 @@ pub(crate) fn version(status: &ChangeStreamLeaderStatus) -> Option<u64> {
 /// The reason of the condition with this type.
 pub(crate) fn reason(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Reason> {
     Reason::deserialize(StrDeserializer::<Error>::new(&status.condition(type_)?.reason)).ok()
+}
+
+/// The state that a status shows. `None` if an older operator has written it.
+pub(crate) fn state(status: &ChangeStreamLeaderStatus) -> Option<State> {
+    State::deserialize(StrDeserializer::<Error>::new(&status.condition(WORKING)?.reason)).ok()
 }
 
 pub(crate) fn condition(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Condition> {
@@ -93,8 +124,15 @@ fn term(past: &PastLeader) -> Term {
             how: past.ended,
             at: past.to.as_ref().map(|time| time.0),
             crash_reason: past.crash_reason.clone(),
+            outcome: past.outcome.as_deref().map(outcome),
+            failure: past.failure.as_deref().map(Message::new),
         }),
     }
+}
+
+/// Reads the `outcome` of a past leadership.
+pub(crate) fn outcome(name: &str) -> Outcome {
+    Outcome::deserialize(StrDeserializer::<Error>::new(&name.to_lowercase())).unwrap_or(Outcome::Unknown)
 }
 
 /// The object that `kubectl get csleaders` would show if an operator had just updated it. `None` outside Kubernetes.
@@ -124,8 +162,13 @@ pub(crate) fn status(
 ) -> ChangeStreamLeaderStatus {
     let (leader, lease) = (stream.leader(), stream.lease());
     let own_lease = lease.filter(|lease| lease.may_lock(&stream.name));
+    let ttl = lease.and_then(|lease| lease.lock.ttl);
+    // A pause without an end has the longest TTL.
+    let is_endless = stream.pause().is_some() && ttl > Some(Ttl::MAX.as_duration() / 2);
     let shows_expiry = policy == StatusPolicy::Full
-        && lease.is_some_and(|lease| lease.ttl >= Some(SHORTEST_TTL) && lease.is_labelled);
+        && ttl >= Some(SHORTEST_TTL)
+        && lease.is_some_and(|lease| lease.is_labelled)
+        && !is_endless;
     let mut status = ChangeStreamLeaderStatus {
         observed_generation: generation,
         lease_name: stream.lease_name().map(str::to_owned),
@@ -137,14 +180,17 @@ pub(crate) fn status(
         fencing_token: stream.token(),
         lease_uid: lease.and_then(ResourceExt::uid),
         lease_resource_version: lease.map(|lease| lease.version.to_string()),
+        work: stream.work.as_deref().map(|record| work(record, policy)),
         history: stream.timeline.past.iter().map(past_leader).collect(),
         conditions: Vec::new(),
     };
-    for (type_, condition) in stream
-        .details
-        .iter()
-        .flat_map(|details| [(READY, &details.ready), (HELD, &details.held)])
-    {
+    for (type_, condition) in stream.details.iter().flat_map(|details| {
+        [
+            (READY, &details.ready),
+            (HELD, &details.held),
+            (WORKING, &details.working),
+        ]
+    }) {
         if let Some(condition) = condition {
             add_condition(&mut status, type_, condition);
         }
@@ -167,7 +213,20 @@ pub(crate) fn add_condition(status: &mut ChangeStreamLeaderStatus, type_: &str, 
     });
 }
 
+pub(crate) fn work(record: &WorkRecord, policy: StatusPolicy) -> WorkStatus {
+    let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    WorkStatus {
+        failures: record.failures.into(),
+        last_failure: record.failure.clone().map(Into::into),
+        problem: record.problem.clone().map(Into::into),
+        finished_runs: record.finished.into(),
+        watchdog_seconds: record.watchdog_ms.map(|ms| number(ms.div_ceil(1000))),
+        lag_seconds: record.lag_s.filter(|_| policy == StatusPolicy::Full).map(number),
+    }
+}
+
 fn past_leader(term: &Term) -> PastLeader {
+    let end = term.end.as_ref();
     PastLeader {
         holder_identity: term.holder.clone(),
         lease_transitions: term.transitions,
@@ -175,7 +234,11 @@ fn past_leader(term: &Term) -> PastLeader {
         from: term.from.map(time),
         to: term.to().map(time),
         ended: term.ended().unwrap_or(Ended::Unknown),
-        crash_reason: term.end.as_ref().and_then(|end| end.crash_reason.clone()),
+        crash_reason: end.and_then(|end| end.crash_reason.clone()),
+        outcome: end
+            .and_then(|end| end.outcome)
+            .map(|outcome| format!("{outcome:?}")),
+        failure: end.and_then(|end| end.failure.clone()).map(Into::into),
     }
 }
 

@@ -8,8 +8,9 @@ use serde::Deserialize;
 use super::{
     lease::ObservedLease,
     observation::{Holding, whole_seconds},
+    work::State,
 };
-use crate::program::text::shorten;
+use crate::{lock::Outcome, program::text::shorten};
 
 /// Above this TTL, a lock that has not expired is no sign that its holder still runs.
 const LONG_TTL: Duration = Duration::from_secs(300);
@@ -33,6 +34,12 @@ pub(crate) enum Reason {
     HolderWiped,
     LeaseFree,
     LeaseNotFound,
+    // Of `Working`, which also has `Paused`.
+    Overdue,
+    Failing,
+    Leading,
+    Idle,
+    NoLeader,
     // Of `CrashTakeover`.
     InEffect,
     NotRequested,
@@ -70,6 +77,22 @@ impl Condition {
         }
     }
 
+    /// The condition `Working`.
+    pub(super) fn working((state, why): (State, String), now: Timestamp) -> Self {
+        let reason = match state {
+            State::Paused => Reason::Paused,
+            State::Overdue => Reason::Overdue,
+            State::Failing => Reason::Failing,
+            State::Leading => Reason::Leading,
+            State::Idle => Reason::Idle,
+            State::NoLeader => Reason::NoLeader,
+        };
+        Self {
+            is_true: Some(state == State::Leading),
+            ..Self::new(reason, why, now)
+        }
+    }
+
     /// The same, as the successor of the condition `before`.
     pub(crate) fn after(self, before: Option<&Self>) -> Self {
         let same = before.filter(|before| before.is_true == self.is_true);
@@ -80,12 +103,14 @@ impl Condition {
     }
 }
 
-/// The conditions `Ready` and `Held`. `lease` is `None` if it does not exist. Expiry is judged at `judged_at`.
+/// The conditions `Ready` and `Held`. `lease` is `None` if it does not exist. Expiry is judged at `judged_at`, and missed
+/// renewals at `overdue_by`.
 pub(super) fn conditions(
     stream: &str,
     lease_name: &str,
     lease: Option<&ObservedLease>,
     judged_at: Timestamp,
+    overdue_by: Timestamp,
     now: Timestamp,
 ) -> (Condition, Condition) {
     let condition = |(reason, message): Verdict| Condition::new(reason, message, now);
@@ -111,7 +136,7 @@ pub(super) fn conditions(
         };
         return (ready, held);
     }
-    let (reason, message) = held(lease, judged_at);
+    let (reason, message) = held(lease, judged_at, overdue_by);
     (
         condition(ready(lease, lease_name, judged_at)),
         Condition::new(reason, message, now),
@@ -151,7 +176,7 @@ fn ready(lease: &ObservedLease, lease_name: &str, now: Timestamp) -> Verdict {
 }
 
 // The messages have nothing that changes while the reason stays the same. Otherwise, the status would be written again and again.
-fn held(lease: &ObservedLease, now: Timestamp) -> (Reason, &'static str) {
+fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason, &'static str) {
     let expired = lease.lock.has_expired(now);
     match lease.lock.holding {
         Holding::Held if !expired && lease.lock.is_pause() => (
@@ -161,7 +186,23 @@ fn held(lease: &ObservedLease, now: Timestamp) -> (Reason, &'static str) {
         Holding::Held if lease.lock.is_pause() => {
             (Reason::LeaseReleased, "Nobody leads. The pause has ended.")
         }
-        Holding::Held if !expired && lease.ttl > Some(LONG_TTL) => (
+        Holding::Held if !expired && lease.lock.is_minimum_hold() => (
+            Reason::LeaseHeld,
+            "The work has ended. The lock stays held until its minimum hold is over.",
+        ),
+        Holding::Held if lease.lock.is_minimum_hold() && !lease.is_blocked(now) => (
+            Reason::LeaseReleased,
+            "Nobody leads. The minimum hold of the last leader is over.",
+        ),
+        Holding::Held if !expired && lease.lock.outcome() == Some(Outcome::Stalled) => (
+            Reason::LeaseHeld,
+            "The work has stalled, and may still run. The lock stays held until it expires.",
+        ),
+        Holding::Held if !expired && lease.lock.overdue_at().is_some_and(|at| at <= overdue_by) => (
+            Reason::LeaseHeld,
+            "An instance holds the lock, but has missed its renewals.",
+        ),
+        Holding::Held if !expired && lease.lock.ttl > Some(LONG_TTL) => (
             Reason::LeaseHeld,
             "An instance holds the lock. Its TTL is so long that the Lease does not tell whether the instance still runs.",
         ),

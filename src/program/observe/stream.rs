@@ -7,11 +7,12 @@ use kube::Resource as _;
 
 use super::{
     lease::ObservedLease,
-    observation::{Observation, Term, whole_seconds},
-    state::{Condition, conditions},
+    observation::{Holding, Observation, Term, whole_seconds},
+    state::{Condition, Reason, conditions},
     timeline::Timeline,
+    work::Vacancy,
 };
-use crate::StreamName;
+use crate::{StreamName, crd::Ended, lock::WorkRecord};
 
 /// How far the time of another replica of the operator may be ahead of ours. The clocks of API servers differ too.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
@@ -35,6 +36,14 @@ pub(crate) struct ObservedStream {
     pub(crate) timeline: Timeline,
     /// When the lock of the present leader expires, on the store's clock.
     pub(crate) expires_at: Option<Timestamp>,
+    /// From when on the present leader has missed its renewals. `None` if none is expected.
+    pub(crate) overdue_at: Option<Timestamp>,
+    /// What the present or the last holder has reported. `None` for older replicas and other tools.
+    pub(crate) work: Option<Box<WorkRecord>>,
+    /// It only counts while there is no leader.
+    pub(crate) vacancy: Vacancy,
+    /// Whether a person has written a `ChangeStreamLeader` for it, so that it should have a leader.
+    pub(crate) is_declared: bool,
     /// Their names. `None` if no replica of the stream spreads, and until [`Reader::standbys`](super::Reader::standbys) was called.
     pub(crate) standbys: Option<Vec<String>>,
     /// `None` outside Kubernetes.
@@ -52,6 +61,7 @@ pub(crate) struct LeaseDetails {
     pub(super) version: Option<u64>,
     pub(super) ready: Option<Condition>,
     pub(super) held: Option<Condition>,
+    pub(super) working: Option<Condition>,
     pub(super) observed_at: Timestamp,
     /// The stream's `ChangeStreamLeader` without its status, as JSON. Parsed, it needs more memory than all the rest.
     pub(super) object: Option<Box<str>>,
@@ -92,13 +102,49 @@ impl ObservedStream {
 
     pub(super) fn observe_record(&mut self, seen: &Observation) {
         // The store has already judged by its own clock that the lock has not expired.
-        self.timeline.observe(None, seen, Timestamp::MIN);
-        self.expires_at = seen.expiry;
+        self.observe(None, seen, Timestamp::MIN);
+        if seen.term.is_none() {
+            // The record has gone with its holder, so only a watch can know why.
+            self.vacancy = match self.timeline.past.first().and_then(Term::ended) {
+                Some(Ended::Released) => Vacancy::Released,
+                Some(Ended::Expired) => Vacancy::Expired,
+                _ => Vacancy::NoRecord,
+            };
+        }
+    }
+
+    /// Takes the latest version of the lock, which is in the record with this id.
+    fn observe(&mut self, record: Option<&str>, seen: &Observation, now: Timestamp) {
+        let before = self
+            .work
+            .take()
+            .filter(|_| self.timeline.record.as_deref() == record);
+        let last = self.timeline.terms().next();
+        let last = last.filter(|last| before.is_some() && last.pause().is_none() && !seen.shows(last));
+        let last = last.cloned();
+        self.timeline.observe(record, seen, now);
+        if let Some((last, before)) = last.zip(before) {
+            self.timeline.infer_outcome(&last, &before, seen);
+        }
+        let is_held = self.leader().is_some();
+        self.expires_at = seen.expiry.filter(|_| is_held);
+        self.overdue_at = seen.overdue_at().filter(|_| is_held);
+        self.work.clone_from(&seen.work);
+        self.vacancy = match seen.holding {
+            Holding::Wiped => Vacancy::Wiped,
+            Holding::Held if !seen.is_pause() && !seen.is_minimum_hold() => Vacancy::Expired,
+            _ if seen.crash_reason.is_some() => Vacancy::Crashed,
+            _ if seen.term.is_some() => Vacancy::Released,
+            _ if record.is_some() => Vacancy::Unused,
+            _ => Vacancy::NoRecord,
+        };
     }
 
     /// Takes the Lease as it is now, or `None` if there is none.
     pub(crate) fn observe_lease(&mut self, lease: Option<Arc<ObservedLease>>, now: Timestamp) {
-        let Some(details) = &mut self.details else { return };
+        let Some(mut details) = self.details.take() else {
+            return;
+        };
         let version = lease.as_ref().map(|lease| lease.version);
         // Another replica may have found this version expired. It must not come back to life by our clock.
         let was_free = details.version == version
@@ -106,33 +152,39 @@ impl ObservedStream {
                 .held
                 .as_ref()
                 .is_some_and(|held| held.is_true == Some(false));
-        let judged_at = now
-            .checked_add(CLOCK_SKEW)
-            .ok()
-            .filter(|_| was_free)
-            .unwrap_or(now);
+        let was_overdue = details.version == version
+            && details.working.as_ref().and_then(|working| working.reason) == Some(Reason::Overdue);
+        let skewed = now.checked_add(CLOCK_SKEW).unwrap_or(now);
+        let [judged_at, overdue_by] = [was_free, was_overdue].map(|was| if was { skewed } else { now });
         match &lease {
-            None => self.timeline.observe(None, &Observation::default(), now),
+            None => self.observe(None, &Observation::default(), now),
             Some(lease) if lease.may_lock(&self.name) => {
-                self.timeline
-                    .observe(lease.meta().uid.as_deref(), &lease.lock, judged_at);
+                self.observe(lease.meta().uid.as_deref(), &lease.lock, judged_at);
             }
-            Some(_) => self.timeline.lose_track(),
+            Some(_) => {
+                self.timeline.lose_track();
+                (self.expires_at, self.overdue_at, self.work) = (None, None, None);
+                self.vacancy = Vacancy::Conflict;
+            }
         }
         // An end is the same time whether it was seen here, or was read back from a status.
         for end in self.timeline.past.iter_mut().filter_map(|term| term.end.as_mut()) {
             end.at = end.at.map(whole_seconds);
         }
-        self.expires_at = self
-            .timeline
-            .leader
-            .as_ref()
-            .and(lease.as_ref())
-            .and_then(|lease| lease.lock.expiry);
-        let (ready, held) = conditions(&self.name, &details.lease_name, lease.as_deref(), judged_at, now);
+        let (ready, held) = conditions(
+            &self.name,
+            &details.lease_name,
+            lease.as_deref(),
+            judged_at,
+            overdue_by,
+            now,
+        );
         details.ready = Some(ready.after(details.ready.as_ref()));
         details.held = Some(held.after(details.held.as_ref()));
+        let working = Condition::working(self.state(overdue_by), now);
+        details.working = Some(working.after(details.working.as_ref()));
         (details.lease, details.version, details.observed_at) = (lease, version, now);
+        self.details = Some(details);
     }
 
     /// The present term, which may be a [`pause`](Self::pause).

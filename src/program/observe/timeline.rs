@@ -8,7 +8,13 @@ use std::{cmp::Reverse, time::Duration};
 use jiff::Timestamp;
 
 use super::observation::{End, Holding, Observation, Term};
-use crate::crd::{Ended, HISTORY_MAX};
+use crate::{
+    crd::{Ended, HISTORY_MAX},
+    lock::{Outcome, WorkRecord},
+};
+
+/// A poll that comes later than this after an expiry cannot tell whether the holder has renewed and released the lock in between.
+const POLL_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// What may have happened between two observations of a lock.
 #[derive(Debug, Clone, Copy)]
@@ -26,18 +32,44 @@ impl Observation {
     pub(crate) fn end(&self, now: Timestamp) -> Option<End> {
         let (how, at) = match self.holding {
             Holding::Held if !self.has_expired(now) => return None,
-            // Nothing has gone wrong if a pause ends by itself.
-            Holding::Held if self.is_pause() => (Ended::Released, self.expiry),
+            // Nothing has gone wrong if a pause or a minimum hold ends by itself.
+            Holding::Held if self.is_pause() || self.is_minimum_hold() => (Ended::Released, self.expiry),
             Holding::Held => (Ended::Expired, self.expiry),
             Holding::Wiped => (Ended::Wiped, self.written),
             Holding::Free => (Ended::Released, self.written),
         };
-        let crash_reason = self.crash_reason.clone();
-        Some(End {
+        Some(self.end_as(how, at))
+    }
+
+    fn end_as(&self, how: Ended, at: Option<Timestamp>) -> End {
+        let outcome = self.outcome();
+        let failed = self
+            .work
+            .as_ref()
+            .filter(|_| outcome.is_some_and(Outcome::is_failure));
+        End {
             how,
             at,
-            crash_reason,
-        })
+            crash_reason: self.crash_reason.clone(),
+            outcome,
+            failure: failed.and_then(|work| work.failure.clone()),
+        }
+    }
+
+    /// The end of a term whose record was gone at the poll at `now`. `next` is when the next term began.
+    fn polled_end(&self, now: Timestamp, next: Option<Timestamp>) -> End {
+        let Some(end) = self.end(now) else {
+            return self.end_as(Ended::Released, next.or(Some(now)));
+        };
+        // A holder without reports may have left a minimum hold, which looks the same as a crash.
+        let would_have_told = self.work.as_ref().is_some_and(|work| !work.never_renews);
+        let is_prompt = end
+            .at
+            .is_some_and(|at| now.duration_since(at).unsigned_abs() <= POLL_DELAY_MAX);
+        if end.how == Ended::Expired && end.outcome.is_none() && !(would_have_told && is_prompt) {
+            return End::new(Ended::Unknown, end.at.filter(|_| is_prompt));
+        }
+        end
     }
 
     /// Learns how the leadership of an earlier version ended.
@@ -50,19 +82,15 @@ impl Observation {
         let written_by = self
             .written
             .and_then(|at| at.checked_add(Duration::from_secs(1)).ok());
-        let (replaced_by, otherwise) = match gap {
-            Gap::None if self.holding == Holding::Held => {
-                (written_by, Some(End::new(Ended::TakenOver, self.written)))
-            }
+        let own_end = || written_by.and_then(|time| earlier.end(time));
+        let cut_short = |how| own_end().or_else(|| Some(earlier.end_as(how, self.written)));
+        let end = match gap {
+            Gap::None if self.holding == Holding::Held => cut_short(Ended::TakenOver),
             // Other tools release a lock by removing the holder.
-            Gap::None => (written_by, Some(End::new(Ended::Released, self.written))),
-            Gap::Poll(now) => {
-                let next = self.term.as_ref().and_then(|next| next.from);
-                (Some(now), Some(End::new(Ended::Released, next.or(Some(now)))))
-            }
-            Gap::Unknown => (written_by, None),
+            Gap::None => cut_short(Ended::Released),
+            Gap::Poll(now) => Some(earlier.polled_end(now, self.term.as_ref().and_then(|next| next.from))),
+            Gap::Unknown => own_end(),
         };
-        let end = replaced_by.and_then(|time| earlier.end(time)).or(otherwise);
         self.previous = end.map(|end| Box::new(ended(last.clone(), end)));
     }
 
@@ -119,6 +147,36 @@ impl Timeline {
         }
     }
 
+    /// Names the outcome of the past leadership `last`, if the counts that later holders have carried on prove it. `before` is the last
+    /// record that was seen of it.
+    pub(super) fn infer_outcome(&mut self, last: &Term, before: &WorkRecord, seen: &Observation) {
+        let Some((next, after)) = seen.term.as_ref().zip(seen.work.as_ref()) else {
+            return;
+        };
+        let acquisitions = match (last.transitions.zip(next.transitions), last.token.zip(next.token)) {
+            (Some((last, next)), _) => i64::from(next) - i64::from(last),
+            // Tokens may skip numbers. Then this is too high, and proves nothing.
+            (None, Some((last, next))) => next.saturating_sub(last),
+            (None, None) => return,
+        };
+        let past = self.past.iter_mut().find(|past| past.is_same(last));
+        let end = past.and_then(|past| past.end.as_mut());
+        let Some(end) =
+            end.filter(|end| acquisitions > 0 && end.outcome.is_none() && end.how != Ended::Deleted)
+        else {
+            return;
+        };
+        // Each leadership adds at most one to a count. So if a count has risen by the number of ends, all of them were alike.
+        let ends = acquisitions.saturating_add(i64::from(seen.outcome().is_some()));
+        let rose = |before: u32, after: u32| i64::from(after) - i64::from(before) == ends;
+        if rose(before.failures, after.failures) {
+            end.outcome = Some(Outcome::Failed);
+            end.failure = after.failure.clone().filter(|_| ends == 1);
+        } else if rose(before.finished, after.finished) {
+            end.outcome = Some(Outcome::Finished);
+        }
+    }
+
     /// Adds what another observer has seen before. Where both know an end, this timeline's counts.
     pub(crate) fn merge(&mut self, earlier: Self) {
         let last = earlier
@@ -126,8 +184,8 @@ impl Timeline {
             .map(|last| ended(last, End::new(Ended::Unknown, None)));
         for term in last.into_iter().chain(earlier.past) {
             match self.past.iter_mut().find(|known| known.is_same(&term)) {
-                Some(known) if known.ended() == Some(Ended::Unknown) => *known = term,
-                Some(_) => {}
+                Some(known) if known.ended() == Some(Ended::Unknown) => *known = completed(term, known),
+                Some(known) => *known = completed(known.clone(), &term),
                 None if self.leader.as_ref().is_some_and(|leader| leader.is_same(&term)) => {}
                 None => self.past.push(term),
             }
@@ -171,14 +229,21 @@ impl Timeline {
     fn remember(&mut self, term: Term) {
         let known = self.past.iter().position(|past| past.is_same(&term));
         let known = known.map(|known| self.past.remove(known));
-        self.past.insert(
-            0,
-            known
-                .filter(|known| known.ended() == term.ended())
-                .unwrap_or(term),
-        );
+        let term = match known {
+            Some(known) if known.ended() == term.ended() => completed(known, &term),
+            _ => term,
+        };
+        self.past.insert(0, term);
         self.past.truncate(HISTORY_MAX);
     }
+}
+
+/// `term`, with the outcome that `other` knows of the same leadership.
+fn completed(mut term: Term, other: &Term) -> Term {
+    if let Some(end) = &mut term.end {
+        end.complete(other.end.as_ref());
+    }
+    term
 }
 
 fn ended(term: Term, end: End) -> Term {
