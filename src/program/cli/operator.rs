@@ -78,8 +78,8 @@ pub(crate) struct Args {
     )]
     status_policy: Policy,
 
-    /// The most status writes per second that only keep an expirationTime in the future. If that is not enough, some statuses
-    /// have no expirationTime. The operator always writes changes of leadership at once.
+    /// The most status writes per second that only keep an expirationTime or a lag up to date. If that is not enough, some statuses
+    /// have no expirationTime. The operator always writes changes of leadership or state at once.
     #[arg(
         long,
         env = "LEASEWARDEN_STATUS_WRITES_PER_SECOND",

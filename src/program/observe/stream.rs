@@ -130,6 +130,10 @@ impl ObservedStream {
         self.expires_at = seen.expiry.filter(|_| is_held);
         self.overdue_at = seen.overdue_at().filter(|_| is_held);
         self.work.clone_from(&seen.work);
+        // These are about work that runs. They stay in the record of a leader that has died.
+        if let Some(work) = self.work.as_mut().filter(|_| !is_held) {
+            (work.problem, work.lag_s) = (None, None);
+        }
         self.vacancy = match seen.holding {
             Holding::Wiped => Vacancy::Wiped,
             Holding::Held if !seen.is_pause() && !seen.is_minimum_hold() => Vacancy::Expired,

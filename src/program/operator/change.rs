@@ -1,4 +1,4 @@
-//! Reports a change of leadership in the log and as a Kubernetes Event.
+//! Reports a change of leadership or a failure in the log and as a Kubernetes Event.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use kube::{
     runtime::events::{Event, EventType},
 };
 
-use super::{context::Operator, exits::Exit};
+use super::{context::Operator, exits::Exit, work_change};
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD},
+    lock::Outcome,
     program::{
-        observe::{resource, state::Reason},
+        observe::{lease::ObservedLease, resource, state::Reason},
         targets,
         text::{printable, shorten},
     },
@@ -24,31 +25,32 @@ const ACTION_MAX: usize = 128;
 /// The time limit for sending an Event. The next change of the object has to wait for it.
 const LIMIT: Duration = Duration::from_secs(3);
 
-/// Reports the change, if there was one.
+/// Reports what has changed. `lease` is the version that `after` shows.
 pub(crate) async fn report(
     operator: &Operator,
     object: &ChangeStreamLeader,
     before: &ChangeStreamLeaderStatus,
     after: &ChangeStreamLeaderStatus,
+    lease: Option<&ObservedLease>,
 ) {
-    let Some(change) = Change::between(before, after) else {
-        return;
-    };
-    tracing::info!(
-        target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
-        namespace = object.namespace(),
-        lease = after.lease_name,
-        holder = after.holder_identity,
-        token = after.fencing_token,
-        reason = change.reason,
-        "{}",
-        change.text
-    );
-    change.publish(operator, &object.object_ref(&())).await;
+    let of_work = lease.and_then(|lease| work_change::between(before, after, &lease.lock));
+    for change in of_work.into_iter().chain(Change::between(before, after)) {
+        tracing::info!(
+            target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
+            namespace = object.namespace(),
+            lease = after.lease_name,
+            holder = after.holder_identity,
+            token = after.fencing_token,
+            reason = change.reason,
+            "{}",
+            change.text
+        );
+        change.publish(operator, &object.object_ref(&())).await;
+    }
 }
 
 pub(crate) struct Change {
-    type_: EventType,
+    pub(crate) type_: EventType,
     pub(crate) reason: &'static str,
     pub(crate) text: String,
 }
@@ -103,16 +105,24 @@ impl Change {
         } else {
             let last = after.history.first();
             let last = last.map_or("The last leader", |last| &last.holder_identity);
+            let outcome = work_change::last_outcome(after);
             match is {
                 Some(Reason::LeaseReleased) if was == Some(Reason::Paused) => (
                     EventType::Normal,
                     "LeaderReleased",
                     "The pause has ended.".to_owned(),
                 ),
+                // The failure has an Event of its own, and this one would look like a clean end.
+                Some(Reason::LeaseReleased) if outcome.is_some_and(Outcome::is_failure) => return None,
                 Some(Reason::LeaseReleased) => (
                     EventType::Normal,
                     "LeaderReleased",
                     format!("{last} released the lock."),
+                ),
+                Some(Reason::LeaseExpired) if outcome == Some(Outcome::Stalled) => (
+                    EventType::Warning,
+                    "LeaseExpired",
+                    format!("The lock of {last} has expired after its work stalled."),
                 ),
                 Some(Reason::LeaseExpired) => (
                     EventType::Warning,
@@ -145,16 +155,16 @@ impl Change {
     }
 }
 
-/// Says how many leaders there were between two statuses, if there were any.
+/// Says how many leaders there were between two statuses, if there were any. Finished runs do not count: a job is often that short.
 fn missed(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> String {
     let same_lease = before.lease_uid == after.lease_uid;
     let transitions = before
         .lease_transitions
         .zip(after.lease_transitions)
         .filter(|_| same_lease);
-    match transitions.map_or(0, |(before, after)| {
-        after.saturating_sub(before).saturating_sub(1)
-    }) {
+    let [ran, runs] = [before, after].map(|status| status.work.as_ref().map_or(0, |work| work.finished_runs));
+    let missed = transitions.map_or(0, |(before, after)| i64::from(after) - i64::from(before) - 1);
+    match missed.saturating_sub(runs.saturating_sub(ran).max(0)) {
         ..=0 => String::new(),
         1 => " The operator missed one short leadership in between.".to_owned(),
         missed => format!(" The operator missed {missed} short leaderships in between."),

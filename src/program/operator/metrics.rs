@@ -45,7 +45,7 @@ impl Metrics {
     pub(crate) fn wrote(&self, reason: WriteReason) {
         let reason = match reason {
             WriteReason::Change => "change",
-            WriteReason::Refresh => "refresh",
+            WriteReason::Refresh | WriteReason::Lag => "refresh",
         };
         self.status_writes
             .get_or_create(&[("reason", reason.to_owned())])

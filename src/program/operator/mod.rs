@@ -4,15 +4,16 @@
 //! |---|---|
 //! | `reconcile` | compares each object with its Lease, and writes the status |
 //! | `status` | **decides when a status is written** |
+//! | `overdue` | notices leaders that have missed their renewals |
 //! | `discovery` | creates an object for each Lease, and deletes unused Leases |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
 //! | `names` | names discovered objects |
-//! | `budget` | limits how many statuses show an `expirationTime` |
+//! | `budget` | limits how many statuses show an `expirationTime`, and how often a lag is written |
 //! | `requests` | counts requests, and remembers which kinds fail |
 //! | `scope` | keeps the latest Leases and objects, and queues what has changed |
 //! | `context` | the settings and the state that all scopes share |
-//! | `change` | reports changes of leadership as Events and in the log |
+//! | `change`, `work_change` | report changes of leadership and failures as Events and in the log |
 //! | `election` | elects the replica that writes |
 //! | `start` | starts and stops all that |
 //! | `metrics`, `collector` | the counters, and the metrics of streams |
@@ -32,10 +33,12 @@ mod election;
 mod exits;
 mod metrics;
 mod names;
+mod overdue;
 mod reconcile;
 mod requests;
 mod scope;
 mod start;
 mod status;
+mod work_change;
 
 pub(super) use start::run;

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::{
     change,
     context::{Operator, write_params},
-    crash_takeover, discovery,
+    crash_takeover, discovery, overdue,
     requests::LONGEST_PAUSE,
     scope::Scope,
     status::{WriteReason, reason_to_write, requeue_after, wanted},
@@ -86,6 +86,7 @@ pub(crate) async fn run(scope: Arc<Scope>, stop: Stopping) {
     tokio::select! {
         _ = async { tokio::join!(statuses, discovery) } => {}
         () = crash_takeover::watch_pods(&scope) => {}
+        never = overdue::watch(&scope) => match never {},
         () = &mut late => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
     }
 }
@@ -195,9 +196,14 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     if reason.is_some() {
         lock(&operator.budget).reserve(&key, &mut wanted);
     }
-    // A refresh has nothing to write if the budget leaves the status without an `expirationTime`.
-    let reason = reason
-        .filter(|reason| *reason == WriteReason::Change || wanted.expiration_time != before.expiration_time);
+    // If the budget leaves the status without an `expirationTime`, a refresh has nothing to write, except maybe the lag.
+    if reason == Some(WriteReason::Refresh) && wanted.expiration_time == before.expiration_time {
+        reason = reason_to_write(&before, &wanted, operator.connection.now());
+    }
+    if reason == Some(WriteReason::Lag) && !lock(&operator.budget).take_lag(Instant::now().into_std()) {
+        scope.update_budget(&key);
+        reason = None;
+    }
     let mut shown = before.clone();
     if let Some(reason) = reason {
         let turn = (reason == WriteReason::Refresh).then(|| operator.refreshes.try_acquire());
@@ -208,7 +214,7 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
         let written = write(&scope, &object, &wanted, reason).await;
         written.inspect_err(|_| scope.update_budget(&key))?;
         if reason == WriteReason::Change {
-            change::report(operator, &object, &before, &wanted).await;
+            change::report(operator, &object, &before, &wanted, lease.as_deref()).await;
         }
         shown = wanted;
     }
@@ -216,15 +222,17 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     Ok(next.map_or_else(Action::await_change, Action::requeue))
 }
 
-/// Whether to read the Lease again. If it seems to have expired, or if the status shows a newer version, the watch may be late.
+/// Whether to read the Lease again. If it seems to be overdue or expired, or if the status shows a newer version, the watch may be late.
 fn may_be_outdated(
     lease: Option<&ObservedLease>,
     shown: &ChangeStreamLeaderStatus,
     operator: &Operator,
 ) -> bool {
     let version = resource::version(shown);
+    let now = operator.connection.now();
     lease.is_some_and(|lease| {
-        version > Some(lease.version) || lease.lock.has_expired(operator.connection.now())
+        let is_overdue = lease.lock.overdue_at().is_some_and(|at| at <= now);
+        version > Some(lease.version) || is_overdue || lease.lock.has_expired(now)
     })
 }
 

@@ -28,13 +28,14 @@ use super::{
     names::{SUFFIX, is_discovered},
 };
 use crate::{
-    crd::ChangeStreamLeader,
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
     lease::wire::LOCK_AND_NOTE_SELECTOR,
     program::observe::{
         lease::ObservedLease,
         lease_cache::{LeaseCache, LeaseEvent},
-        resource::lease_name_of,
+        resource::{self, lease_name_of},
         watch::{Recovery, watch},
+        work::State,
     },
     support::mutex::lock,
 };
@@ -151,7 +152,7 @@ impl Scope {
         }
     }
 
-    fn reconcile_object(&self, object: &ChangeStreamLeader) {
+    pub(crate) fn reconcile_object(&self, object: &ChangeStreamLeader) {
         if let Some((_, queue)) = &*lock(&self.queues) {
             let _ = queue.send(ObjectRef::from_obj(object));
         }
@@ -204,9 +205,11 @@ impl Scope {
                 Err(_) => continue,
             };
             for object in self.objects_of(lease.namespace.as_deref().unwrap_or_default(), &lease.name) {
-                // An object that shows a leader has a timer for its expiry. For the others, a late renewal is news.
-                let status = object.status.as_ref();
-                if is_news || status.is_none_or(|status| status.holder_identity.is_none()) {
+                // An object that shows a leader has a timer for its expiry. If it shows none, or an overdue one, a renewal is news.
+                let is_late = |status: &ChangeStreamLeaderStatus| {
+                    status.holder_identity.is_none() || resource::state(status) == Some(State::Overdue)
+                };
+                if is_news || object.status.as_ref().is_none_or(is_late) {
                     self.reconcile_object(&object);
                 }
             }

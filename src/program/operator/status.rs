@@ -3,15 +3,15 @@
 //! [`wanted`] returns the status that an object should have. [`reason_to_write`] compares it with the status that the object has.
 //! [`requeue_after`] says when time alone may change the answer.
 //!
-//! A status is written on every change of leadership. In between, it is written only when a sixth of the TTL is left until its
-//! `expirationTime`. Otherwise each status would be a second heartbeat of its Lease.
+//! A status is written on every change of leadership or state. In between, it is written only when a sixth of the TTL is left until its
+//! `expirationTime`, or when its lag is far off. Otherwise each status would be a second heartbeat of its Lease.
 
 use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD, StatusPolicy},
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD, StatusPolicy, WorkStatus},
     program::observe::{
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
@@ -27,13 +27,20 @@ const LOOK_AT_UNLABELLED: Duration = Duration::from_secs(15);
 /// How soon to look again if a leader is late with a renewal.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
+/// How often to compare the lag, at least. A renewal causes no reconciliation.
+const LOOK_AT_LAG: Duration = Duration::from_secs(30);
+/// A shown lag may be off by this many seconds, or by a tenth.
+const LAG_TOLERANCE: u64 = 5;
+
 /// Why a status is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteReason {
-    /// Something other than the times of the last renewal has changed.
+    /// Something other than the lag and the times of the last renewal has changed.
     Change,
     /// The `expirationTime` has nearly passed, is missing, or promises too much.
     Refresh,
+    /// The lag is far off. The budget may have no room for this write.
+    Lag,
 }
 
 /// The status that `object` should have at `now`. `lease` is `None` if there is no Lease.
@@ -60,12 +67,24 @@ pub(crate) fn reason_to_write(
     wanted: &ChangeStreamLeaderStatus,
     now: Timestamp,
 ) -> Option<WriteReason> {
-    // These two change with each renewal.
-    let unchanged = ChangeStreamLeaderStatus {
+    // These two and the lag change with each renewal.
+    let mut unchanged = ChangeStreamLeaderStatus {
         expiration_time: before.expiration_time.clone(),
         lease_resource_version: before.lease_resource_version.clone(),
         ..wanted.clone()
     };
+    let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref().map(|work| work.lag_seconds));
+    // The API server drops these fields if the CRD is older than the operator. Writing them again would not help. With a newer CRD, they
+    // never appear without another change.
+    unchanged.work = unchanged
+        .work
+        .zip(shown_lag)
+        .map(|(work, lag_seconds)| WorkStatus { lag_seconds, ..work });
+    for (past, shown) in unchanged.history.iter_mut().zip(&before.history) {
+        if shown.outcome.is_none() {
+            (past.outcome, past.failure) = (None, None);
+        }
+    }
     if unchanged != *before {
         return Some(WriteReason::Change);
     }
@@ -76,7 +95,14 @@ pub(crate) fn reason_to_write(
         // It stays while it is true. Otherwise, two operators with different settings would add and remove it without a pause.
         (Some(_), None) => is_due || wanted.holder_identity.is_none(),
     };
-    refresh.then_some(WriteReason::Refresh)
+    let is_lag_off = match (shown_lag, lag.flatten()) {
+        (Some(Some(shown)), Some(lag)) => shown.abs_diff(lag) > LAG_TOLERANCE.max(lag.unsigned_abs() / 10),
+        (Some(None), Some(_)) => true,
+        _ => false,
+    };
+    refresh
+        .then_some(WriteReason::Refresh)
+        .or(is_lag_off.then_some(WriteReason::Lag))
 }
 
 /// When to reconcile the object again if neither it nor its Lease changes. `shown` is the status that it has by then.
@@ -102,7 +128,9 @@ pub(crate) fn requeue_after(
     let next = refresh_at(shown).into_iter().chain(expiry).chain(unblocked).min();
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();
     let next = next.map(|at| until(at).max(LOOK_AGAIN));
+    let has_lag = expiry.is_some() && lease.lock.work.as_ref().is_some_and(|work| work.lag_s.is_some());
     next.into_iter()
+        .chain(has_lag.then_some(LOOK_AT_LAG))
         .chain((!lease.is_labelled).then_some(LOOK_AT_UNLABELLED))
         .min()
 }
