@@ -14,7 +14,7 @@ use crate::{StreamName, program::observe::observation::Term};
 ///
 /// The first line is the current leader, if there is one. ENDED is one of these:
 ///
-///   Released    the leader released the lock, for example when it shut down
+///   Released    the leader released the lock, or its minimum hold ran out
 ///   Crashed     the operator released it after a crash, as in Crashed(OOMKilled)
 ///   Expired     the leader crashed, or could not renew the lock in time
 ///   TakenOver   another instance took the lock before it had expired
@@ -22,6 +22,13 @@ use crate::{StreamName, program::observe::observation::Term};
 ///   Deleted     somebody deleted the Lease
 ///   Reacquired  the leader acquired the lock again (only from older operators)
 ///   Unknown     the operator did not see the end, for example because it was down
+///
+/// OUTCOME says how the work ended, if the leaders report that:
+///
+///   Finished    it was done, as a job after a successful run
+///   Stopped     it was asked to stop, for a shutdown, a move or a pause
+///   Failed      it failed, with the cause
+///   Stalled     the watchdog saw no progress
 ///
 /// This needs Leases. Other stores keep no earlier leaders.
 ///
@@ -61,13 +68,22 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             term.from.zip(to).map(|(from, to)| between(from, to)),
             term.end.as_ref().map(ToString::to_string),
             term.token.map(|token| token.to_string()),
+            outcome(term),
         ];
         cells.map(|cell| cell.unwrap_or_else(|| NONE.to_owned())).to_vec()
     };
-    let header = ["HOLDER", "FROM", "LED FOR", "ENDED", "TOKEN"]
+    let header = ["HOLDER", "FROM", "LED FOR", "ENDED", "TOKEN", "OUTCOME"]
         .map(str::to_owned)
         .to_vec();
     let rows = found[0].timeline.terms().map(row);
-    Table::new(false).print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
+    // A cause is of no use if its middle is left out.
+    let mut table = Table::new(false).fitting(header.len() - 1);
+    table.print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
     Ok(())
+}
+
+fn outcome(term: &Term) -> Option<String> {
+    let end = term.end.as_ref()?;
+    let cause = end.failure.as_ref().map(|failure| format!(" ({failure})"));
+    Some(format!("{:?}{}", end.outcome?, cause.unwrap_or_default()))
 }

@@ -4,19 +4,24 @@
 use std::{
     error::Error,
     io::{self, BufWriter, Write},
+    time::Duration,
 };
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::print::{NONE, Table, between};
+use super::print::{NONE, Table, between, note, short};
 use crate::{
     Ttl,
+    crd::StatusPolicy,
     program::{
-        observe::{Nodes, ObservedStream, Reader, resource},
+        observe::{Nodes, ObservedStream, Reader, resource, work::State},
         text::{printable, printable_lines},
     },
 };
+
+/// How many causes follow a table. More would push it off the screen.
+const CAUSES_MAX: usize = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Output {
@@ -33,8 +38,9 @@ pub(crate) struct Printer<'a> {
     all_namespaces: bool,
     table: Table,
     has_header: bool,
-    /// Whether the table has this column. The first rows decide.
+    /// Whether the table has these columns. The first rows decide.
     has_standbys: bool,
+    has_lag: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -46,6 +52,7 @@ impl<'a> Printer<'a> {
             table: Table::new(output == Output::Wide),
             has_header: false,
             has_standbys: false,
+            has_lag: output == Output::Wide,
         }
     }
 
@@ -55,14 +62,18 @@ impl<'a> Printer<'a> {
 
     /// Prints a line or a document for each stream.
     pub(crate) async fn print(&mut self, rows: &[ObservedStream]) -> Result<(), Box<dyn Error>> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let now = self.streams.now().await;
         if matches!(self.output, Output::Table | Output::Wide) {
-            return Ok(self.print_table(rows).await?);
+            return Ok(self.print_table(rows, now).await?);
         }
         for row in rows {
             let text = match (self.output, &row.details) {
-                (Output::Json, _) => json(&document(row)?),
+                (Output::Json, _) => json(&document(row, now)?),
                 (Output::Yaml, _) => {
-                    let document = document(row)?;
+                    let document = document(row, now)?;
                     format!("---\n{}", yaml(&document).unwrap_or_else(|| json(&document)))
                 }
                 (_, Some(details)) => format!("lease.coordination.k8s.io/{}", details.lease_name),
@@ -75,19 +86,26 @@ impl<'a> Printer<'a> {
 
     /// Prints all streams as one document, if the format has lists.
     pub(crate) async fn print_list(&mut self, rows: &[ObservedStream]) -> Result<(), Box<dyn Error>> {
+        if !matches!(
+            (self.output, self.streams),
+            (Output::Json, _) | (Output::Yaml, Reader::Leases(_))
+        ) {
+            return self.print(rows).await;
+        }
+        let now = self.streams.now().await;
         let mut out = BufWriter::new(io::stdout());
         match (self.output, self.streams) {
-            (Output::Json, Reader::Records(_)) => json_array(&mut out, rows, "\n")?,
+            (Output::Json, Reader::Records(_)) => json_array(&mut out, rows, now, "\n")?,
             (Output::Json, Reader::Leases(_)) => {
                 write!(out, "{{\n  \"apiVersion\": \"v1\",\n  \"items\": ")?;
-                json_array(&mut out, rows, "\n  ")?;
+                json_array(&mut out, rows, now, "\n  ")?;
                 write!(out, ",\n  \"kind\": \"List\"\n}}")?;
             }
-            (Output::Yaml, Reader::Leases(_)) => {
+            _ => {
                 let empty = if rows.is_empty() { " []" } else { "" };
                 writeln!(out, "---\napiVersion: v1\nitems:{empty}")?;
                 for row in rows {
-                    let document = document(row)?;
+                    let document = document(row, now)?;
                     let item = yaml(&json!([document]));
                     writeln!(
                         out,
@@ -97,25 +115,23 @@ impl<'a> Printer<'a> {
                 }
                 write!(out, "kind: List")?;
             }
-            _ => return self.print(rows).await,
         }
         writeln!(out)?;
         Ok(out.flush()?)
     }
 
-    async fn print_table(&mut self, rows: &[ObservedStream]) -> io::Result<()> {
-        if rows.is_empty() {
-            return Ok(());
-        }
-        let now = self.streams.now().await;
+    async fn print_table(&mut self, rows: &[ObservedStream], now: Timestamp) -> io::Result<()> {
         let nodes = match self.streams.leases() {
             Some(leases) if self.output == Output::Wide => leases.nodes(rows).await,
             _ => Nodes::new(),
         };
         self.has_standbys |= !self.has_header && rows.iter().any(|row| row.standbys.is_some());
+        self.has_lag |= !self.has_header && rows.iter().any(|row| lag(row).is_some());
         let mut lines = Vec::new();
         for row in rows {
-            let cells = self.cells(row, &nodes, now);
+            let mut cells = self.cells(row, &nodes, now);
+            // These come last, because scripts count the columns.
+            cells.extend(self.work_cells(row, now));
             if !std::mem::replace(&mut self.has_header, true) {
                 lines.push(cells.iter().map(|(column, _)| (*column).to_owned()).collect());
             }
@@ -126,10 +142,37 @@ impl<'a> Printer<'a> {
                     .collect(),
             );
         }
-        self.table.print(&lines)
+        self.table.print(&lines)?;
+        if self.output == Output::Table {
+            self.note_causes(rows, now);
+        }
+        Ok(())
     }
 
-    /// The name and the value of each column.
+    fn work_cells(&self, row: &ObservedStream, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
+        let (state, why) = row.state(now);
+        let mut cells = vec![("STATE", Some(state.to_string()))];
+        cells.extend(self.has_lag.then(|| ("LAG", lag(row).map(short))));
+        cells.extend((self.output == Output::Wide).then_some(("WHY", Some(why))));
+        cells
+    }
+
+    /// A narrow table has no room for the causes of trouble.
+    fn note_causes(&self, rows: &[ObservedStream], now: Timestamp) {
+        let states = rows.iter().map(|row| (row, row.state(now)));
+        let mut troubled = states.filter(|(_, (state, _))| matches!(state, State::Failing | State::Overdue));
+        for (row, (_, why)) in troubled.by_ref().take(CAUSES_MAX) {
+            match row.namespace().filter(|_| self.all_namespaces) {
+                Some(namespace) => note(format!("{namespace}/{}: {why}", row.name)),
+                None => note(format!("{}: {why}", row.name)),
+            }
+        }
+        if troubled.next().is_some() {
+            note("-o wide shows the causes for all streams");
+        }
+    }
+
+    /// The name and the value of each column about the lock.
     fn cells(
         &self,
         row: &ObservedStream,
@@ -196,17 +239,27 @@ impl<'a> Printer<'a> {
     }
 }
 
+fn lag(row: &ObservedStream) -> Option<Duration> {
+    row.work.as_ref()?.lag_s.map(Duration::from_secs)
+}
+
 /// A `ChangeStreamLeader` for a Lease, or else a flat object. Scripts rely on both shapes.
-fn document(row: &ObservedStream) -> serde_json::Result<Value> {
+fn document(row: &ObservedStream, now: Timestamp) -> serde_json::Result<Value> {
     let mut document = match resource::object(row)? {
         Some(object) => serde_json::to_value(object)?,
-        None => json!({
-            "stream": row.name,
-            "holder": row.holder(),
-            "token": row.token(),
-            "acquiredAt": row.leader().and_then(|leader| leader.from),
-            "expiresAt": row.expires_at,
-        }),
+        None => {
+            let (state, why) = row.state(now);
+            json!({
+                "stream": row.name,
+                "holder": row.holder(),
+                "token": row.token(),
+                "acquiredAt": row.leader().and_then(|leader| leader.from),
+                "expiresAt": row.expires_at,
+                "state": state,
+                "why": why,
+                "work": row.work.as_ref().map(|work| resource::work(work, StatusPolicy::Full)),
+            })
+        }
     };
     if let Some(standbys) = &row.standbys {
         let place = if row.details.is_some() {
@@ -224,7 +277,12 @@ fn json(document: &Value) -> String {
 }
 
 /// `newline` includes the indentation of the array.
-fn json_array(out: &mut impl Write, rows: &[ObservedStream], newline: &str) -> io::Result<()> {
+fn json_array(
+    out: &mut impl Write,
+    rows: &[ObservedStream],
+    now: Timestamp,
+    newline: &str,
+) -> io::Result<()> {
     let inner = format!("{newline}  ");
     write!(out, "[")?;
     for (index, row) in rows.iter().enumerate() {
@@ -232,7 +290,7 @@ fn json_array(out: &mut impl Write, rows: &[ObservedStream], newline: &str) -> i
         write!(
             out,
             "{comma}{inner}{}",
-            json(&document(row)?).replace('\n', &inner)
+            json(&document(row, now)?).replace('\n', &inner)
         )?;
     }
     write!(out, "{}]", if rows.is_empty() { "" } else { newline })

@@ -37,6 +37,8 @@ pub(crate) fn step(text: &str) -> io::Result<()> {
 pub(crate) struct Table {
     widths: Vec<usize>,
     limit: usize,
+    /// How many columns are shortened. Those after them are printed in full, beyond the limit.
+    fitted: usize,
 }
 
 impl Table {
@@ -46,6 +48,15 @@ impl Table {
         Self {
             widths: Vec::new(),
             limit,
+            fitted: usize::MAX,
+        }
+    }
+
+    /// The same, but only the first `columns` have to fit.
+    pub(crate) fn fitting(self, columns: usize) -> Self {
+        Self {
+            fitted: columns,
+            ..self
         }
     }
 
@@ -56,8 +67,10 @@ impl Table {
                 *width = printable(cell).chars().count().max(*width);
             }
         }
-        while self.widths.iter().map(|width| width + GAP).sum::<usize>() > self.limit
-            && let Some(widest) = self.widths.iter_mut().max()
+        let count = self.fitted.min(self.widths.len());
+        let fitted = &mut self.widths[..count];
+        while fitted.iter().map(|width| width + GAP).sum::<usize>() > self.limit
+            && let Some(widest) = fitted.iter_mut().max()
         {
             *widest -= 1;
         }

@@ -1,4 +1,4 @@
-//! `leasewarden status`: who leads each stream.
+//! `leasewarden status`: who leads each stream, and whether its work gets done.
 
 use std::error::Error;
 
@@ -14,11 +14,11 @@ use crate::{
 
 const NO_LEADER: &str = "found no leader. If your program leads, check that it uses the same --store";
 
-/// Show who leads each stream.
+/// Show who leads each stream, and whether its work gets done.
 ///
 ///   leasewarden status              all streams of the namespace
 ///   leasewarden status orders -w    one stream, and each later change
-///   leasewarden status -A -o wide   all namespaces, with Pods and nodes
+///   leasewarden status -A -o wide   all namespaces, with Pods, nodes and causes
 ///
 /// The columns:
 ///
@@ -30,6 +30,10 @@ const NO_LEADER: &str = "found no leader. If your program leads, check that it u
 ///                run with --spread. -o wide names them
 ///   REASON       how the previous leadership ended. `leasewarden history --help`
 ///                explains the values
+///   STATE        Leading, Idle, Paused, Overdue, Failing or NoLeader
+///   LAG          how far the work is behind its input, if it reports that
+///   WHY          why the stream is in its state. Only with -o wide. Otherwise, the
+///                causes of Failing and Overdue follow on standard error
 ///
 /// This reads the Leases, so it also works without the operator. But only the
 /// operator records earlier leaders. Without it, REASON is often empty. Stores
@@ -57,7 +61,7 @@ pub(crate) struct Args {
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Table)]
     output: Output,
 
-    /// Keep running, and print each change of leadership.
+    /// Keep running, and print each change of leadership or state.
     #[arg(long, short = 'w')]
     watch: bool,
 

@@ -1,4 +1,4 @@
-//! `leasewarden wait`: waits until a stream has a leader, or none.
+//! `leasewarden wait`: waits until a stream works, has a leader, or has none.
 
 use std::{
     error::Error,
@@ -12,21 +12,29 @@ use tokio::time::{Instant, sleep};
 use super::{config::duration, print::note, store::Store};
 use crate::{
     StreamName,
-    program::{observe::ObservedStream, text::printable},
+    program::{
+        observe::{ObservedStream, Reader, work::State},
+        text::printable,
+    },
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Wait until a stream has a leader, or none.
+/// Wait until a stream works, has a leader, or has none.
 ///
-/// After a deployment, wait until an instance leads:
+/// After a deployment, wait until an instance leads, and its work does not fail:
 ///
-///   leasewarden wait orders --for held --timeout 2m
+///   leasewarden wait orders --for working --timeout 2m
 ///
-/// Wait until nobody leads, or until a certain Pod leads:
+/// Wait until any instance leads, until none does, or until a certain Pod leads:
 ///
+///   leasewarden wait orders --for held
 ///   leasewarden wait orders --for free
 ///   leasewarden wait orders --for holder=orders-6c9f-b7wnq
+///
+/// Wait for a STATE of `leasewarden status`. working is the same as state=Leading:
+///
+///   leasewarden wait report --for state=Idle
 ///
 /// Exit codes: 0 if the stream is in this state, 1 if the time ran out, 2 for a
 /// failure, for example if the store does not respond.
@@ -37,9 +45,9 @@ pub(crate) struct Args {
     #[arg(value_name = "STREAM")]
     stream: StreamName,
 
-    /// The state to wait for: held, free, or holder=NAME. NAME is the name of a Pod, or of an instance as `leasewarden who` prints it.
+    /// What to wait for: working, held, free, holder=NAME, or state=STATE. NAME is the name of a Pod, or of an instance as `leasewarden who` prints it.
     #[arg(long = "for", value_name = "STATE")]
-    state: State,
+    goal: Goal,
 
     /// How long to wait. With 0s, it checks only once.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "30s")]
@@ -50,13 +58,14 @@ pub(crate) struct Args {
 }
 
 #[derive(Debug, Clone)]
-enum State {
+enum Goal {
     Held,
     Free,
     HeldBy(String),
+    State(State),
 }
 
-impl FromStr for State {
+impl FromStr for Goal {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -65,21 +74,38 @@ impl FromStr for State {
             ("held", "") => Ok(Self::Held),
             ("free", "") => Ok(Self::Free),
             ("holder", name) if !name.is_empty() => Ok(Self::HeldBy(name.to_owned())),
-            _ => Err("use held, free, or holder=NAME".to_owned()),
+            ("working", "") => Ok(Self::State(State::Leading)),
+            ("state", name) => State::ALL
+                .into_iter()
+                .find(|state| state.to_string().eq_ignore_ascii_case(name))
+                .map(Self::State)
+                .ok_or_else(|| format!("use one of the states {:?}", State::ALL)),
+            _ => Err("use working, held, free, holder=NAME, or state=STATE".to_owned()),
         }
     }
 }
 
-impl State {
-    fn is_reached(&self, row: &ObservedStream) -> bool {
+impl Goal {
+    /// Whether it is reached, and a sentence about the stream.
+    async fn check(&self, streams: &Reader, row: ObservedStream) -> (bool, String) {
         let holder = row.working_holder();
-        match self {
+        let is_reached = match self {
+            Self::State(wanted) => {
+                let mut rows = [row];
+                // Only its ChangeStreamLeader tells whether a stream without a leader is declared. Without one, it is not.
+                if let Some(leases) = streams.leases().filter(|_| rows[0].leader().is_none()) {
+                    let _ = leases.add_history(false, &mut rows).await;
+                }
+                let (state, why) = rows[0].state(streams.now().await);
+                return (state == *wanted, format!("{state}. {why}"));
+            }
             Self::Held => holder.is_some(),
             Self::Free => holder.is_none(),
             Self::HeldBy(name) => holder.is_some_and(|holder| {
                 holder == name || printable(holder) == *name || row.pod() == Some(name)
             }),
-        }
+        };
+        (is_reached, row.summary())
     }
 }
 
@@ -96,15 +122,15 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                     note(problem);
                 }
                 has_answered = true;
-                if args.state.is_reached(&stream) {
-                    writeln!(io::stdout(), "{}", printable(&stream.summary()))?;
+                let (is_reached, summary) = args.goal.check(&streams, stream).await;
+                if is_reached {
+                    writeln!(io::stdout(), "{}", printable(&summary))?;
                     return Ok(true);
                 }
                 if is_over {
                     note(format!(
-                        "gave up after {}s: {}",
-                        args.timeout.as_secs_f64(),
-                        stream.summary()
+                        "gave up after {}s: {summary}",
+                        args.timeout.as_secs_f64()
                     ));
                     return Ok(false);
                 }

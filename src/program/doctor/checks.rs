@@ -1,6 +1,6 @@
 //! Runs the checks and prints their findings. Those of Kubernetes as a whole are here too.
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
@@ -16,6 +16,7 @@ use super::{
     permissions::Permissions,
     records,
     timing::{self, clock_difference, long_hold},
+    work,
 };
 use crate::{
     Ttl, cluster,
@@ -53,7 +54,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         if args.user.is_some() {
             return Err("--as is only for kubernetes. Put the user into the URL of --store".into());
         }
-        report(records::check(&*store, args.stream.as_ref(), args.ttl).await)?;
+        report(records::check(store, args.stream.as_ref(), args.ttl).await)?;
         return Ok(is_fine);
     }
     let (mut config, prefix) = args.store.locks.config().await?;
@@ -87,12 +88,13 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         report(vec![Fix(problem)])?;
         return Ok(false);
     }
+    let is_named = lease.is_some();
     let names = match lease {
         Some(name) => vec![name],
         None => permissions.named_leases().await,
     };
     report(permissions.check(&names).await)?;
-    report(locks(&streams, &names).await)?;
+    report(locks(&streams, &names, is_named).await)?;
     report(operator(&streams).await)?;
     report(webhooks(&streams.client, args.ttl).await)?;
     Ok(is_fine)
@@ -132,8 +134,8 @@ async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
     timing::latency("the API server", ttl, request).await
 }
 
-/// Finds locks that would block their streams for days if their holders have crashed.
-async fn locks(streams: &LeaseReader, names: &[String]) -> Vec<Finding> {
+/// Finds locks that would block their streams for days if their holders have crashed, and work that is in trouble.
+async fn locks(streams: &LeaseReader, names: &[String], is_named: bool) -> Vec<Finding> {
     let api = streams.api::<ObservedLease>(false);
     let leases = if names.is_empty() {
         api.list(&ListParams::default().labels(LABEL_SELECTOR))
@@ -146,10 +148,14 @@ async fn locks(streams: &LeaseReader, names: &[String]) -> Vec<Finding> {
             .try_collect()
             .await
     };
+    let now = streams.now();
+    let of_work =
+        |lease: &ObservedLease| work::check(&streams.stream(Arc::new(lease.clone()), now)?, is_named, now);
     match leases {
         Ok(leases) => leases
             .iter()
-            .filter_map(|lease| stuck(lease, streams.now()))
+            .filter_map(|lease| stuck(lease, now))
+            .chain(leases.iter().filter_map(of_work))
             .chain(crash_takeover::check(streams, &leases).await)
             .collect(),
         Err(error) => vec![Hint(format!("cannot check the locks: {}", explain(error)))],

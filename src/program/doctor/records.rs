@@ -1,6 +1,11 @@
 //! The checks for Redis, MongoDB and a file. Each store adds those of its own settings.
 
-use super::timing::{clock_difference, latency, long_hold, pause};
+use std::sync::Arc;
+
+use super::{
+    timing::{clock_difference, latency, long_hold, pause},
+    work,
+};
 use crate::{
     LockError, StreamName, Ttl,
     program::{
@@ -8,11 +13,11 @@ use crate::{
             Admin,
             Finding::{self, Fix, Hint},
         },
-        observe::lease::LONGEST_TTL,
+        observe::{Reader, Selection, lease::LONGEST_TTL},
     },
 };
 
-pub(super) async fn check(store: &dyn Admin, only: Option<&StreamName>, ttl: Ttl) -> Vec<Finding> {
+pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl: Ttl) -> Vec<Finding> {
     let now = match store.now().await {
         Ok(now) => now,
         // Each further request would wait for the same time-out.
@@ -46,5 +51,18 @@ pub(super) async fn check(store: &dyn Admin, only: Option<&StreamName>, ttl: Ttl
         })),
         Err(error) => findings.push(Hint(format!("cannot check the locks: {error}"))),
     }
+    let selection = Selection {
+        stream: only.cloned(),
+        ..Selection::default()
+    };
+    let reader = Reader::Records(store);
+    // An error is the same as above.
+    let streams = reader.list(&selection).await.unwrap_or_default();
+    let now = reader.now().await;
+    findings.extend(
+        streams
+            .iter()
+            .filter_map(|stream| work::check(stream, only.is_some(), now)),
+    );
     findings
 }

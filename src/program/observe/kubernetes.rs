@@ -162,7 +162,7 @@ impl LeaseReader {
     }
 
     /// `None` if the Lease is not for users, or has another name prefix than the chosen one.
-    pub(super) fn stream(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<ObservedStream> {
+    pub(crate) fn stream(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<ObservedStream> {
         let name = lease.name_any();
         let is_chosen = self.prefix.is_none()
             || StreamName::new(lease.stream()).is_ok_and(|stream| self.lease_name(&stream) == name);

@@ -30,6 +30,17 @@ pub(crate) enum State {
     NoLeader,
 }
 
+impl State {
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Paused,
+        Self::Overdue,
+        Self::Failing,
+        Self::Leading,
+        Self::Idle,
+        Self::NoLeader,
+    ];
+}
+
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
