@@ -4,12 +4,15 @@ mod acquiring;
 mod exit_codes;
 mod job_control;
 mod outage;
+mod outcomes;
 mod outlives;
+mod probe;
 mod retry_after;
 mod signals;
 mod stopping;
 mod terminal;
 mod transparency;
+mod watchdog;
 
 use std::{
     os::unix::process::ExitStatusExt,
@@ -20,9 +23,11 @@ use std::{
 use http::{Method, StatusCode};
 use leasewarden_faultproxy::{Canned, Fault, Match};
 use leasewarden_harness::{Pid, built, command, http::get, is_alive, is_stopped};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::support::*;
+
+const METRICS: [&str; 2] = ["--metrics-bind-address=127.0.0.1:0", "--log-format=json"];
 
 /// A namespace, and the files that commands write into its folder.
 struct Place {
@@ -72,6 +77,22 @@ impl Place {
         std::fs::read_to_string(self.ns.folder().join(file)).unwrap_or_default()
     }
 
+    /// What the Lease says about the work. Null if there is no Lease.
+    async fn work(&self) -> Value {
+        let lease = self.ns.lease_if_any("orders").await.unwrap_or_default();
+        let term = lease["metadata"]["annotations"]["leasewarden.dev/term"].as_str();
+        serde_json::from_str::<Value>(term.unwrap_or("null")).unwrap()["work"].take()
+    }
+
+    /// Waits until the Lease says something about the work.
+    async fn reports(&self, holds: impl Fn(&Value) -> bool) -> Value {
+        eventually("the Lease reports it", async || {
+            let work = self.work().await;
+            if holds(&work) { Ok(work) } else { Err(work) }
+        })
+        .await
+    }
+
     /// Waits until a file has at least `lines` lines.
     async fn written(&self, file: &str, lines: usize) -> Vec<String> {
         eventually((file, "gets lines", lines), async || {
@@ -81,6 +102,17 @@ impl Place {
         })
         .await
     }
+}
+
+/// Waits until the metrics of `run` have this value for the stream.
+async fn counts(run: &Process, metric: &str, value: u32) {
+    let url = format!("http://{}/metrics", run.address().await);
+    let line = format!("leasewarden_{metric}{{stream=\"orders\"}} {value}\n");
+    eventually(&line, async || {
+        let page = get(&url).await.body;
+        page.contains(&line).then_some(()).ok_or(page)
+    })
+    .await;
 }
 
 async fn is_gone(pid: &str) {
@@ -121,7 +153,7 @@ async fn a_credential_plugin_is_not_reaped_with_the_orphans_of_the_command() {
     let mut place = Place::new("run-plugin").await;
     let file = |name: &str| place.ns.folder().join(name).display().to_string();
     let text = std::fs::read_to_string(&place.ns.kubeconfig).unwrap();
-    let mut config: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
+    let mut config: Value = serde_saphyr::from_str(&text).unwrap();
     let pem = |key: &str| {
         let data = config["users"][0]["user"][key].as_str().unwrap();
         String::from_utf8(data_encoding::BASE64.decode(data.as_bytes()).unwrap()).unwrap()

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     StreamName, Ttl,
+    election::check_watchdog,
     program::{http::Address, run::exit::NOT_AVAILABLE},
 };
 
@@ -26,6 +27,11 @@ use crate::{
 ///
 ///   leasewarden run backup --no-wait --min-hold 5m -- ./backup.sh
 ///
+/// To replace a leader whose command hangs, add a watchdog. The command then shows
+/// its progress by touching $LEASEWARDEN_PROGRESS_FILE, or by answering a probe:
+///
+///   leasewarden run orders --watchdog 1m --probe http://localhost:8080/healthz -- ./serve
+///
 /// The command runs without a shell. If you need one, run: sh -c 'COMMAND'
 ///
 /// How the command is stopped:
@@ -36,17 +42,19 @@ use crate::{
 ///     exits with 76. With --restart, it stands by again.
 ///   - If the lock cannot be renewed in time, all its processes get SIGTERM. Those
 ///     that still run after the grace period are killed.
+///   - The same happens if it shows no progress for the time of --watchdog.
 ///   - If the command ends and leaves processes behind, they are stopped too.
 ///
 /// The command gets these environment variables:
 ///
-///   LEASEWARDEN_STREAM        the name of the stream
-///   LEASEWARDEN_HOLDER        the name of this instance, as the Lease shows it
-///   LEASEWARDEN_TOKEN         the fencing token, a number that is higher for each
-///                             new leader. Send it with each write, so that your
-///                             database can reject late writes of a former leader
-///   LEASEWARDEN_EXPIRES_FILE  a file with the time until which this instance leads,
-///                             in seconds since 1970. Each renewal updates it
+///   LEASEWARDEN_STREAM         the name of the stream
+///   LEASEWARDEN_HOLDER         the name of this instance, as the Lease shows it
+///   LEASEWARDEN_TOKEN          the fencing token, a number that is higher for each
+///                              new leader. Send it with each write, so that your
+///                              database can reject late writes of a former leader
+///   LEASEWARDEN_EXPIRES_FILE   a file with the time until which this instance leads,
+///                              in seconds since 1970. Each renewal updates it
+///   LEASEWARDEN_PROGRESS_FILE  a file to touch whenever the work makes progress
 ///
 /// Exit codes:
 ///
@@ -55,6 +63,7 @@ use crate::{
 ///   71        another failure, for example a process could not be started
 ///   75        the lock was not available in time. Use -E to change this code
 ///   76        leadership was lost, or the stream was transferred or paused
+///   124       the watchdog ended the command
 ///   126, 127  the command cannot be run, or was not found
 ///   128+n     signal n ended the command, or ended the wait for the lock
 ///   others    the exit code of the command
@@ -81,6 +90,16 @@ pub(crate) struct Args {
     /// How long the command may take to end after SIGTERM, if the lock cannot be renewed. Default and maximum: a quarter of the TTL.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace_period: Option<Duration>,
+
+    /// Stop the command if it shows no progress for this long, so that a standby takes over. Progress is a touch of
+    /// $LEASEWARDEN_PROGRESS_FILE, or a good answer to --probe. With neither, this limits the time of a job. Default: no watchdog.
+    #[arg(long, env = "LEASEWARDEN_WATCHDOG", value_name = "DURATION", value_parser = watchdog)]
+    pub(crate) watchdog: Option<Duration>,
+
+    /// Send GET requests to this URL while the command runs. A status from 200 to 299 counts as progress. Needs --watchdog.
+    // A string, because clap repeats a value that it refuses, and this one may have a password.
+    #[arg(long, env = "LEASEWARDEN_PROBE", hide_env_values = true, value_name = "URL")]
+    pub(crate) probe: Option<String>,
 
     /// Send signals to the whole process group of the command. Use this for a script that traps signals, but does not pass them on.
     #[arg(long)]
@@ -128,4 +147,8 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     pub(crate) log: super::log::Log,
+}
+
+fn watchdog(text: &str) -> Result<Duration, String> {
+    check_watchdog(duration(text)?).map_err(|error| error.to_string())
 }

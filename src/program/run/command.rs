@@ -3,13 +3,17 @@
 use std::{
     error::Error,
     fs::File,
+    io,
     os::{
         fd::AsRawFd,
         unix::{fs::FileExt, process::ExitStatusExt},
     },
+    pin::pin,
+    process::ExitStatus,
     time::{Duration, SystemTime},
 };
 
+use futures_util::FutureExt;
 use nix::{
     fcntl::{FcntlArg, FdFlag, fcntl},
     sys::{
@@ -18,12 +22,19 @@ use nix::{
     },
     unistd::{Pid, getsid},
 };
-use tokio::{net::unix::pipe, process::Command, select};
+use tokio::{
+    net::unix::pipe,
+    process::{Child, Command},
+    select,
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    exit::{LOST, OTHER_FAILURE, code_of, is_interrupted},
+    ending::{Ending, killed_by},
+    exit::{LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted},
+    probe::Probe,
     processes,
+    progress::{self, Progress},
     signals::{Received, Signals},
     supervisor, terminal,
 };
@@ -31,77 +42,59 @@ use crate::{
     Leadership,
     election::StopReason,
     lock::{Clock, Moment, SystemClock},
-    program::cli::{inherit, run::Args},
+    program::{
+        cli::{inherit, run::Args},
+        targets,
+    },
+    support::log::emit,
 };
 
-/// Runs the command until it and everything that it started have ended. Returns its exit code. Why it was stopped is in
-/// [`Leadership::stop`].
+/// Runs the command until it and everything that it started have ended. Returns the exit code, and how it has ended. Why it was
+/// stopped is in [`Leadership::stop`].
 pub(super) async fn run_command(
     args: &Args,
     grace_period: Duration,
+    probe: Option<&Probe>,
     leadership: &Leadership,
     signals: &mut Signals,
-) -> Result<u8, Box<dyn Error>> {
-    let (writer, reader) = pipe::pipe()?;
-    let reader = reader.into_blocking_fd()?;
-    fcntl(&reader, FcntlArg::F_SETFD(FdFlag::empty()))?; // the supervisor inherits it
-    let expires = File::from(memfd_create(c"expires", MFdFlags::MFD_CLOEXEC)?);
+) -> Result<(u8, Ending), Box<dyn Error>> {
+    let progress = Progress::new(args.watchdog, probe)?;
+    let mut watch = pin!(progress.watch(leadership));
+    // So that it knows the file from before the first touch.
+    watch.as_mut().now_or_never();
     let mut valid_until = leadership.renewed(None).await;
-    writer.writable().await?;
-    write_expiry(valid_until, &writer, &expires);
-    let mut supervisor = Command::new("/proc/self/exe");
-    inherit::export(&args.store, supervisor.as_std_mut());
-    let mut supervisor = supervisor
-        .arg0("leasewarden")
-        .arg("supervise")
-        .arg(format!("--lock={}", reader.as_raw_fd()))
-        .arg(format!("--grace-period={}ms", grace_period.as_millis()))
-        .args(args.signal_group.then_some("--signal-group"))
-        .args((args.crash_takeover && args.min_hold.is_zero()).then_some("--crash-takeover"))
-        .args(args.log.arguments())
-        .arg("--")
-        .args(&args.command)
-        .env("LEASEWARDEN_STREAM", leadership.stream().as_str())
-        .env("LEASEWARDEN_HOLDER", leadership.instance())
-        .env(
-            "LEASEWARDEN_TOKEN",
-            leadership
-                .token()
-                .map(|token| token.to_string())
-                .unwrap_or_default(),
-        )
-        .env(
-            "LEASEWARDEN_EXPIRES_FILE",
-            format!("/proc/{}/fd/{}", std::process::id(), expires.as_raw_fd()),
-        )
-        .process_group(0)
-        .spawn()?;
-    drop(reader);
-    let pid = supervisor
-        .id()
-        .and_then(|id| i32::try_from(id).ok())
-        .map(Pid::from_raw);
+    let mut supervisor = Supervisor::start(args, grace_period, leadership, valid_until, &progress).await?;
+    let pid = supervisor.pid();
     let _reaper = pid.map(|pid| AbortOnDropHandle::new(tokio::spawn(processes::reap_adopted(pid))));
     let stop = leadership.stop();
     // The supervisor gives up on the lock at this time. Its exit code alone does not show that, because the command may use the same one.
     let is_overdue = |valid_until: Moment| SystemClock.now() + grace_period >= valid_until;
     let (mut was_overdue, mut is_terminated) = (false, false);
+    // Whether an exit code such as 130 may come from the user: by Ctrl-C, or by a SIGHUP that we have passed on.
+    let mut may_be_interrupted = terminal::exists();
+    // Set once the command has stalled.
+    let mut kill_at = None;
     let status = loop {
         select! {
-            status = supervisor.wait() => break status?,
+            status = supervisor.process.wait() => break Some(status?),
+            () = &mut watch => {}
             renewed = leadership.renewed(Some(valid_until)) => {
-                write_expiry(renewed, &writer, &expires);
+                write_expiry(renewed, &supervisor.lock, &supervisor.expires);
                 was_overdue |= is_overdue(valid_until);
                 valid_until = renewed;
             }
-            // By now, the supervisor has ended the command, unless it was stopped, or another instance already holds the lock.
-            _ = leadership.lost() => {
-                stop.request(StopReason::Lost);
-                supervisor.kill().await?;
-                processes::end_all().await;
-                terminal::reclaim();
-                return Ok(LOST);
+            lost = leadership.lost(), if kill_at.is_none() => {
+                // By now, the supervisor has ended the command, unless it was stopped, or another instance already holds the lock.
+                if !lost.is_stall() {
+                    break None;
+                }
+                log_stall(leadership, grace_period, progress.probe_error());
+                let _ = supervisor.lock.try_write(&supervisor::encode(supervisor::STALL));
+                is_terminated = true;
+                kill_at = Some(valid_until.min(SystemClock.now() + grace_period));
             }
+            // The supervisor may be frozen together with the command.
+            () = SystemClock.sleep_until(kill_at.unwrap_or(Moment::NEVER)) => break None,
             () = stop.requested_for(StopReason::Moved), if !is_terminated && !stop.has(StopReason::Shutdown) => {
                 is_terminated = true;
                 if let Some(pid) = pid {
@@ -112,6 +105,7 @@ pub(super) async fn run_command(
             signal = signals.next() => {
                 // Many programs take a second SIGTERM as an order to drop their work.
                 let is_repeated = is_terminated && !stop.has(StopReason::Shutdown) && signal.is_one_of(&[Signal::SIGTERM]);
+                may_be_interrupted |= signal.ends_us();
                 if signal.requests_stop() {
                     stop.request(StopReason::Shutdown);
                 }
@@ -121,20 +115,131 @@ pub(super) async fn run_command(
             }
         }
     };
-    if status.code().is_none() {
-        // Somebody killed the supervisor. Otherwise, it has left nothing behind.
+    if status.is_none() {
+        supervisor.process.kill().await?;
+    }
+    // A supervisor that was not killed has left nothing behind.
+    if status.is_none_or(|status| status.code().is_none()) {
         processes::end_all().await;
     }
     terminal::reclaim();
-    let code = status.code().and_then(|code| u8::try_from(code).ok());
-    let code = code.or(status.signal().map(code_of)).unwrap_or(OTHER_FAILURE);
-    if code == LOST && (was_overdue || is_overdue(valid_until)) {
+    // A signal to all processes at once may end the command before we have read ours.
+    if signals.next_end().now_or_never().is_some() {
+        stop.request(StopReason::Shutdown);
+    }
+    if kill_at.is_some() {
+        return Ok((STALLED, Ending::Stalled));
+    }
+    let code = status.map_or(LOST, exit_code);
+    if status.is_none() || (code == LOST && (was_overdue || is_overdue(valid_until))) {
         stop.request(StopReason::Lost);
     }
+    let ending = match stop.reason() {
+        Some(StopReason::Shutdown | StopReason::Moved) => Ending::Stopped,
+        Some(StopReason::Lost) => Ending::Lost,
+        _ if code == 0 => Ending::Finished,
+        _ if may_be_interrupted && is_interrupted(code) => Ending::Stopped,
+        _ => {
+            let cause = status.and_then(|status| supervisor.cause(status));
+            Ending::Failed(cause.unwrap_or_else(|| format!("exit code {code}")))
+        }
+    };
     if is_interrupted(code) {
         stop.request(StopReason::Shutdown);
     }
-    Ok(code)
+    Ok((code, ending))
+}
+
+/// The supervisor's process, and the files that we share with it and the command.
+struct Supervisor {
+    process: Child,
+    lock: pipe::Sender,
+    expires: File,
+    failure: File,
+}
+
+impl Supervisor {
+    async fn start(
+        args: &Args,
+        grace_period: Duration,
+        leadership: &Leadership,
+        valid_until: Moment,
+        progress: &Progress<'_>,
+    ) -> io::Result<Self> {
+        let (lock, reader) = pipe::pipe()?;
+        let reader = reader.into_blocking_fd()?;
+        fcntl(&reader, FcntlArg::F_SETFD(FdFlag::empty()))?; // the supervisor inherits it
+        let failure = File::from(memfd_create(c"failure", MFdFlags::empty())?); // and this
+        let expires = File::from(memfd_create(c"expires", MFdFlags::MFD_CLOEXEC)?);
+        lock.writable().await?;
+        write_expiry(valid_until, &lock, &expires);
+        let mut command = Command::new("/proc/self/exe");
+        inherit::export(&args.store, command.as_std_mut());
+        command.arg0("leasewarden").arg("supervise");
+        if let Some(folder) = progress.folder() {
+            command.arg("--remove").arg(folder);
+        }
+        let process = command
+            .arg(format!("--lock={}", reader.as_raw_fd()))
+            .arg(format!("--failure={}", failure.as_raw_fd()))
+            .arg(format!("--grace-period={}ms", grace_period.as_millis()))
+            .args(args.signal_group.then_some("--signal-group"))
+            .args((args.crash_takeover && args.min_hold.is_zero()).then_some("--crash-takeover"))
+            .args(args.log.arguments())
+            .arg("--")
+            .args(&args.command)
+            .env("LEASEWARDEN_STREAM", leadership.stream().as_str())
+            .env("LEASEWARDEN_HOLDER", leadership.instance())
+            .env(
+                "LEASEWARDEN_TOKEN",
+                leadership
+                    .token()
+                    .map(|token| token.to_string())
+                    .unwrap_or_default(),
+            )
+            .env(
+                "LEASEWARDEN_EXPIRES_FILE",
+                format!("/proc/{}/fd/{}", std::process::id(), expires.as_raw_fd()),
+            )
+            .env(progress::VARIABLE, progress.file())
+            .process_group(0)
+            .spawn()?;
+        let _ = fcntl(&failure, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));
+        Ok(Self {
+            process,
+            lock,
+            expires,
+            failure,
+        })
+    }
+
+    fn pid(&self) -> Option<Pid> {
+        i32::try_from(self.process.id()?).ok().map(Pid::from_raw)
+    }
+
+    /// The cause of a failure, if the exit code does not show it. A command may exit with 127 or 137 by itself.
+    fn cause(&self, status: ExitStatus) -> Option<String> {
+        let written = io::read_to_string(&self.failure).ok();
+        written
+            .filter(|cause| !cause.is_empty())
+            .or(status.signal().map(killed_by))
+    }
+}
+
+fn exit_code(status: ExitStatus) -> u8 {
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    code.or(status.signal().map(code_of)).unwrap_or(OTHER_FAILURE)
+}
+
+fn log_stall(leadership: &Leadership, grace_period: Duration, probe_error: Option<String>) {
+    let stream = leadership.stream().clone();
+    let probe = probe_error.map_or_else(String::new, |error| format!(". The last probe failed: {error}"));
+    emit(move || {
+        tracing::error!(
+            target: targets::RUN, %stream,
+            "the command shows no progress. It gets SIGTERM, and is killed if it still runs after {grace_period:?}{probe}"
+        );
+    });
 }
 
 fn pass_on(signal: Received, supervisor: Pid) {

@@ -7,6 +7,8 @@ pub(super) const UNREACHABLE: u8 = 69;
 pub(crate) const OTHER_FAILURE: u8 = 71;
 pub(crate) const NOT_AVAILABLE: u8 = 75;
 pub(super) const LOST: u8 = 76;
+/// As in timeout(1).
+pub(super) const STALLED: u8 = 124;
 pub(super) const CANNOT_RUN: u8 = 126;
 pub(super) const NOT_FOUND: u8 = 127;
 

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use futures_util::FutureExt;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -17,6 +18,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
+use super::ending::Ending;
 use crate::{
     Leadership, StreamName,
     election::{ElectionEvent, StopReason},
@@ -37,12 +39,21 @@ struct Leaderships {
     present: Option<Leadership>,
     /// How many of the earlier ones were lost.
     lost: u64,
+    failures: u64,
+    stalls: u64,
 }
 
 impl Leaderships {
-    fn has_lost_present(&self) -> bool {
-        let is_lost = |present: &Leadership| !present.is_valid() || present.stop().has(StopReason::Lost);
-        self.present.as_ref().is_some_and(is_lost)
+    /// Whether the present one was lost, and whether it has stalled. A stall also ends it, but nothing is wrong with the lock.
+    fn lost_or_stalled(&self) -> (bool, bool) {
+        let Some(present) = &self.present else {
+            return (false, false);
+        };
+        let lost = (!present.is_valid()).then(|| present.lost().now_or_never());
+        match lost.flatten() {
+            Some(lost) => (!lost.is_stall(), lost.is_stall()),
+            None => (present.stop().has(StopReason::Lost), false),
+        }
     }
 }
 
@@ -52,9 +63,12 @@ impl Metrics {
         lock(&self.leaderships).present = Some(leadership.clone());
     }
 
-    pub(super) fn end(&self) {
+    pub(super) fn end(&self, ending: &Ending) {
         let mut leaderships = lock(&self.leaderships);
-        leaderships.lost += u64::from(leaderships.has_lost_present());
+        let (is_lost, has_stalled) = leaderships.lost_or_stalled();
+        leaderships.lost += u64::from(is_lost);
+        leaderships.stalls += u64::from(has_stalled);
+        leaderships.failures += u64::from(matches!(ending, Ending::Failed(_)));
         leaderships.present = None;
     }
 
@@ -103,16 +117,36 @@ impl Metrics {
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let leaderships = lock(&self.leaderships);
-        let is_lost = leaderships.has_lost_present();
+        let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         let help = "1 if this instance leads the stream.";
-        ConstGauge::new(i64::from(leaderships.present.is_some() && !is_lost))
-            .encode(encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?)?;
-        let help = "How often this instance has lost its leadership.";
-        ConstCounter::new(leaderships.lost + u64::from(is_lost)).encode(encoder.encode_descriptor(
-            "leadership_lost",
-            help,
-            None,
-            MetricType::Counter,
-        )?)
+        ConstGauge::new(i64::from(
+            leaderships.present.is_some() && !is_lost && !has_stalled,
+        ))
+        .encode(encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?)?;
+        for (name, help, count) in [
+            (
+                "leadership_lost",
+                "How often this instance has lost its leadership.",
+                leaderships.lost + u64::from(is_lost),
+            ),
+            (
+                "command_failures",
+                "How often the command has failed, without the stalls.",
+                leaderships.failures,
+            ),
+            (
+                "command_stalls",
+                "How often the watchdog has ended the command.",
+                leaderships.stalls + u64::from(has_stalled),
+            ),
+        ] {
+            ConstCounter::new(count).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Counter,
+            )?)?;
+        }
+        Ok(())
     }
 }

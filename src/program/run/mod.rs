@@ -4,9 +4,12 @@
 //! when the lock is valid. If either is killed or stopped, the other ends the command in time.
 
 mod command;
+mod ending;
 pub(super) mod exit;
 mod metrics;
+mod probe;
 mod processes;
+mod progress;
 mod signals;
 mod spawn;
 mod standby;

@@ -13,7 +13,7 @@ use super::{exit::UNREACHABLE, signals::Signals};
 use crate::{
     LeaderElector, Leadership, LockError, LockService, StreamName,
     election::ElectionEvent,
-    lock::Operation,
+    lock::{Operation, Outcome},
     program::{cli::print::note, targets, text::printable},
     support::{
         backoff::backoff,
@@ -75,6 +75,8 @@ impl Standby {
         };
         if let Some(signal) = signal {
             if let Some(Ok(leadership)) = answer {
+                // Otherwise, a job that has never run would count as finished.
+                leadership.end_work(Outcome::Stopped);
                 let _ = timeout(EXIT_TIMEOUT, leadership.release()).await;
             }
             return Err(signal.exit_code());

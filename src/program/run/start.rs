@@ -9,8 +9,10 @@ use tokio::{
 
 use super::{
     command::run_command,
+    ending::Ending,
     exit::{LOST, OTHER_FAILURE, UNREACHABLE, USAGE},
     metrics::Metrics,
+    probe::Probe,
     processes,
     signals::Signals,
     standby::{EXIT_TIMEOUT, LastError, Standby},
@@ -60,19 +62,39 @@ fn start(args: Args) -> Result<u8, Box<dyn Error>> {
         );
         return Ok(USAGE);
     }
+    let probe = match probe(&args) {
+        Ok(probe) => probe,
+        Err(error) => {
+            note(error);
+            return Ok(USAGE);
+        }
+    };
     let signals = Signals::listen()?;
     if let Err(error) = start_log(&args.log) {
         note(error);
         return Ok(USAGE);
     }
     block_on(async {
-        let code = lead(args, grace_period, signals).await;
+        let code = lead(args, grace_period, probe.as_ref(), signals).await;
         flush().await;
         code
     })
 }
 
-async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
+fn probe(args: &Args) -> Result<Option<Probe>, String> {
+    let Some(url) = &args.probe else { return Ok(None) };
+    let watchdog = args.watchdog.ok_or(
+        "--probe (LEASEWARDEN_PROBE) needs --watchdog, which says how long the probe may fail. Add, for example, --watchdog 1m",
+    )?;
+    Probe::new(url, watchdog).map(Some)
+}
+
+async fn lead(
+    args: Args,
+    grace_period: Duration,
+    probe: Option<&Probe>,
+    mut signals: Signals,
+) -> Result<u8, Box<dyn Error>> {
     processes::adopt_orphans()?;
     let connected = select! {
         connected = args.store.connect() => connected,
@@ -93,6 +115,9 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
         .crash_takeover(args.crash_takeover)
         .min_hold(args.min_hold)
         .obeying_claims();
+    if let Some(watchdog) = args.watchdog {
+        elector = elector.watchdog(watchdog)?;
+    }
     if args.spread {
         elector.spread(true);
     }
@@ -132,7 +157,7 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
         retries_refusals: args.restart,
         conflict_exit_code: args.conflict_exit_code,
     };
-    let code = take_turns(&args, grace_period, &standby, &metrics, &mut signals).await;
+    let code = take_turns(&args, grace_period, probe, &standby, &metrics, &mut signals).await;
     standby.elector.leave(EXIT_TIMEOUT).await;
     code
 }
@@ -141,6 +166,7 @@ async fn lead(args: Args, grace_period: Duration, mut signals: Signals) -> Resul
 async fn take_turns(
     args: &Args,
     grace_period: Duration,
+    probe: Option<&Probe>,
     standby: &Standby,
     metrics: &Metrics,
     signals: &mut Signals,
@@ -154,8 +180,15 @@ async fn take_turns(
         let begun = Instant::now();
         let stop = Arc::clone(leadership.stop());
         metrics.lead(&leadership);
-        let code = run_command(args, grace_period, &leadership, signals).await;
-        metrics.end();
+        let (code, ending) = match run_command(args, grace_period, probe, &leadership, signals).await {
+            Ok((code, ending)) => (Ok(code), ending),
+            Err(error) => (
+                Err(error),
+                Ending::Failed("could not start the command".to_owned()),
+            ),
+        };
+        ending.report(&leadership);
+        metrics.end(&ending);
         let code = code?;
         let has_moved = stop.reason() == Some(StopReason::Moved);
         // Without a reply, the lock expires by itself.
@@ -173,7 +206,11 @@ async fn take_turns(
             } => {}
         }
         if !args.restart || stop.has(StopReason::Shutdown) {
-            return Ok(if has_moved { LOST } else { code });
+            return Ok(if has_moved && ending != Ending::Stalled {
+                LOST
+            } else {
+                code
+            });
         }
         if has_moved {
             continue;
@@ -184,8 +221,13 @@ async fn take_turns(
             restarts + 1
         };
         let (stream, pause) = (args.stream.clone(), backoff(PAUSE, PAUSE_MAX, restarts));
+        let ended = if ending == Ending::Stalled {
+            "stalled".to_owned()
+        } else {
+            format!("ended with exit code {code}")
+        };
         emit(move || {
-            tracing::warn!(target: targets::RUN, %stream, "the command has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}");
+            tracing::warn!(target: targets::RUN, %stream, "the command has {ended}. Trying to lead {stream} again in {pause:.1?}");
         });
         select! {
             () = sleep(pause) => {}

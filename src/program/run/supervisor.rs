@@ -1,6 +1,15 @@
 //! The second process of `leasewarden run`. It starts the command, and ends it before the lock expires.
 
-use std::{collections::HashSet, error::Error, ffi::OsString, fs::File, process::ExitCode, time::Duration};
+use std::{
+    collections::HashSet,
+    error::Error,
+    ffi::OsString,
+    fs::{self, File},
+    io::{self, Write},
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
 
 use nix::{
     sys::{
@@ -21,7 +30,8 @@ use tokio::{
 };
 
 use super::{
-    exit::{LOST, OTHER_FAILURE, code_of, is_interrupted},
+    ending::killed_by,
+    exit::{LOST, NOT_FOUND, OTHER_FAILURE, code_of, is_interrupted},
     processes,
     signals::{Received, Signals},
     spawn::{explain_exit, spawn},
@@ -43,6 +53,14 @@ pub(crate) struct Args {
     /// The file descriptor of the pipe that says until when the lock is valid.
     #[arg(long)]
     lock: i32,
+
+    /// The file descriptor of the file that gets the cause of a failure, if the exit code does not show it.
+    #[arg(long)]
+    failure: Option<i32>,
+
+    /// The folder of the progress file. `leasewarden run` cannot remove it if it is killed.
+    #[arg(long)]
+    remove: Option<PathBuf>,
 
     #[arg(long, value_parser = duration)]
     grace_period: Duration,
@@ -68,11 +86,17 @@ pub(crate) fn run(args: &Args) -> Result<ExitCode, Box<dyn Error>> {
     start_log(&args.log)?;
     let code = block_on(async {
         let code = supervise(args, signals).await;
+        if let Some(folder) = &args.remove {
+            let _ = fs::remove_dir_all(folder);
+        }
         flush().await;
         code
     })?;
     Ok(ExitCode::from(code))
 }
+
+/// In place of the end of the lock, this says that the command has stalled.
+pub(super) const STALL: Moment = Moment::from_origin(Duration::ZERO);
 
 /// The message that `leasewarden run` writes into the pipe after each renewal.
 pub(super) fn encode(valid_until: Moment) -> [u8; 8] {
@@ -86,10 +110,24 @@ async fn read(lock: &mut pipe::Receiver) -> Option<Moment> {
     Some(Moment::from_origin(Duration::from_nanos(nanos)))
 }
 
+/// Opens an inherited file again, because there is no safe way to use a number as a file. The command does not inherit the new one.
+fn reopen(descriptor: i32, to_write: bool) -> io::Result<File> {
+    let file = File::options()
+        .read(!to_write)
+        .write(to_write)
+        .open(format!("/proc/self/fd/{descriptor}"))?;
+    close(descriptor)?;
+    Ok(file)
+}
+
 async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
-    // Open the pipe again, because there is no safe way to use a number as a file.
-    let mut lock = pipe::Receiver::from_file(File::open(format!("/proc/self/fd/{}", args.lock))?)?;
-    close(args.lock)?;
+    let mut lock = pipe::Receiver::from_file(reopen(args.lock, false)?)?;
+    let failure = args.failure.map(|failure| reopen(failure, true)).transpose()?;
+    let report = |cause: &str| {
+        if let Some(mut failure) = failure.as_ref() {
+            let _ = failure.write_all(cause.as_bytes());
+        }
+    };
     processes::adopt_orphans()?;
     let mut children = signal(SignalKind::child())?;
     let mut valid_until = read(&mut lock).await.ok_or("leasewarden run has ended")?;
@@ -108,7 +146,15 @@ async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Erro
     };
     let mut command = match spawn(program, arguments) {
         Ok(pid) => Supervised::new(pid, args),
-        Err(code) => return Ok(code),
+        Err(code) => {
+            let why = if code == NOT_FOUND {
+                "was not found"
+            } else {
+                "cannot be run"
+            };
+            report(&format!("the command {why}"));
+            return Ok(code);
+        }
     };
 
     let mut is_lost = false;
@@ -127,6 +173,7 @@ async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Erro
             }
             signal = signals.next() => command.pass_on(signal),
             renewed = read(&mut lock), if !is_ending || args.crash_takeover => match renewed {
+                Some(STALL) => kill_at = kill_at.or_else(|| Some(end(args.grace_period, valid_until))),
                 Some(renewed) => valid_until = renewed,
                 // With a shared process namespace, CRI-O reports the end of the container although its other processes still run.
                 None if args.crash_takeover => {
@@ -152,6 +199,9 @@ async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Erro
     if is_lost {
         return Ok(LOST);
     }
+    if let Some(signal) = command.killed_by {
+        report(&killed_by(signal));
+    }
     explain_exit(program, command.exit_code);
     Ok(command.exit_code)
 }
@@ -163,6 +213,7 @@ struct Supervised<'a> {
     terminal: Option<Terminal>,
     ended: Option<Moment>,
     exit_code: u8,
+    killed_by: Option<i32>,
     is_stop_requested: bool,
     /// The processes that were asked to end. Many programs take a second request as an order to drop their work.
     terminated: HashSet<Pid>,
@@ -180,6 +231,7 @@ impl<'a> Supervised<'a> {
             terminal,
             ended: None,
             exit_code: OTHER_FAILURE,
+            killed_by: None,
             is_stop_requested: false,
             terminated: HashSet::new(),
         }
@@ -205,9 +257,8 @@ impl<'a> Supervised<'a> {
                 }
             } else {
                 let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
-                self.exit_code = code
-                    .or(status.terminating_signal().map(code_of))
-                    .unwrap_or(OTHER_FAILURE);
+                self.killed_by = status.terminating_signal();
+                self.exit_code = code.or(self.killed_by.map(code_of)).unwrap_or(OTHER_FAILURE);
                 // A terminal sends Ctrl-C to the command, and not to us.
                 self.is_stop_requested |= self.terminal.is_some() && is_interrupted(self.exit_code);
                 self.ended = Some(SystemClock.now());

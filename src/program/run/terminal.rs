@@ -68,6 +68,11 @@ pub(super) fn reclaim() {
     }
 }
 
+/// Whether this process has a terminal.
+pub(super) fn exists() -> bool {
+    open().is_some()
+}
+
 fn open() -> Option<File> {
     File::options().read(true).write(true).open("/dev/tty").ok()
 }

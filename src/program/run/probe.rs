@@ -1,0 +1,157 @@
+//! `--probe`: asks the command over HTTP whether it is well.
+//!
+//! Like the kubelet's probes, it uses no proxy, opens a new connection each time, and accepts any certificate, because a server's
+//! certificate seldom names `localhost`. No message repeats the URL, which may have a password.
+
+use std::time::Duration;
+
+use http::{
+    HeaderValue, Request, Uri,
+    header::{AUTHORIZATION, USER_AGENT},
+};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::{
+        legacy::{Client, connect::HttpConnector},
+        proxy::matcher::Matcher,
+    },
+    rt::TokioExecutor,
+};
+use kube::client::ConfigExt;
+use tokio::time::{sleep, timeout};
+
+use crate::{cluster::choose_tls_provider, lock::chain};
+
+/// With a long watchdog, this still shows soon that the command has recovered.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct Probe {
+    client: Client<HttpsConnector<HttpConnector>, String>,
+    /// Without the user and the password.
+    url: Uri,
+    authorization: Option<HeaderValue>,
+    watchdog: Duration,
+}
+
+impl Probe {
+    /// # Errors
+    /// `url` is not an HTTP URL.
+    pub(super) fn new(url: &str, watchdog: Duration) -> Result<Self, String> {
+        let (url, authorization) = parse(url.trim()).ok_or(
+            "--probe (LEASEWARDEN_PROBE) must be a URL that begins with http:// or https://, such as http://localhost:8080/healthz",
+        )?;
+        choose_tls_provider();
+        let mut config = kube::Config::new(url.clone());
+        // Without a list, kube loads the system's CAs, and fails if there are none.
+        (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
+        let tls = config
+            .rustls_client_config()
+            .map_err(|error| format!("cannot set up TLS for --probe: {}", chain(&error)))?;
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+        let client = Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(0)
+            .build(connector.enable_http1().build());
+        Ok(Self {
+            client,
+            url,
+            authorization,
+            watchdog,
+        })
+    }
+
+    /// Asks again and again, and reports each result. One request at a time, so that none piles up in a slow server.
+    pub(super) async fn repeat(&self, report: impl Fn(Result<(), String>)) {
+        loop {
+            report(self.ask().await);
+            sleep(PAUSE_MAX.min(self.watchdog / 10)).await;
+        }
+    }
+
+    async fn ask(&self) -> Result<(), String> {
+        let mut request = Request::get(&self.url).header(USER_AGENT, "leasewarden-probe");
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let request = request.body(String::new()).map_err(|error| chain(&error))?;
+        // One request that hangs must leave time for another.
+        let patience = self.watchdog / 2;
+        let reply = timeout(patience, self.client.request(request)).await;
+        let reply = reply.map_err(|_| format!("no answer within {patience:?}"))?;
+        match reply.map_err(|error| chain(&error))?.status() {
+            status if status.is_success() => Ok(()),
+            // It may lead to a login page, which answers whatever the command does.
+            status if status.is_redirection() => Err(format!(
+                "{status}. Redirects are not followed, so give the final URL"
+            )),
+            status => Err(status.to_string()),
+        }
+    }
+}
+
+/// Splits a URL into one without credentials, and the header for them.
+fn parse(text: &str) -> Option<(Uri, Option<HeaderValue>)> {
+    let given: Uri = text.parse().ok()?;
+    let address = given.authority()?.as_str().rsplit('@').next()?;
+    let host = given.host().filter(|host| !host.is_empty())?;
+    // `Uri` takes a port that is no number for the default one.
+    if address != host && given.port_u16().is_none_or(|port| port == 0) {
+        return None;
+    }
+    let url = Uri::builder()
+        .scheme(
+            given
+                .scheme_str()
+                .filter(|scheme| ["http", "https"].contains(scheme))?,
+        )
+        .authority(address)
+        .path_and_query(given.path_and_query()?.clone())
+        .build()
+        .ok()?;
+    // Only hyper's parser for the URL of a proxy decodes credentials.
+    let credentials = Matcher::builder().all(text).build().intercept(&url)?;
+    let authorization = credentials.basic_auth().cloned();
+    Some((url, authorization))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_move_from_the_url_to_a_header() {
+        for (text, url, header) in [
+            ("http://localhost", "http://localhost/", None),
+            ("HTTPS://[::1]:8443/a?b=c@d", "https://[::1]:8443/a?b=c@d", None),
+            (
+                "http://me:a%40b@localhost:80/",
+                "http://localhost:80/",
+                Some("Basic bWU6YUBi"),
+            ),
+        ] {
+            let (parsed, authorization) = parse(text).unwrap();
+            assert_eq!(parsed.to_string(), url);
+            assert_eq!(
+                authorization.as_ref().map(|value| value.to_str().unwrap()),
+                header
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_whole_http_url_is_accepted() {
+        for text in [
+            "",
+            "/healthz",
+            "localhost:8080",
+            "localhost:8080/healthz",
+            "tcp://localhost:8080",
+            "http://:8080/",
+            "http://localhost:/",
+            "http://localhost:80800/",
+            "http://localhost:$(PORT)/",
+            "http://local host/",
+        ] {
+            assert!(parse(text).is_none(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What the lock says about the end of the command.
+
+use super::*;
+
+#[tokio::test]
+async fn w2_each_failed_run_counts_until_one_succeeds() {
+    let place = Place::new("run-outcome").await;
+    for failures in 1..=3 {
+        assert_eq!(place.script(&[], "exit 3 # secret").code().await, Some(3));
+        let expected = json!({"outcome": "failed", "failures": failures, "failure": "exit code 3"});
+        assert_eq!(place.work().await, expected);
+    }
+    assert!(!place.ns.lease("orders").await.to_string().contains("secret"));
+    assert_eq!(place.script(&[], "true").code().await, Some(0));
+    assert_eq!(place.work().await, json!({"outcome": "finished", "finished": 1}));
+}
+
+#[tokio::test]
+async fn w2_with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
+    let place = Place::new("run-outcome-restart").await;
+    let script = "echo >> starts; [ $(wc -l < starts) -le 2 ] && exit 3; exec sleep 600";
+    let run = place.script(&[&["--restart"], &METRICS[..]].concat(), script);
+    place.written("starts", 3).await;
+    assert_eq!(
+        place.work().await,
+        json!({"failures": 2, "failure": "exit code 3"})
+    );
+    counts(&run, "command_failures_total", 2).await;
+    counts(&run, "leadership_lost_total", 0).await;
+}
+
+#[tokio::test]
+async fn w3_a_kill_is_told_from_an_exit_code_and_from_a_command_that_does_not_start() {
+    let place = Place::new("run-outcome-causes").await;
+    place.write("no-program", "");
+    let table: [(&[&str], i32, &str); 6] = [
+        // As the kernel ends a process that is out of memory.
+        (&["sh", "-c", "kill -KILL $$"], 137, "killed by SIGKILL"),
+        (&["sh", "-c", "kill -TERM $$"], 143, "killed by SIGTERM"),
+        (&["sh", "-c", "exit 137"], 137, "exit code 137"),
+        (&["sh", "-c", "exit 76"], 76, "exit code 76"),
+        (&["there-is-no-such-program"], 127, "the command was not found"),
+        (&["./no-program"], 126, "the command cannot be run"),
+    ];
+    for (command, code, failure) in table {
+        let line = [&["--"], command].concat();
+        assert_eq!(place.start(&line).code().await, Some(code), "{command:?}");
+        let work = place.work().await;
+        assert!(
+            work["outcome"] == "failed" && work["failure"] == failure,
+            "{work}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn after_a_request_to_stop_no_exit_code_is_a_failure_or_a_finished_run() {
+    for (signal, trap, code) in [
+        (Signal::TERM, "trap 'exit 3' TERM", 3),
+        (Signal::TERM, "trap 'exit 0' TERM", 0),
+        (Signal::HUP, "true", 129),
+    ] {
+        let place = Place::new("run-outcome-stop").await;
+        let mut run = place.script(&[], &format!("{trap}; echo > ready; sleep 600 & wait"));
+        place.written("ready", 1).await;
+        assert_eq!(run.ends_after(signal).await.code(), Some(code));
+        assert_eq!(place.work().await, json!({"outcome": "stopped"}), "{trap}");
+    }
+}
+
+#[tokio::test]
+async fn w5_a_minimum_hold_carries_the_failure_of_its_job() {
+    let place = Place::new("run-outcome-hold").await;
+    let mut run = place.script(&["--no-wait", "--min-hold=10m"], "exit 3");
+    assert_eq!(run.code().await, Some(3));
+    assert!(place.ns.is_held("orders").await);
+    assert_eq!(place.work().await["failure"], "exit code 3");
+}

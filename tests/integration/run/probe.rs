@@ -1,0 +1,95 @@
+//! `--probe`, against a server of the test.
+
+use std::sync::{Arc, Mutex};
+
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::{TcpListener, TcpSocket},
+};
+
+use super::{watchdog::WATCHDOG, *};
+
+/// The heads of the requests so far.
+type Requests = Arc<Mutex<Vec<String>>>;
+
+/// A port that is ours, and refuses connections until it listens.
+fn port() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (socket, address)
+}
+
+/// Answers the nth request with the status that `answer` returns, or never.
+fn serve(listener: TcpListener, answer: fn(usize) -> Option<&'static str>) -> Requests {
+    let requests = Requests::default();
+    let seen = Arc::clone(&requests);
+    tokio::spawn(async move {
+        let mut unanswered = Vec::new();
+        for nth in 0.. {
+            let mut connection = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while connection.read_line(&mut head).await.unwrap_or(0) > 2 {}
+            seen.lock().unwrap().push(head);
+            match answer(nth) {
+                Some(status) => {
+                    let reply = format!("HTTP/1.1 {status}\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n");
+                    let _ = connection.write_all(reply.as_bytes()).await;
+                }
+                None => unanswered.push(connection),
+            }
+        }
+    });
+    requests
+}
+
+#[tokio::test]
+async fn w7_a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
+    let place = Place::new("run-probe").await;
+    let ((socket, address), (_proxy, proxy)) = (port(), port());
+    let probe = format!("--probe=http://me:secret@{address}/healthz?deep=1");
+    let script = "echo > ready; sleep 9";
+    let mut run = place.command(&["--watchdog=5s", &probe, "--log=trace", "--", "sh", "-c", script]);
+    let mut run = Process::start(run.env("HTTP_PROXY", format!("http://{proxy}")));
+    place.written("ready", 1).await;
+    let requests = serve(socket.listen(8).unwrap(), |nth| match nth {
+        1 => None,
+        3 => Some("503 Service Unavailable"),
+        _ => Some("204 No Content"),
+    });
+    let said = run.output().await;
+    assert!(!said.stderr.contains("secret"), "{said}");
+    said.success();
+    let first = requests.lock().unwrap()[0].clone();
+    for part in [
+        "GET /healthz?deep=1 ",
+        "authorization: Basic bWU6c2VjcmV0",
+        &format!("host: {address}"),
+    ] {
+        assert!(first.contains(part), "{first}");
+    }
+}
+
+#[tokio::test]
+async fn w6_at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password() {
+    let check = async |answer: Option<fn(usize) -> Option<&'static str>>, error: &str| {
+        let place = Place::new("run-probe-fails").await;
+        let (socket, address) = port();
+        let _closed = match answer {
+            Some(answer) => Err(serve(socket.listen(8).unwrap(), answer)),
+            None => Ok(socket),
+        };
+        let mut run = place.command(&[WATCHDOG, "--", "sleep", "600"]);
+        let said = output(run.env("LEASEWARDEN_PROBE", format!("http://me:secret@{address}/"))).await;
+        assert!(said.stderr.contains("The last probe failed: "), "{said}");
+        assert!(!said.stderr.contains("secret"), "{said}");
+        said.assert(124, error);
+        assert_eq!(place.work().await["failure"], "stalled: no progress for 3s");
+    };
+    tokio::join!(
+        check(None, "Connection refused"),
+        check(Some(|_| None), "no answer within 1.5s"),
+        check(Some(|_| Some("500 Oops")), "500 Internal Server Error"),
+        check(Some(|_| Some("302 Found")), "Redirects are not followed"),
+    );
+}
