@@ -98,10 +98,11 @@ spec:
                     a label name must have at most 63 letters, digits and underscores, and must not
                     begin with a digit
                   rule: self.all(name, name.matches('^[a-zA-Z_][a-zA-Z0-9_]{0,62}$'))
-                - message: "namespace, name, stream, alertname, job, instance, state and names that begin with __ are reserved: choose another label name"
+                - message: "namespace, name, stream, state, alertname, severity, job, instance, pod, container, endpoint and names that begin with __ are reserved: choose another label name"
                   rule: >-
                     self.all(name, !name.startsWith('__') && !(name in ['namespace', 'name',
-                    'stream', 'alertname', 'job', 'instance', 'state']))
+                    'stream', 'state', 'alertname', 'severity', 'job', 'instance', 'pod', 'container',
+                    'endpoint']))
               leaseName:
                 description: >-
                   The name of the Lease that is the stream's lock, in the same namespace. Set it

@@ -188,9 +188,13 @@ pub struct ChangeStreamLeaderSpec {
         validation = Rule::new("self.all(name, name.matches('^[a-zA-Z_][a-zA-Z0-9_]{0,62}$'))")
             .message("a label name must have at most 63 letters, digits and underscores, and must not begin with a digit"),
         validation = Rule::new(
-            "self.all(name, !name.startsWith('__') && !(name in ['namespace', 'name', 'stream', 'alertname', 'job', 'instance', 'state']))"
+            "self.all(name, !name.startsWith('__') && !(name in ['namespace', 'name', 'stream', 'state', 'alertname', 'severity', \
+             'job', 'instance', 'pod', 'container', 'endpoint']))"
         )
-        .message("namespace, name, stream, alertname, job, instance, state and names that begin with __ are reserved: choose another label name")
+        .message(
+            "namespace, name, stream, state, alertname, severity, job, instance, pod, container, endpoint and names that begin with __ \
+             are reserved: choose another label name"
+        )
     )]
     pub alert_labels: BTreeMap<String, String>,
 }
