@@ -184,3 +184,35 @@ fn argo_cds_health_check_follows_the_condition_ready() {
     older["status"]["observedGeneration"] = 1.into();
     assert_eq!(health(&older), waiting);
 }
+
+#[test]
+fn argo_cds_health_check_follows_the_state() {
+    let object = |state: &str, ready: &str| {
+        let working = if state == "Leading" { "True" } else { "False" };
+        json!({
+            "metadata": {"generation": 2},
+            "status": {"observedGeneration": 2, "conditions": [
+                {"type": "Working", "status": working, "reason": state, "message": "100% \"so\""},
+                {"type": "Ready", "status": ready, "reason": "Why", "message": "it is so"},
+            ]},
+        })
+    };
+    for (state, status) in [
+        ("Leading", "Healthy"),
+        ("Idle", "Healthy"),
+        ("Failing", "Degraded"),
+        ("Paused", "Suspended"),
+        ("Overdue", "Progressing"),
+        ("NoLeader", "Progressing"),
+        ("OfALaterVersion", "Progressing"),
+    ] {
+        assert_eq!(
+            health(&object(state, "True")),
+            json!({"status": status, "message": format!("{state}: 100% \"so\"")})
+        );
+        assert_eq!(
+            health(&object(state, "False")),
+            json!({"status": "Degraded", "message": "Why: it is so"})
+        );
+    }
+}
