@@ -2,22 +2,22 @@
 
 use std::{fmt, sync::Arc};
 
-use kube::ResourceExt;
 use prometheus_client::{
     collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric},
+    encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
 use super::{context::Operator, names::is_discovered, scope::Scope};
 use crate::{
-    crd::{ChangeStreamLeader, HELD, READY},
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD, READY, WORKING},
     program::{
         http::STANDBYS_HELP,
         observe::{
             Standbys,
             resource::{self, lease_name_of},
             state::Reason,
+            work::State,
         },
     },
 };
@@ -82,64 +82,13 @@ impl Collector for StreamMetrics {
             return Ok(());
         }
         let objects: Vec<_> = scopes.iter().flat_map(|scope| scope.objects.state()).collect();
-        let objects: Vec<_> = objects.iter().filter(|object| !is_idle(object)).collect();
-        let of_each = |value: &dyn Fn(&ChangeStreamLeader) -> Option<i64>| {
-            let series = objects
-                .iter()
-                .filter_map(|object| Some((labels(object), value(object)?)));
-            series.collect::<Vec<_>>()
+        let streams: Vec<_> = objects.iter().filter_map(|object| Stream::new(object)).collect();
+        let mut page = Page {
+            encoder,
+            streams: &streams,
         };
-        let held = of_each(&|object| Some(i64::from(object.status.as_ref()?.holder_identity.is_some())));
-        gauge(
-            "stream_held",
-            "1 if an instance leads the stream, or else 0",
-            held,
-        )?;
-        let expires =
-            of_each(&|object| Some(object.status.as_ref()?.expiration_time.as_ref()?.0.as_second()));
-        gauge(
-            "stream_expiration_timestamp_seconds",
-            "When the lock expires if the leader does not renew it",
-            expires,
-        )?;
-        gauge(
-            "stream_ttl_too_long",
-            "1 if a crashed holder would block the stream for more than a day",
-            of_each(&|object| is_blocked(object).then_some(1)),
-        )?;
-        let is_paused = |object: &ChangeStreamLeader| reason(object, HELD) == Some(Reason::Paused);
-        gauge(
-            "stream_paused",
-            "1 if the stream is paused",
-            of_each(&|object| is_paused(object).then_some(1)),
-        )?;
-        let standbys = self.standbys();
-        gauge(
-            "stream_standbys",
-            STANDBYS_HELP,
-            of_each(&|object| count_standbys(&standbys, object)),
-        )?;
-        let holders = objects.iter().filter_map(|object| {
-            let holder = object.status.as_ref()?.holder_identity.clone()?;
-            Some(([labels(object), vec![("holder", holder)]].concat(), 1))
-        });
-        gauge(
-            "stream_holder_info",
-            "The instance that leads the stream",
-            holders.collect(),
-        )?;
-
-        let mut family = encoder.encode_descriptor(
-            "stream_transitions",
-            "How often the lock of the stream was acquired",
-            None,
-            MetricType::Counter,
-        )?;
-        for (labels, value) in of_each(&|object| object.status.as_ref()?.lease_transitions.map(i64::from)) {
-            let value = ConstCounter::new(u64::try_from(value).unwrap_or_default());
-            value.encode(family.encode_family(&labels)?)?;
-        }
-        Ok(())
+        page.locks(&self.standbys())?;
+        page.work()
     }
 }
 
@@ -154,38 +103,170 @@ impl StreamMetrics {
     }
 }
 
-fn count_standbys(standbys: &Standbys, object: &ChangeStreamLeader) -> Option<i64> {
-    let names = standbys.of(
-        &object.namespace()?,
-        &lease_name_of(object),
-        &object.spec.stream_name,
-    )?;
-    names.len().try_into().ok()
+/// A stream that has metrics.
+struct Stream<'a> {
+    object: &'a ChangeStreamLeader,
+    status: &'a ChangeStreamLeaderStatus,
+    state: Option<State>,
+    /// Whether the last leader released the lock, and nobody misses a new one. If a person wrote the object, somebody may.
+    is_resting: bool,
 }
 
-fn labels(object: &ChangeStreamLeader) -> Vec<(&'static str, String)> {
-    vec![
-        ("namespace", object.namespace().unwrap_or_default()),
-        ("name", object.name_any()),
-        ("stream", object.spec.stream_name.clone()),
-    ]
+impl<'a> Stream<'a> {
+    /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
+    fn new(object: &'a ChangeStreamLeader) -> Option<Self> {
+        let status = object.status.as_ref()?;
+        let state = resource::state(status);
+        let is_resting = is_discovered(object)
+            && matches!(state, None | Some(State::Idle))
+            && !is_blocked(status)
+            && matches!(
+                resource::reason(status, HELD),
+                Some(Reason::LeaseReleased | Reason::LeaseFree)
+            );
+        let stream = Self {
+            object,
+            status,
+            state,
+            is_resting,
+        };
+        (!is_resting || stream.finished_runs().is_some()).then_some(stream)
+    }
+
+    fn labels(&self) -> [(&'a str, &'a str); 3] {
+        let metadata = &self.object.metadata;
+        [
+            ("namespace", metadata.namespace.as_deref().unwrap_or_default()),
+            ("name", metadata.name.as_deref().unwrap_or_default()),
+            ("stream", &self.object.spec.stream_name),
+        ]
+    }
+
+    fn finished_runs(&self) -> Option<i64> {
+        Some(self.status.work.as_ref()?.finished_runs).filter(|runs| *runs > 0)
+    }
+
+    /// The failures in a row and the cause, if the work is not well. That may also be so in the states that come before `Failing`.
+    fn trouble(&self) -> Option<(i64, Option<&'a String>)> {
+        let Some(work) = &self.status.work else {
+            // The API server drops `work` if the CRD is older than the operator. The stream must still alert.
+            let why = self.status.condition(WORKING).map(|working| &working.message);
+            return (self.state == Some(State::Failing)).then_some((0, why));
+        };
+        let cause = work.problem.as_ref().or(work.last_failure.as_ref());
+        (work.failures > 0 || work.problem.is_some()).then_some((work.failures, cause))
+    }
+
+    fn standbys(&self, standbys: &Standbys) -> Option<i64> {
+        let names = standbys.of(
+            self.object.metadata.namespace.as_deref()?,
+            &lease_name_of(self.object),
+            &self.object.spec.stream_name,
+        )?;
+        names.len().try_into().ok()
+    }
 }
 
-/// Whether the last leader released the stream, and nobody wants to lead it. Standbys would have taken over. If a person wrote the
-/// object, the stream should have a leader, so it is not idle.
-fn is_idle(object: &ChangeStreamLeader) -> bool {
-    is_discovered(object)
-        && !is_blocked(object)
-        && matches!(
-            reason(object, HELD),
-            Some(Reason::LeaseReleased | Reason::LeaseFree)
-        )
+fn is_blocked(status: &ChangeStreamLeaderStatus) -> bool {
+    resource::reason(status, READY) == Some(Reason::TTLTooLong)
 }
 
-fn is_blocked(object: &ChangeStreamLeader) -> bool {
-    reason(object, READY) == Some(Reason::TTLTooLong)
+/// Writes the metrics of all streams. There may be tens of thousands, so a series is absent where it would say nothing.
+struct Page<'a, 'e> {
+    encoder: DescriptorEncoder<'e>,
+    streams: &'a [Stream<'a>],
 }
 
-fn reason(object: &ChangeStreamLeader, type_: &str) -> Option<Reason> {
-    resource::reason(object.status.as_ref()?, type_)
+impl<'a> Page<'a, '_> {
+    fn locks(&mut self, standbys: &Standbys) -> fmt::Result {
+        // Users alert if this is 0.
+        let held = "1 if an instance leads the stream, or else 0";
+        self.gauge("stream_held", held, |stream| {
+            (!stream.is_resting).then_some(stream.status.holder_identity.is_some().into())
+        })?;
+        let expires = "When the lock expires if the leader does not renew it";
+        self.gauge("stream_expiration_timestamp_seconds", expires, |stream| {
+            Some(stream.status.expiration_time.as_ref()?.0.as_second())
+        })?;
+        let too_long = "1 if a crashed holder would block the stream for more than a day";
+        self.gauge("stream_ttl_too_long", too_long, |stream| {
+            is_blocked(stream.status).then_some(1)
+        })?;
+        self.gauge("stream_paused", "1 if the stream is paused", |stream| {
+            (resource::reason(stream.status, HELD) == Some(Reason::Paused)).then_some(1)
+        })?;
+        self.gauge("stream_standbys", STANDBYS_HELP, |stream| {
+            stream.standbys(standbys).filter(|_| !stream.is_resting)
+        })?;
+        let holder = "The instance that leads the stream";
+        self.info("stream_holder_info", holder, |stream| {
+            Some([("holder", stream.status.holder_identity.as_deref()?)])
+        })?;
+        let transitions = "How often the lock of the stream was acquired";
+        self.counter("stream_transitions", transitions, |stream| {
+            stream.status.lease_transitions.map(i64::from)
+        })
+    }
+
+    fn work(&mut self) -> fmt::Result {
+        self.info("stream_state", "The state of the stream", |stream| {
+            Some([("state", stream.state?.to_string())])
+        })?;
+        let failures = "How many leaderships in a row have failed. Absent if the work is well";
+        self.gauge("stream_failures", failures, |stream| Some(stream.trouble()?.0))?;
+        let message = "The problem of the work, or else its last failure";
+        self.info("stream_failure_info", message, |stream| {
+            Some([("message", stream.trouble()?.1?)])
+        })?;
+        let finished = "How many leaderships have finished their work";
+        self.counter("stream_finished_runs", finished, Stream::finished_runs)?;
+        let lag = "How far the work is behind its input";
+        self.gauge("stream_lag_seconds", lag, |stream| {
+            stream.status.work.as_ref()?.lag_seconds
+        })?;
+        // The CRD only accepts names that Prometheus accepts, and none of those that the series has already.
+        let labels = "The labels for the alerts about the stream";
+        self.info("stream_alert_labels", labels, |stream| {
+            let labels = stream.object.spec.alert_labels.iter();
+            let labels: Vec<_> = labels.map(|(name, value)| (name.as_str(), value)).collect();
+            (!labels.is_empty()).then_some(labels)
+        })
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, value: impl Fn(&Stream<'a>) -> Option<i64>) -> fmt::Result {
+        self.family(name, help, MetricType::Gauge, |stream| {
+            Some((stream.labels(), ConstGauge::new(value(stream)?)))
+        })
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: impl Fn(&Stream<'a>) -> Option<i64>) -> fmt::Result {
+        self.family(name, help, MetricType::Counter, |stream| {
+            let value = u64::try_from(value(stream)?).unwrap_or_default();
+            Some((stream.labels(), ConstCounter::new(value)))
+        })
+    }
+
+    /// A gauge that is always 1, and has more labels.
+    fn info<L: EncodeLabelSet>(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: impl Fn(&Stream<'a>) -> Option<L>,
+    ) -> fmt::Result {
+        self.family(name, help, MetricType::Gauge, |stream| {
+            Some(((stream.labels(), labels(stream)?), ConstGauge::new(1_i64)))
+        })
+    }
+
+    fn family<L: EncodeLabelSet, M: EncodeMetric>(
+        &mut self,
+        name: &str,
+        help: &str,
+        type_: MetricType,
+        series: impl Fn(&Stream<'a>) -> Option<(L, M)>,
+    ) -> fmt::Result {
+        let mut family = self.encoder.encode_descriptor(name, help, None, type_)?;
+        let mut series = self.streams.iter().filter_map(series);
+        series.try_for_each(|(labels, metric)| metric.encode(family.encode_family(&labels)?))
+    }
 }
