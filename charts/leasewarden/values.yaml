@@ -218,12 +218,15 @@ metrics:
     # -- The label `job` of the operator's metrics. Set this if you scrape them without the chart's ServiceMonitor or PodMonitor.
     job: ""
     # @schema {additionalProperties: {type: string}}
-    # -- More labels for each alert.
+    # -- More labels for each alert. The `spec.alertLabels` of a ChangeStreamLeader take precedence, except for `severity`.
     alertLabels: {}
+    # @schema {minimum: 1}
+    # -- LeasewardenLagging fires if a leader stays more than this many seconds behind its input.
+    maxLagSeconds: 300
     # @schema {format: uri, minLength: 1}
     # -- URL of the folder with the runbooks. The chart adds the alert's name and `.md`.
     runbookUrl: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks
-    # @schema {items: {type: string, enum: [LeasewardenNoLeader, LeasewardenLeaderFlapping, LeasewardenTTLTooLong, LeasewardenNoStandby, LeasewardenPaused, LeasewardenOperatorDown, LeasewardenOperatorBlind]}, uniqueItems: true}
+    # @schema {items: {type: string, enum: [LeasewardenWorkFailing, LeasewardenLagging, LeasewardenNoLeader, LeasewardenLeaderFlapping, LeasewardenTTLTooLong, LeasewardenNoStandby, LeasewardenPaused, LeasewardenOperatorDown, LeasewardenOperatorBlind]}, uniqueItems: true}
     # -- Alerts to leave out.
     disabled: []
   dashboard:

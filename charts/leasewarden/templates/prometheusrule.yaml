@@ -1,7 +1,6 @@
 {{- include "leasewarden.normalize" . -}}
 {{- with .Values.metrics.prometheusRule }}
 {{- if .enabled }}
-{{- $job := printf "job=%q" (include "leasewarden.job" $) }}
 {{- $values := . }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -14,13 +13,19 @@ metadata:
   {{- . | nindent 2 }}
   {{- end }}
 spec:
-  {{- $rules := include "leasewarden.alerts" $job | fromYamlArray }}
+  {{- $rules := include "leasewarden.alerts" $ | fromYamlArray }}
   {{- $kept := list }}
   {{- range $rules }}
   {{- if not (has .alert $values.disabled) }}
   {{- $annotations := merge (dict "runbook_url" (printf "%s/%s.md" (trimSuffix "/" $values.runbookUrl) .alert)) .annotations }}
   {{- /* Tells the alerts of several installations apart if they share a Prometheus. */}}
   {{- $labels := merge (dict "job" (include "leasewarden.job" $)) $values.alertLabels .labels }}
+  {{- /* A label of a rule would replace that of a stream. It only does so for the names that no stream can set. */}}
+  {{- if contains "leasewarden_stream_alert_labels" .expr }}
+  {{- range $name, $value := omit $labels "alertname" "container" "endpoint" "instance" "job" "name" "namespace" "pod" "severity" "state" "stream" }}
+  {{- $_ := set $labels $name (printf "{{ with index $labels %q }}{{ . }}{{ else }}%s{{ end }}" $name $value) }}
+  {{- end }}
+  {{- end }}
   {{- $kept = append $kept (merge (dict "annotations" $annotations "labels" $labels) .) }}
   {{- end }}
   {{- end }}

@@ -83,12 +83,18 @@ fn alerts_can_be_left_out_and_labelled() {
         "disabled": ["LeasewardenNoLeader"], "runbookUrl": "https://example.com/",
     }}});
     let rules = rules(&values);
-    assert_eq!(names(&rules).len(), 6);
+    assert_eq!(names(&rules).len(), 8);
     assert!(!names(&rules).contains("LeasewardenNoLeader"));
     for rule in rules["groups"][0]["rules"].as_array().unwrap() {
+        // A stream may name another team. `../monitoring` tests that with promtool.
+        let team = if rule["alert"].as_str().unwrap().contains("Operator") {
+            "a"
+        } else {
+            r#"{{ with index $labels "team" }}{{ . }}{{ else }}a{{ end }}"#
+        };
         assert_eq!(
             rule["labels"],
-            json!({"job": "mine", "team": "a", "severity": "page"})
+            json!({"job": "mine", "team": team, "severity": "page"})
         );
         let url = format!("https://example.com/{}.md", rule["alert"].as_str().unwrap());
         assert_eq!(rule["annotations"]["runbook_url"], url);

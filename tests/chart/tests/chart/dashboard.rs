@@ -10,7 +10,25 @@ use crate::{
 };
 
 /// The operator's metrics and their labels, as it serves them.
-pub(crate) const METRICS: [(&str, &[&str]); 15] = [
+pub(crate) const METRICS: [(&str, &[&str]); 21] = [
+    (
+        "leasewarden_stream_state",
+        &["namespace", "name", "stream", "state"],
+    ),
+    ("leasewarden_stream_failures", &["namespace", "name", "stream"]),
+    (
+        "leasewarden_stream_failure_info",
+        &["namespace", "name", "stream", "message"],
+    ),
+    (
+        "leasewarden_stream_finished_runs_total",
+        &["namespace", "name", "stream"],
+    ),
+    ("leasewarden_stream_lag_seconds", &["namespace", "name", "stream"]),
+    (
+        "leasewarden_stream_alert_labels",
+        &["namespace", "name", "stream"],
+    ),
     ("leasewarden_crash_releases_total", &["namespace", "reason"]),
     (
         "leasewarden_stream_ttl_too_long",
@@ -78,7 +96,8 @@ fn metrics(expression: &str) -> BTreeSet<&str> {
 fn the_dashboard_uses_existing_metrics_and_labels() {
     let known: BTreeMap<_, _> = METRICS.into_iter().collect();
     let dashboard = dashboard();
-    let mut queried = BTreeSet::new();
+    // This one only routes alerts.
+    let mut queried = BTreeSet::from(["leasewarden_stream_alert_labels".to_owned()]);
     for expression in expressions(&dashboard) {
         let names = metrics(&expression);
         assert_eq!(names.len(), 1, "{expression}");

@@ -3,6 +3,54 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
+  - name: work that fails for 20 minutes, and has no standby meanwhile
+    interval: 1m
+    input_series:
+      - series: 'leasewarden_stream_failures{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+        values: '1+1x19 stale'
+      - series: 'leasewarden_stream_failure_info{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",message="exit code 1"}'
+        values: '1x5 stale'
+      - series: 'leasewarden_stream_failure_info{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",message="exit code 3"}'
+        values: '_x6 1x13 stale'
+      - series: 'leasewarden_stream_standbys{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+        values: '0x19 1x10'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: LeasewardenWorkFailing
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: LeasewardenWorkFailing
+        exp_alerts:
+          - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
+            exp_annotations:
+              summary: The work of the stream orders fails
+              description: 'The work of the stream orders (ChangeStreamLeader shop/orders) has been failing for more than 5 of the last 15 minutes. Failures in a row: 7. Cause: exit code 3'
+              runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenWorkFailing.md
+      - eval_time: 18m
+        alertname: LeasewardenNoStandby
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: LeasewardenWorkFailing
+        exp_alerts: []
+
+  - name: a follower that is behind, and catches up
+    interval: 1m
+    input_series:
+      - series: 'leasewarden_stream_lag_seconds{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+        values: '600x12 300x5'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: LeasewardenLagging
+        exp_alerts:
+          - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
+            exp_annotations:
+              summary: The stream orders is behind
+              description: The leader of the stream orders (ChangeStreamLeader shop/orders) is 10m 0s behind its input. For 10 minutes, its lag has been above 300 seconds.
+              runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenLagging.md
+      - eval_time: 13m
+        alertname: LeasewardenLagging
+        exp_alerts: []
+
   - name: a stream without a leader
     interval: 1m
     input_series:

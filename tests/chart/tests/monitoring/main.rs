@@ -3,11 +3,16 @@
 
 #[path = "../chart/cases.rs"]
 mod cases;
+mod operator;
 mod promtool;
 #[path = "../chart/queries.rs"]
 mod queries;
 mod readme;
+mod replay;
+mod replicas;
 mod server;
+mod situations;
 #[path = "../chart/support.rs"]
 #[allow(dead_code, reason = "the target `chart` uses the rest")]
 mod support;
+mod work;
