@@ -38,3 +38,4 @@ mod run;
 mod scenarios;
 #[cfg(all(feature = "cli", unix))]
 mod serve;
+mod work;
