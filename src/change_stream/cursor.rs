@@ -1,6 +1,6 @@
 //! Reads the events after a checkpoint, and decides when the checkpoint is saved.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use mongodb::{
     ClientSession, Database,
@@ -141,10 +141,14 @@ impl<T: DeserializeOwned> Cursor<T> {
             match next {
                 Ok(Some(event)) if event.operation_type != OperationType::Invalidate => {
                     self.reached = Some(event.id.clone());
+                    leadership.progress();
+                    leadership.set_lag(age(&event));
                     return Ok(Some(event));
                 }
                 Ok(None) if self.events.is_alive() => {
                     self.reached = self.events.resume_token();
+                    leadership.progress();
+                    leadership.set_lag(Duration::ZERO);
                     if self.saved_at.elapsed() >= IDLE_SAVE_INTERVAL {
                         self.unsaved.clone_from(&self.reached);
                     }
@@ -209,6 +213,14 @@ impl<T: DeserializeOwned> Cursor<T> {
         }
         Ok(())
     }
+}
+
+/// How long ago the change was made, by this machine's clock.
+fn age<T>(event: &ChangeStreamEvent<T>) -> Duration {
+    let made = event
+        .cluster_time
+        .map(|at| UNIX_EPOCH + Duration::from_secs(at.time.into()));
+    made.and_then(|made| made.elapsed().ok()).unwrap_or_default()
 }
 
 /// MongoDB encodes a position so that its text sorts in the order of the stream.

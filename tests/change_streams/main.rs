@@ -11,6 +11,7 @@ mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
 mod shop;
+mod watchdog;
 
 #[test]
 fn the_guide_shows_the_tested_programs() {
