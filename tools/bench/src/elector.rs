@@ -9,7 +9,7 @@ use std::{
     io::{Read as _, Write as _},
     path::PathBuf,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use clap::Parser;
@@ -50,6 +50,18 @@ struct Options {
     /// Spread the streams over the instances
     #[arg(long)]
     spread: bool,
+    /// Let the work handle an event at this interval
+    #[arg(long)]
+    tick_ms: Option<u64>,
+    /// Set a watchdog of this many seconds, and show progress with each event
+    #[arg(long, requires = "tick_ms")]
+    watchdog: Option<u64>,
+    /// Let the work hang after this time. It prints its last event as an effect
+    #[arg(long, requires = "tick_ms")]
+    hang_after_ms: Option<u64>,
+    /// Hang by blocking the thread
+    #[arg(long, requires = "hang_after_ms")]
+    block: bool,
     /// Write the library's warnings to this file
     #[arg(long)]
     log: Option<PathBuf>,
@@ -87,10 +99,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .build()?;
     let id: Arc<str> = options.id.into();
     let listener = Arc::clone(&id);
-    let elector = LeaderElector::new(locks)
+    let mut elector = LeaderElector::new(locks)
         .name(&id)?
         .ttl(Ttl::new(Duration::from_secs(options.ttl))?)
         .on_event(move |event| print_request(&listener, event));
+    if let Some(watchdog) = options.watchdog {
+        elector = elector.watchdog(Duration::from_secs(watchdog))?;
+    }
+    let ticks = options.tick_ms.map(|every| {
+        Arc::new(Ticks {
+            every: Duration::from_millis(every),
+            show_progress: options.watchdog.is_some(),
+            hang_after: options.hang_after_ms.map_or(Duration::MAX, Duration::from_millis),
+            block: options.block,
+        })
+    });
     let leases = match options.count {
         Some(count) => (0..count).map(|n| format!("{}-{n}", options.lease[0])).collect(),
         None => options.lease,
@@ -100,10 +123,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
         coordinator = coordinator.spread();
     }
     for lease in leases {
-        let id = Arc::clone(&id);
+        let (id, ticks) = (Arc::clone(&id), ticks.clone());
         coordinator.register(&lease, DeploymentMode::SingleLeader, move |leadership| {
             let work = Work::begin(Arc::clone(&id), leadership);
-            async move { work.leadership.stop_requested().await }
+            let ticks = ticks.clone();
+            async move {
+                match ticks {
+                    Some(ticks) => work.tick(&ticks).await,
+                    None => work.leadership.stop_requested().await,
+                }
+            }
         })?;
     }
     print("ready", &id, "", "");
@@ -111,6 +140,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     terminate.recv().await;
     coordinator.shutdown(LIMIT).await?;
     Ok(())
+}
+
+/// The events that the work handles.
+struct Ticks {
+    every: Duration,
+    show_progress: bool,
+    hang_after: Duration,
+    block: bool,
 }
 
 /// Prints when work begins and ends.
@@ -123,6 +160,24 @@ impl Work {
     fn begin(id: Arc<str>, leadership: Leadership) -> Self {
         print("elected", &id, leadership.stream().as_str(), "");
         Self { id, leadership }
+    }
+
+    async fn tick(&self, ticks: &Ticks) {
+        let begun = Instant::now();
+        while begun.elapsed() < ticks.hang_after {
+            tokio::time::sleep(ticks.every).await;
+            if self.leadership.is_stop_requested() {
+                return;
+            }
+            if ticks.show_progress {
+                self.leadership.progress();
+            }
+        }
+        print("effect", &self.id, self.leadership.stream().as_str(), "");
+        if ticks.block {
+            std::thread::sleep(Duration::MAX);
+        }
+        std::future::pending::<()>().await;
     }
 }
 

@@ -176,7 +176,8 @@ fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) ->
         }
         Part::Many => {
             progress("measuring many streams in one process");
-            report.many(&many::many(stage, options.many)?);
+            let plain = many::many(stage, options.many, false)?;
+            report.many(&plain, &many::many(stage, options.many, true)?);
         }
     }
     Ok(())

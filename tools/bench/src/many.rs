@@ -28,10 +28,16 @@ pub(crate) struct Many {
     pub(crate) longest_between_renewals: f64,
 }
 
-pub(crate) fn many(stage: &Stage, streams: usize) -> Result<Many, Error> {
-    let one = stage.start_many("one", "one", 1, TTL);
+/// Each stream's work handles an event each second. If it `is_watched`, it has a watchdog, and shows progress with each event.
+pub(crate) fn many(stage: &Stage, streams: usize, is_watched: bool) -> Result<Many, Error> {
+    let (name, options) = if is_watched {
+        ("watch", &["--tick-ms=1000", "--watchdog=15"][..])
+    } else {
+        ("plain", &["--tick-ms=1000"][..])
+    };
+    let one = stage.start_many("one", &format!("{name}-one"), 1, TTL, options);
     leads(&one, 1)?;
-    let many = stage.start_many("many", "many", streams, TTL);
+    let many = stage.start_many("many", name, streams, TTL, options);
     leads(&many, streams)?;
     let led_since = now();
     // Until renewals are spread, and idle connections of the start are closed.
@@ -85,7 +91,7 @@ pub(crate) struct Start {
 pub(crate) fn start(stage: &Stage, streams: usize) -> Result<Start, Error> {
     let writes_alone = limit::writes(stage, streams)?;
     let begun = now();
-    let instances = (0..3).map(|n| stage.start_many(&format!("start-{n}"), "start", streams, TTL));
+    let instances = (0..3).map(|n| stage.start_many(&format!("start-{n}"), "start", streams, TTL, &[]));
     let instances = instances.collect::<Vec<_>>();
     loop {
         let events: Vec<_> = instances.iter().flat_map(Elector::events).collect();

@@ -116,7 +116,7 @@ impl Report {
         );
     }
 
-    pub(crate) fn many(&mut self, many: &Many) {
+    pub(crate) fn many(&mut self, many: &Many, watched: &Many) {
         let what = |what: &str| format!("{} streams in one process, TTL {TTL} s: {what}", many.streams);
         self.row(what("CPU"), format!("{:.2} cores", many.cores));
         self.row(
@@ -126,6 +126,14 @@ impl Report {
         self.row(
             what("longest time between renewals"),
             time(many.longest_between_renewals),
+        );
+        self.row(
+            what("with a watchdog and progress"),
+            format!(
+                "{:.2} × the CPU, {:.2} × the memory",
+                watched.cores / many.cores,
+                watched.kib_per_stream / many.kib_per_stream
+            ),
         );
     }
 

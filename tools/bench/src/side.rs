@@ -77,6 +77,7 @@ impl Side {
         namespace: &str,
         id: &str,
         leases: &[String],
+        options: &[String],
     ) -> Result<Elector, Error> {
         let mut arguments = vec![
             format!("--kubeconfig={}", kubeconfig.display()),
@@ -84,6 +85,7 @@ impl Side {
             format!("--lease={}", leases.join(",")),
             format!("--id={id}"),
         ];
+        arguments.extend_from_slice(options);
         if self == Self::QuickClientGo {
             arguments.push(format!("--retry-period={:?}", self.period()));
         }

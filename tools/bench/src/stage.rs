@@ -69,12 +69,19 @@ impl Stage {
         id: &str,
         leases: &[String],
     ) -> Result<Elector, Error> {
-        side.start(self.plane.kubeconfig_path(), namespace, id, leases)
+        side.start(self.plane.kubeconfig_path(), namespace, id, leases, &[])
     }
 
     /// Starts an instance of ours that competes for `count` Leases.
-    pub(crate) fn start_many(&self, id: &str, prefix: &str, count: usize, ttl: u64) -> Elector {
-        let arguments = [
+    pub(crate) fn start_many(
+        &self,
+        id: &str,
+        prefix: &str,
+        count: usize,
+        ttl: u64,
+        options: &[&str],
+    ) -> Elector {
+        let mut arguments = vec![
             format!("--kubeconfig={}", self.plane.kubeconfig_path().display()),
             format!("--namespace={SHARED}"),
             format!("--lease={prefix}"),
@@ -82,6 +89,7 @@ impl Stage {
             format!("--id={id}"),
             format!("--ttl={ttl}"),
         ];
+        arguments.extend(options.iter().map(ToString::to_string));
         Elector::start(&self.ours, &arguments, false)
     }
 }

@@ -100,7 +100,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
         .map(|n| {
             let created = &created;
             async move {
-                create(&stage.client, n, options.ttl).await?;
+                create(&stage.client, n, options).await?;
                 let so_far = created.fetch_add(1, Ordering::SeqCst) + 1;
                 if so_far.is_multiple_of(2000) {
                     say(&format!("created {so_far}"));
@@ -156,12 +156,25 @@ fn micro_time() -> String {
     format!("{now:.6}")
 }
 
+fn holder(n: usize) -> String {
+    format!("host-{n}:app:8080")
+}
+
+/// The annotation `term`. Its work has a watchdog, and a lag of a few seconds that differs with each renewal.
+fn term(n: usize, renewals: usize, options: &Options) -> String {
+    let mut term = json!({"id": format!("term-{n}"), "holder": holder(n), "transitions": 1});
+    if !options.without_reports {
+        term["work"] = json!({"watchdog_ms": 15_000, "lag_s": (n + renewals) % 4});
+    }
+    term.to_string()
+}
+
 /// Creates a Lease with the fields that the operator reads, as the library writes them.
-async fn create(client: &Client, n: usize, ttl: u64) -> Result<(), Error> {
+async fn create(client: &Client, n: usize, options: &Options) -> Result<(), Error> {
     let labels =
         json!({"app.kubernetes.io/managed-by": "leasewarden", "app.kubernetes.io/component": "stream-lock"});
-    let (name, holder, now) = (format!("stream-{n}"), format!("host-{n}:app:8080"), micro_time());
-    let term = json!({"id": format!("term-{n}"), "holder": holder, "transitions": 1}).to_string();
+    let (name, holder, now) = (format!("stream-{n}"), holder(n), micro_time());
+    let (ttl, term) = (options.ttl, term(n, 0, options));
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
         "metadata": {"name": name, "labels": labels, "annotations": {
@@ -196,14 +209,16 @@ async fn renew(client: Client, options: Options, renewals: Arc<AtomicU64>) {
     let mut ticks = tokio::time::interval(pause);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let room = Arc::new(tokio::sync::Semaphore::new(AT_ONCE));
-    for n in (0..options.leases).cycle() {
+    for sent in 0.. {
+        let n = sent % options.leases;
+        let term = term(n, sent / options.leases, &options);
         ticks.tick().await;
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
             return;
         };
         let (client, renewals) = (client.clone(), Arc::clone(&renewals));
         tokio::spawn(async move {
-            let renewal = json!({"spec": {"renewTime": micro_time()}});
+            let renewal = json!({"metadata": {"annotations": {"leasewarden.dev/term": term}}, "spec": {"renewTime": micro_time()}});
             let request = Request::patch(path(&format!("/stream-{n}")));
             match send(&client, request, "application/merge-patch+json", &renewal).await {
                 Ok(()) => drop(renewals.fetch_add(1, Ordering::SeqCst)),

@@ -36,6 +36,9 @@ pub(crate) struct Options {
     /// Leases that are held and renewed while memory and CPU are measured. 0 skips that
     #[arg(long, default_value_t = 10_000)]
     leases: usize,
+    /// Let those Leases have no reports of their work, as with 0.1.1
+    #[arg(long)]
+    without_reports: bool,
     /// The TTL of all Leases, in seconds
     #[arg(long, default_value_t = 60)]
     ttl: u64,

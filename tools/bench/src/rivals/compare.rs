@@ -1,7 +1,7 @@
 //! Chooses the rows, and which measurements run at the same time.
 
 use super::{
-    cost, crash, handover, outage,
+    cost, crash, handover, hang, outage,
     pairs::at_once,
     table::{Better, Row, Table, Unit},
 };
@@ -22,12 +22,15 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
         let outages = scope.spawn(|| at_once(Side::ALL, |side| outage::longest_survived(stage, side)));
         let overlaps = scope.spawn(|| at_once(Side::ALL, |side| outage::two_leaders(stage, side)));
         let crashes = at_once(Side::ALL, |side| crash::takeovers(stage, side, options.pairs));
-        let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
-            thread
-                .join()
-                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        };
         (crashes, join(outages), join(overlaps))
+    });
+
+    progress("comparing work that hangs");
+    let [hangs, blocks] = std::thread::scope(|scope| {
+        let measure = |blocks| {
+            scope.spawn(move || at_once(Side::ALL, |side| hang::longest_takeover(stage, side, blocks)))
+        };
+        [false, true].map(measure).map(join)
     });
 
     // One after the other, because the API server does not count requests by client.
@@ -44,6 +47,7 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
         "Two leaders at once, in an outage of {} s",
         outage::LONG.as_secs()
     );
+    let after = |what| format!("Takeover after {what}, watchdog {} s", hang::WATCHDOG.as_secs());
     let (seconds, less) = (Unit::Seconds, Better::Less);
     Table::new(vec![
         Row::new("Graceful hand-over, median", seconds, less, &handovers, |s| {
@@ -52,6 +56,8 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
         Row::new("Takeover after a crash, mean", seconds, less, &crashes, |s| {
             s.mean
         }),
+        Row::new(&after("async work hangs"), seconds, less, &hangs, |s| *s),
+        Row::new(&after("a thread blocks"), seconds, less, &blocks, |s| *s),
         Row::new("Longest outage survived", seconds, Better::More, &outages, |s| *s),
         Row::new(&cut_off, seconds, less, &overlaps, |s| *s),
         Row::new(&format!("Requests, {load}"), Unit::PerSecond, less, &costs, |c| {
@@ -59,4 +65,10 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
         }),
         Row::new(&format!("Memory, {load}"), Unit::Mib, less, &costs, |c| c.mib),
     ])
+}
+
+fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

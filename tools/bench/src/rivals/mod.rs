@@ -7,6 +7,7 @@ mod compare;
 mod cost;
 mod crash;
 mod handover;
+mod hang;
 mod outage;
 mod pairs;
 mod plot;

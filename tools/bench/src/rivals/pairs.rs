@@ -81,11 +81,16 @@ pub(super) struct Pair {
 impl Trial<'_> {
     /// Starts the leader with this kubeconfig, and then the standby with that of the API server.
     pub(super) fn start(&self, kubeconfig: &Path) -> Result<Pair, Error> {
+        self.start_with(kubeconfig, &[])
+    }
+
+    /// The same, with more options for the leader.
+    pub(super) fn start_with(&self, kubeconfig: &Path, options: &[String]) -> Result<Pair, Error> {
         let Self {
             stage, side, lease, ..
         } = self;
         let one = std::slice::from_ref(lease);
-        let leader = side.start(kubeconfig, lease, "leader", one)?;
+        let leader = side.start(kubeconfig, lease, "leader", one, options)?;
         leads(&leader, 1)?;
         let elected = Instant::now();
         sleep(

@@ -59,14 +59,17 @@ fn chart(row: &Row, libraries: &[&str]) -> Vec<String> {
         .iter()
         .flatten()
         .copied()
+        .filter(|figure| figure.is_finite())
         .fold(f64::MIN_POSITIVE, f64::max);
     for (n, (text, is_best)) in row.texts().into_iter().enumerate() {
         let (y, library) = (50 + n * 20, libraries[n]);
         let class = if n == 0 { r#" class="ours""# } else { "" };
         let star = if is_best { " ★ best" } else { "" };
-        // A failure has no bar. The smallest figure has a thin one.
+        // A failure has no bar, and neither has "never". The smallest figure has a thin one.
         let length = row.cells[n]
             .as_ref()
+            .ok()
+            .filter(|figure| figure.is_finite())
             .map_or(0.0, |figure| (figure / largest * LONGEST_BAR).max(1.0));
         svg.extend([
             format!(r#"<text{class} y="{y}">{library}</text>"#),

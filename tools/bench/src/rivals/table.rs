@@ -17,7 +17,7 @@ pub(super) struct Row {
     pub(super) what: String,
     unit: Unit,
     pub(super) better: Better,
-    /// For each library, its figure or why there is none.
+    /// For each library, its figure or why there is none. Infinity, which is `null` in JSON, stands for never.
     pub(super) cells: Vec<Result<f64, String>>,
 }
 
@@ -93,6 +93,7 @@ impl Row {
 impl Unit {
     fn text(self, figure: f64) -> String {
         match self {
+            Self::Seconds if figure.is_infinite() => "never".to_owned(),
             Self::Seconds if figure == 0.0 => "0 s".to_owned(),
             Self::Seconds if figure.abs() < 0.5 => format!("{:.0} ms", figure * 1e3),
             Self::Seconds => format!("{figure:.1} s"),
@@ -132,6 +133,14 @@ mod tests {
         assert!(less.ends_with("| time | **8 ms** | 2.0 s | 9.5 s | 9.5 s | 1.0 s |\n"));
         let more = table(Better::More, Ok(2.0)).to_string();
         assert!(more.ends_with("| time | 8 ms | 2.0 s | **9.5 s** | **9.5 s** | 1.0 s |\n"));
+    }
+
+    #[test]
+    fn a_rival_that_never_takes_over_is_shown_as_such() {
+        let table = table(Better::Less, Ok(f64::INFINITY));
+        assert!(table.to_string().contains("| time | **8 ms** | never | 9.5 s |"));
+        let svg = plot(&table);
+        assert!(svg.contains(">never<") && !svg.contains("NaN"));
     }
 
     #[test]
