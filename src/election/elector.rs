@@ -48,7 +48,7 @@ pub struct LeaderElector {
     grace_period: Duration,
     waits: bool,
     crash_takeover: bool,
-    watchdog: Option<Duration>,
+    pub(super) watchdog: Option<Duration>,
     reports: bool,
     /// The streams whose last work in this process has stalled.
     stalled: Arc<Mutex<HashSet<StreamName>>>,

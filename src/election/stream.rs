@@ -1,7 +1,7 @@
 //! One stream of a coordinator: a loop that waits to lead, runs the work, and releases the lock.
 
 use std::{
-    future::Future,
+    future::{Future, pending},
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, SystemTime},
@@ -40,7 +40,7 @@ pub enum DeploymentMode {
 pub enum Role {
     /// The stream was not started, or was stopped.
     Stopped,
-    /// The process waits to lead, or its work has ended and it is releasing the lock.
+    /// The process waits to lead, or its work has ended and it is releasing the lock, or its work has stalled.
     Standby,
     /// The process leads, and runs the work.
     Leader,
@@ -225,10 +225,23 @@ impl RegisteredStream {
                 Err(error) => self.panicked(error),
             },
             () = stopped => {}
+            // Boxed, so that streams without a watchdog keep no room for it.
+            () = async { Box::pin(self.show_stall(leadership)).await }, if self.elector.watchdog.is_some() => {}
         }
         work.abort();
         let _ = work.await;
         ended()
+    }
+
+    /// Work that blocks its thread does not end when it stalls, but the status must not go on saying that it leads. Never completes.
+    async fn show_stall(&self, leadership: &Leadership) {
+        let lost = leadership.lost().await;
+        if lost.is_stall() {
+            self.status
+                .send_modify(|status| status.last_end = Some(WorkEnd::Lost(lost)));
+            self.set_role(Role::Standby, None);
+        }
+        pending().await
     }
 
     fn panicked(&self, error: tokio::task::JoinError) -> WorkEnd {

@@ -1,13 +1,18 @@
 //! What a Rust leader reports about its work reaches the Lease, and the watchdog replaces one whose work hangs.
 
-use std::{future::pending, sync::mpsc, thread, time::Duration};
+use std::{
+    future::pending,
+    sync::{Barrier, mpsc},
+    thread,
+    time::Duration,
+};
 
 use leasewarden::{
     LeaderElector, Leadership,
-    election::{DeploymentMode, LeaderElectionCoordinator, TokenChecker},
+    election::{DeploymentMode, LeaderElectionCoordinator, Role, TokenChecker, WorkEnd},
 };
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::within;
+use leasewarden_harness::{happens_within, within};
 use serde_json::{Value, json};
 
 use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, eventually, stream};
@@ -42,7 +47,7 @@ async fn w3_panics_of_two_replicas_are_counted_without_their_text() {
     let ns = Namespace::new("panics").await;
     let replicas = ["a", "b"].map(|name| {
         let elector = Replica::new(ns.locks(), name, STEADY_TTL).elector;
-        coordinate(elector, async |_| panic!("the card of kim"))
+        coordinate(elector, |_| async { panic!("the card of kim") })
     });
     let work = eventually("the fourth failure", async || {
         let work = term(&ns).await["work"].take();
@@ -91,6 +96,25 @@ async fn w6_a_blocked_thread_keeps_its_lock_until_that_expires_and_is_fenced_whe
         .unwrap();
     wake.send(database).unwrap();
     assert!(blocked.join().unwrap().is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_coordinator_whose_work_blocks_no_longer_says_that_it_leads() {
+    static WAKE: Barrier = Barrier::new(2);
+    let ns = Namespace::new("blocked-role").await;
+    let coordinator = coordinate(watched(&ns, 3600), |_| async {
+        tokio::task::block_in_place(|| WAKE.wait());
+    });
+    let has_stalled = happens_within(LIMIT, async || {
+        let status = coordinator.status("orders").unwrap();
+        status.role == Role::Standby
+            && matches!(status.last_end, Some(WorkEnd::Lost(lost)) if lost.is_stall())
+    })
+    .await;
+    let is_held = ns.is_held("orders").await;
+    drop(coordinator);
+    WAKE.wait();
+    assert!(has_stalled && is_held);
 }
 
 #[tokio::test]
