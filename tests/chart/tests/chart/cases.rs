@@ -160,7 +160,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
             "alerts, in full",
             json!({"metrics": {"prometheusRule": {
                 "enabled": true, "namespace": other, "labels": {"release": "prometheus"}, "job": "mine",
-                "alertLabels": {"team": "a"}, "runbookUrl": "https://example.com/runbooks/",
+                "alertLabels": {"team": "a"}, "maxLagSeconds": 60, "runbookUrl": "https://example.com/runbooks/",
                 "disabled": ["LeasewardenLeaderFlapping"],
             }}}),
         ),
