@@ -226,6 +226,12 @@ pub(crate) mod tests {
         with(&annotations("a", transitions, false), "", transitions, written)
     }
 
+    /// The same with this record of its work.
+    pub(crate) fn reporting(mut lease: ObservedLease, work: Value) -> ObservedLease {
+        lease.lock.work = serde_json::from_value(work).unwrap();
+        lease
+    }
+
     fn annotations(leader: &str, transitions: i64, released: bool) -> Value {
         let term = json!({"id": "t", "holder": leader, "transitions": transitions, "released": released});
         json!({
@@ -265,6 +271,15 @@ pub(crate) mod tests {
         assert!(now.only_renews(&lease("a", 1, 5)));
         for earlier in [lease("", 1, 5), lease("a", 2, 5), foreign("a", 1, 5)] {
             assert!(!now.only_renews(&earlier));
+        }
+        let earlier = reporting(lease("a", 1, 5), json!({"lag_s": 1}));
+        for (work, is_renewal) in [
+            (json!({"lag_s": 900}), true),
+            (json!({"lag_s": 1, "problem": "x"}), false),
+            (json!({"lag_s": 1, "failures": 1}), false),
+            (json!({"outcome": "finished"}), false),
+        ] {
+            assert_eq!(reporting(now.clone(), work).only_renews(&earlier), is_renewal);
         }
     }
 }

@@ -66,11 +66,15 @@ fn after_a_missed_version_the_end_is_unknown() {
 
 #[test]
 fn in_a_store_that_is_polled_the_last_expiry_tells_how_a_leadership_ended() {
-    for (holder, next, now, how, to) in [
-        ("a", None, 10, Ended::Released, 10),
-        ("a", Some(term("b", 9)), 10, Ended::Released, 9),
-        ("a", Some(term("b", 21)), 21, Ended::Expired, 20),
-        ("paused: why (kim)", None, 21, Ended::Released, 20),
+    for (holder, reports, next, now, how, to) in [
+        ("a", false, None, 10, Ended::Released, Some(10)),
+        ("a", false, Some(term("b", 9)), 10, Ended::Released, Some(9)),
+        ("a", true, Some(term("b", 21)), 21, Ended::Expired, Some(20)),
+        ("paused: why (kim)", false, None, 21, Ended::Released, Some(20)),
+        // It may have been a minimum hold.
+        ("a", false, None, 21, Ended::Unknown, Some(20)),
+        // It may have been renewed and released while the store could not be read.
+        ("a", true, None, 60, Ended::Unknown, None),
     ] {
         let mut timeline = led_by(holder, 1);
         let mut seen = next
@@ -78,13 +82,16 @@ fn in_a_store_that_is_polled_the_last_expiry_tells_how_a_leadership_ended() {
             .map(|next| Observation::held(next, None))
             .unwrap_or_default();
         seen.follow(
-            &Observation::held(term(holder, 1), Some(second(20))),
+            &Observation {
+                work: reports.then(Box::default),
+                ..Observation::held(term(holder, 1), Some(second(20)))
+            },
             Gap::Poll(second(now)),
         );
         timeline.observe(None, &seen, second(now));
         assert_eq!(
             (timeline.leader, timeline.past),
-            (next, vec![over(holder, 1, how, Some(to))])
+            (next, vec![over(holder, 1, how, to)])
         );
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::{
     crd::READY,
     program::observe::{
-        lease::tests::{foreign, lease, second, wiped},
+        lease::tests::{foreign, lease, reporting, second, wiped},
         timeline::Gap,
     },
 };
@@ -216,4 +216,42 @@ fn another_streams_lease_is_a_conflict() {
         ("False", "LeaseConflict")
     );
     assert!(ready.message.contains("\"payments\"") && ready.message.contains("\"orders\""));
+}
+
+#[test]
+fn a_lag_is_written_for_its_own_sake_only_when_it_is_far_off() {
+    let behind = |lag: u64, at| reporting(lease("a", 1, at), json!({"lag_s": lag}));
+    for (shown, lag, is_off) in [
+        (0, 5, false),
+        (0, 6, true),
+        (600, 660, false),
+        (600, 700, true),
+        (600, 0, true),
+    ] {
+        let before = first(&behind(shown, 100), 100);
+        let next = after(before.clone(), Some(&behind(lag, 105)), 105);
+        assert_eq!(
+            reason_to_write(&before, &next, second(105)),
+            is_off.then_some(WriteReason::Lag)
+        );
+    }
+}
+
+#[test]
+fn fields_that_an_older_crd_drops_are_not_written_again_and_again() {
+    let failed = reporting(
+        lease("", 1, 100),
+        json!({"outcome": "failed", "failures": 1, "failure": "x"}),
+    );
+    let mut stored = first(&failed, 100);
+    (stored.work, stored.history[0].outcome, stored.history[0].failure) = (None, None, None);
+    let again = after(stored.clone(), Some(&failed), 101);
+    assert_eq!(reason_to_write(&stored, &again, second(101)), None);
+}
+
+#[test]
+fn an_overdue_leader_that_another_replica_wrote_stays() {
+    let overdue = first(&lease("a", 1, 100), 110);
+    let again = after(overdue.clone(), Some(&lease("a", 1, 100)), 109);
+    assert_eq!(reason_to_write(&overdue, &again, second(109)), None);
 }
