@@ -35,7 +35,7 @@ async fn bad_input_is_explained() {
         (
             &["wait", "orders", "--for", "ever"],
             2,
-            "use held, free, or holder=NAME",
+            "use working, held, free, holder=NAME, or state=STATE",
         ),
         (&["verify", "orders", "0"], 2, "0 is not in"),
     ] {

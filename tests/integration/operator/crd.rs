@@ -17,7 +17,7 @@ async fn kubectl_shows_the_leader() {
     let header: Vec<_> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(
         header,
-        ["NAME", "HOLDER", "HELD", "SINCE", "EXPIRES", "AGE"],
+        ["NAME", "HOLDER", "HELD", "SINCE", "EXPIRES", "STATE", "AGE"],
         "{table}"
     );
     let row: Vec<_> = table.lines().nth(1).unwrap().split_whitespace().collect();
@@ -28,10 +28,10 @@ async fn kubectl_shows_the_leader() {
     );
 
     let wide = printed(&stage, &["get", "csleaders", "-o", "wide"]).await;
-    let header: Vec<_> = wide.lines().next().unwrap().split_whitespace().skip(6).collect();
+    let header: Vec<_> = wide.lines().next().unwrap().split_whitespace().skip(7).collect();
     assert_eq!(
         header,
-        ["LEASE", "TTL", "TRANSITIONS", "TOKEN", "REASON"],
+        ["LEASE", "TTL", "TRANSITIONS", "TOKEN", "REASON", "LAG", "WHY"],
         "{wide}"
     );
     let explained = printed(&stage, &["explain", "csleaders.status.expirationTime"]).await;
@@ -97,4 +97,43 @@ async fn the_api_server_refuses_invalid_objects() {
         .patch("orders", &PatchParams::default(), &patch)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn the_api_server_refuses_alert_labels_that_prometheus_could_not_use() {
+    let stage = Stage::empty("alert-labels").await;
+    let one = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
+    let many = |count| {
+        (0..count)
+            .map(|n| (format!("label_{n}"), "x".to_owned()))
+            .collect()
+    };
+    for (labels, says) in [
+        (many(16), None),
+        (one("_Team2", "shop \"EU\""), None),
+        (many(17), Some("at most 16")),
+        (
+            one("app.kubernetes.io/name", "x"),
+            Some("letters, digits and underscores"),
+        ),
+        (one("2nd", "x"), Some("must not begin with a digit")),
+        (one(&"x".repeat(64), "x"), Some("at most 63")),
+        (one("namespace", "x"), Some("are reserved")),
+        (one("__name__", "x"), Some("are reserved")),
+        (one("team", ""), Some("at least 1 chars")),
+        (one("team", "a\nb"), Some("should match")),
+        (one("team", &"x".repeat(257)), Some("Too long")),
+    ] {
+        let mut object = ChangeStreamLeader::new("orders", spec("orders"));
+        object.spec.alert_labels.extend(labels);
+        let dry = PostParams {
+            dry_run: true,
+            ..PostParams::default()
+        };
+        match (stage.objects().create(&dry, &object).await, says) {
+            (Ok(stored), None) => assert_eq!(stored.spec, object.spec),
+            (Err(error), Some(says)) => assert!(error.to_string().contains(says), "{error}"),
+            (result, _) => panic!("{result:?}"),
+        }
+    }
 }

@@ -7,6 +7,7 @@
 mod handovers;
 mod late_release;
 mod slow;
+mod state;
 
 use std::path::Path;
 
