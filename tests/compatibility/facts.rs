@@ -111,6 +111,53 @@ pub(crate) fn table(text: &str) -> Vec<Vec<&str>> {
     text.lines().map(|line| cells(line).collect()).collect()
 }
 
+/// The cells below each heading of a table. `None` if the text is no table.
+fn columns(text: &str) -> Option<Vec<Vec<String>>> {
+    let header = text.lines().next().filter(|line| line.contains("  TOKEN"))?;
+    let is_start =
+        |at: &usize| *at == 0 || (header[..*at].ends_with("  ") && !header[*at..].starts_with(' '));
+    let starts: Vec<_> = (0..header.len()).filter(is_start).chain([usize::MAX]).collect();
+    let cell = |line: &str, from: usize, to: usize| {
+        String::from_iter(line.chars().take(to).skip(from))
+            .trim()
+            .to_owned()
+    };
+    let column = |at: &[usize]| text.lines().map(|line| cell(line, at[0], at[1])).collect();
+    Some(starts.windows(2).map(column).collect())
+}
+
+/// Whether `today` is the table `released` with new columns at its end. To make room for them, it may shorten more texts in the middle.
+pub(crate) fn extends_table(released: &str, today: &str) -> bool {
+    let Some((released, today)) = columns(released).zip(columns(today)) else {
+        return false;
+    };
+    let is_kept = |(released, today): (&String, &String)| match today.split_once('…') {
+        Some((begin, end)) => released.starts_with(begin) && released.ends_with(end),
+        None => table(released) == table(today),
+    };
+    let is_same = |(released, today): (&Vec<String>, &Vec<String>)| {
+        released.len() == today.len() && released.iter().zip(today).all(is_kept)
+    };
+    released.len() <= today.len() && released.iter().zip(&today).all(is_same)
+}
+
+/// Removes the condition `Working` from all statuses, because the release does not have it.
+pub(crate) fn without_working(mut json: Value) -> Value {
+    match &mut json {
+        Value::Array(items) => {
+            items.retain(|item| item["type"] != "Working");
+            items
+                .iter_mut()
+                .for_each(|item| *item = without_working(item.take()));
+        }
+        Value::Object(fields) => fields
+            .values_mut()
+            .for_each(|field| *field = without_working(field.take())),
+        _ => {}
+    }
+    json
+}
+
 /// Checks that `today` has all values of `released`, in the same order. A `varying` field only has to be there.
 ///
 /// `today` may have new fields. But a field that the release has somewhere else is not new: the release has left it out on purpose.

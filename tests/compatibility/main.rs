@@ -38,3 +38,4 @@ mod rust;
 mod stored;
 mod support;
 mod takeovers;
+mod work;

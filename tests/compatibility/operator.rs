@@ -9,7 +9,7 @@ use leasewarden_harness::{Release, Store, eventually};
 use serde_json::{Value, json};
 
 use crate::{
-    facts::{self, Facts, assert_kept, same},
+    facts::{self, Facts, assert_kept, same, without_working},
     leases::{HOUR, PAUSE, Term, write},
     reading::{answer_alike, show_alike},
     support::{Server, Stage},
@@ -22,6 +22,17 @@ const VARYING: [&str; 5] = [
     "expirationTime",
     "lastTransitionTime",
     "to",
+];
+
+/// The metrics of streams that the release has. A series of these that it leaves out must still be left out.
+const METRICS: [&str; 7] = [
+    "held",
+    "expiration_timestamp_seconds",
+    "ttl_too_long",
+    "paused",
+    "standbys",
+    "holder_info",
+    "transitions_total",
 ];
 
 /// An operator in a namespace of its own.
@@ -69,7 +80,11 @@ impl Operated {
         let page = page.replace(self.readers[0].namespace().name(), "");
         let samples = page
             .lines()
-            .filter_map(|line| line.strip_prefix("leasewarden_stream_"));
+            .filter_map(|line| line.strip_prefix("leasewarden_stream_"))
+            .filter(|line| {
+                line.split_once('{')
+                    .is_some_and(|(name, _)| METRICS.contains(&name))
+            });
         let samples = samples.map(|line| match line.rsplit_once(' ') {
             Some((series, _)) if series.contains("timestamp") => series,
             _ => line,
@@ -129,7 +144,7 @@ async fn each_change_gives_the_same_status_metrics_events_and_history() {
         let holder = holder.filter(|_| reason != "LeaseExpired");
         let statuses = [
             released.status(reason, holder).await,
-            today.status(reason, holder).await,
+            without_working(today.status(reason, holder).await),
         ];
         same(&statuses[0], &statuses[1], &VARYING).expect(reason);
         eventually(("the metrics are the same", reason), async || {

@@ -5,18 +5,21 @@ use leasewarden_harness::{Release, Store, eventually};
 use serde_json::{Value, json};
 
 use crate::{
-    facts::{same, table},
+    facts::{extends_table, same, table, without_working},
     leases::{HOUR, PAUSE, Term, labels, write},
     support::{Server, Stage},
 };
 
-/// Both versions give the same exit code and output, apart from the time that has passed.
+/// Both versions give the same exit code and output, apart from additions and the time that has passed.
 pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
     // Each process knows the API server's time only to a second. So they may disagree about a lock that has just expired.
     eventually(line, async || {
         let (released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
+        if released.code() == today.code() && extends_table(&released.stdout, &today.stdout) {
+            return Ok(());
+        }
         let [first, second] = [&released, &today].map(|output| {
-            let answer = serde_json::from_str::<Value>(&output.stdout);
+            let answer = serde_json::from_str::<Value>(&output.stdout).map(without_working);
             json!({"code": output.code(), "answer": answer.unwrap_or_else(|_| json!(table(&output.stdout)))})
         });
         same(&first, &second, &["lastTransitionTime"])
