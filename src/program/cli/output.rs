@@ -38,9 +38,14 @@ pub(crate) struct Printer<'a> {
     all_namespaces: bool,
     table: Table,
     has_header: bool,
-    /// Whether the table has these columns. The first rows decide.
-    has_standbys: bool,
-    has_lag: bool,
+    optional: OptionalColumns,
+}
+
+/// Whether the table has these columns. The first rows decide.
+#[derive(Default)]
+struct OptionalColumns {
+    standbys: bool,
+    lag: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -51,13 +56,12 @@ impl<'a> Printer<'a> {
             all_namespaces,
             table: Table::new(output == Output::Wide),
             has_header: false,
-            has_standbys: false,
-            has_lag: output == Output::Wide,
+            optional: OptionalColumns::default(),
         }
     }
 
     pub(crate) fn may_show_standbys(&self) -> bool {
-        self.output != Output::Name && (self.has_standbys || !self.has_header)
+        self.output != Output::Name && (self.optional.standbys || !self.has_header)
     }
 
     /// Prints a line or a document for each stream.
@@ -125,8 +129,12 @@ impl<'a> Printer<'a> {
             Some(leases) if self.output == Output::Wide => leases.nodes(rows).await,
             _ => Nodes::new(),
         };
-        self.has_standbys |= !self.has_header && rows.iter().any(|row| row.standbys.is_some());
-        self.has_lag |= !self.has_header && rows.iter().any(|row| lag(row).is_some());
+        if !self.has_header {
+            self.optional = OptionalColumns {
+                standbys: rows.iter().any(|row| row.standbys.is_some()),
+                lag: self.output == Output::Wide || rows.iter().any(|row| lag(row).is_some()),
+            };
+        }
         let mut lines = Vec::new();
         for row in rows {
             let mut cells = self.cells(row, &nodes, now);
@@ -152,7 +160,7 @@ impl<'a> Printer<'a> {
     fn work_cells(&self, row: &ObservedStream, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
         let (state, why) = row.state(now);
         let mut cells = vec![("STATE", Some(state.to_string()))];
-        cells.extend(self.has_lag.then(|| ("LAG", lag(row).map(short))));
+        cells.extend(self.optional.lag.then(|| ("LAG", lag(row).map(short))));
         cells.extend((self.output == Output::Wide).then_some(("WHY", Some(why))));
         cells
     }
@@ -198,7 +206,7 @@ impl<'a> Printer<'a> {
             ("EXPIRES IN", expires),
             ("TOKEN", row.token().map(|token| token.to_string())),
         ];
-        if self.has_standbys {
+        if self.optional.standbys {
             let standbys = row.standbys.as_ref().map(|names| match self.output {
                 Output::Wide if !names.is_empty() => names.join(","),
                 _ => names.len().to_string(),
