@@ -3,7 +3,7 @@
 //! Like the kubelet's probes, it uses no proxy, opens a new connection each time, and accepts any certificate, because a server's
 //! certificate seldom names `localhost`. No message repeats the URL, which may have a password.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use http::{
     HeaderValue, Request, Uri,
@@ -17,7 +17,12 @@ use hyper_util::{
     },
     rt::TokioExecutor,
 };
-use kube::client::ConfigExt;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::WebPkiSupportedAlgorithms,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
 use tokio::time::{sleep, timeout};
 
 use crate::{cluster::choose_tls_provider, lock::chain};
@@ -41,12 +46,12 @@ impl Probe {
             "--probe (LEASEWARDEN_PROBE) must be a URL that begins with http:// or https://, such as http://localhost:8080/healthz",
         )?;
         choose_tls_provider();
-        let mut config = kube::Config::new(url.clone());
-        // Without a list, kube loads the system's CAs, and fails if there are none.
-        (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
-        let tls = config
-            .rustls_client_config()
-            .map_err(|error| format!("cannot set up TLS for --probe: {}", chain(&error)))?;
+        let tls = ClientConfig::builder();
+        let verifier = AnyCertificate(tls.crypto_provider().signature_verification_algorithms);
+        let tls = tls
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
         let client = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(0)
@@ -85,6 +90,45 @@ impl Probe {
             )),
             status => Err(status.to_string()),
         }
+    }
+}
+
+/// kube has one too, but it would log a warning for each probe.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
     }
 }
 

@@ -25,6 +25,13 @@ async fn w2_with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
         place.work().await,
         json!({"failures": 2, "failure": "exit code 3"})
     );
+    let status = output(&mut place.ns.command(&["status", "-o=wide"]))
+        .await
+        .success();
+    assert!(
+        status.contains("Failing") && status.contains("exit code 3"),
+        "{status}"
+    );
     counts(&run, "command_failures_total", 2).await;
     counts(&run, "leadership_lost_total", 0).await;
 }

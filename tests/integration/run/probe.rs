@@ -1,7 +1,15 @@
 //! `--probe`, against a server of the test.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex},
+};
 
+use axum::Router;
+use axum_server::{
+    Server,
+    tls_rustls::{RustlsAcceptor, RustlsConfig},
+};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpSocket},
@@ -68,6 +76,20 @@ async fn w7_a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
     ] {
         assert!(first.contains(part), "{first}");
     }
+}
+
+#[tokio::test]
+async fn w7_a_server_with_a_certificate_of_its_own_is_probed_without_a_warning() {
+    let place = Place::new("run-probe-tls").await;
+    let made = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
+    let tls = RustlsConfig::from_der(vec![made.cert.der().to_vec()], made.signing_key.serialize_der()).await;
+    let (socket, address) = port();
+    let server = Server::<SocketAddr>::from_listener(socket.listen(8).unwrap());
+    let routes = Router::new().fallback(async || "well").into_make_service();
+    tokio::spawn(server.acceptor(RustlsAcceptor::new(tls.unwrap())).serve(routes));
+    let probe = format!("--probe=https://{address}/");
+    let said = output(&mut place.command(&[WATCHDOG, &probe, "--log=warn", "--", "sleep", "5"])).await;
+    assert!(said.status.success() && said.stderr.is_empty(), "{said}");
 }
 
 #[tokio::test]
