@@ -7,6 +7,7 @@ mod second;
 mod support;
 
 mod attacks;
+mod failing;
 mod getting_started;
 mod installing;
 mod leading;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::support::{Namespace, living, node, pod_of};
 
-const PROGRAM: &str = "/usr/local/bin/leasewarden";
+pub(crate) const PROGRAM: &str = "/usr/local/bin/leasewarden";
 
 /// Runs `leasewarden` with these arguments in Pods that may use Leases and label themselves.
 pub(crate) fn pods(namespace: &Namespace, replicas: u32, args: &[&str]) {

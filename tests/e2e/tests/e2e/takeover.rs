@@ -94,6 +94,12 @@ fn each_crash_of_a_loop_is_released(namespace: &Namespace) {
             held["transitions"] == transitions && held["released"].is_null(),
             "{held}"
         );
+        // To the operator, this looks like a container that was killed for its memory.
+        assert_eq!(
+            held["work"]["failures"].as_i64().unwrap_or(0),
+            transitions - 1,
+            "{held}"
+        );
         signal("-KILL", process);
         eventually("the lock is released", || {
             (term(namespace, "loop") != held).then_some(())
