@@ -1,5 +1,5 @@
 //! A service with several streams, each led by one of its replicas. `make demo` runs three replicas, stops one, kills
-//! another, and starts a fourth, which gets its share of the streams.
+//! another, and starts a fourth, which gets its share of the streams. Then it lets a leader hang.
 //!
 //! ```text
 //! POD_NAME=w1 worker PLACE HOST:PORT orders payments
@@ -32,7 +32,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (Some(place), Some(store)) = (arguments.next(), arguments.next()) else {
         return Err("usage: worker PLACE HOST:PORT STREAM...".into());
     };
-    let elector = LeaderElector::new(locks(&place).await?).ttl(Ttl::from_secs(5)?);
+    let elector = LeaderElector::new(locks(&place).await?)
+        .ttl(Ttl::from_secs(5)?)
+        .watchdog(Duration::from_secs(4))?;
     let coordinator = LeaderElectionCoordinator::new(elector).spread();
     for stream in arguments {
         let store = store.clone();
@@ -41,6 +43,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             async move {
                 if let Err(error) = count(&leadership, &store).await {
                     tracing::warn!(%error, "stopped counting {}", leadership.stream());
+                    leadership.fail(format!("could not count: {}", error.kind()));
                 }
             }
         })?;
@@ -67,7 +70,7 @@ async fn locks(place: &str) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
     })
 }
 
-/// Counts until it is asked to stop. If leadership is lost, the coordinator drops it at once.
+/// Counts until it is asked to stop. If leadership is lost, or if this hangs, the coordinator drops it.
 async fn count(leadership: &Leadership, store: &str) -> io::Result<()> {
     let mut store = BufReader::new(TcpStream::connect(store).await?);
     let token = leadership.token().map_or(0, FencingToken::get);
@@ -76,6 +79,7 @@ async fn count(leadership: &Leadership, store: &str) -> io::Result<()> {
     while !leadership.is_stop_requested() {
         sleep(Duration::from_millis(20)).await; // the work
         last = ask(&mut store, &format!("WRITE {who} {}", last + 1)).await?;
+        leadership.progress();
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `make demo`: three workers share three streams. The demo stops one leader, kills another, and shows how long each takeover took.
-//! Then a fourth worker joins, and gets its share. The locks are on a real Kubernetes API server, or outside Kubernetes.
+//! Then a fourth worker joins, and gets its share. At last, a leader hangs, and is replaced. The locks are on a real Kubernetes API
+//! server, or outside Kubernetes.
 
 mod cluster;
 mod dashboard;
@@ -158,10 +159,19 @@ impl<'a> Demo<'a> {
             "  a late write of {} was refused: {refusal}",
             crashed.worker()
         ));
-        println!("\n$ {}\n{}", self.place.command(), self.place.leaders().await?);
+        let shown = self.place.leaders().await?.to_string();
+        println!("\n$ {}\n{shown}", self.place.command());
+        if shown.contains("Failing") {
+            println!(
+                "After a crash, a stream shows as Failing until its new leader has worked for a minute.\n"
+            );
+        }
 
         let shown = self.join().await?;
         println!("\n$ {}\n{shown}", self.place.command());
+
+        self.hang().await?;
+        println!();
 
         let mut all_right = true;
         for stream in STREAMS {
@@ -189,12 +199,34 @@ impl<'a> Demo<'a> {
             "{how} {worker} ({signal}), which led {}",
             streams.join(" and ")
         ));
+        self.until_taken_over(&led, ended).await
+    }
+
+    /// Lets the work of a leader hang, and waits until its watchdog has made room for another.
+    async fn hang(&mut self) -> Result<()> {
+        // The newcomer leads the fewest streams, so it is the next in line for any other.
+        let mut leaders = STREAMS.into_iter().filter_map(|stream| self.store.last(stream));
+        let leader = leaders
+            .find(|last| last.worker() != NEWCOMER)
+            .ok_or("one worker leads all streams")?;
+        let hung = Instant::now();
+        self.store.hang(&leader.stream);
+        self.say(&format!(
+            "{} hangs in a write to {}, but still renews its lock. Its watchdog allows 4 s without progress",
+            leader.worker(),
+            leader.stream
+        ));
+        self.until_taken_over(&[leader], hung).await
+    }
+
+    /// Waits until each of these writes has a successor, and says how long after `ended` that came.
+    async fn until_taken_over(&mut self, led: &[Write], ended: Instant) -> Result<()> {
         self.until("another worker leads", |demo, shown| {
             led.iter()
                 .all(|last| demo.successor(last).is_some() && demo.is_shown(&last.stream, shown))
         })
         .await?;
-        for last in &led {
+        for last in led {
             if let Some(next) = self.successor(last) {
                 let took = next.at.saturating_duration_since(ended).as_secs_f64();
                 self.say(&format!(

@@ -25,6 +25,8 @@ use tokio::{
 pub(crate) struct Store {
     tokens: Arc<TokenChecker>,
     writes: Arc<Mutex<Vec<Write>>>,
+    /// The stream whose next write gets no reply.
+    hangs: Arc<Mutex<Option<String>>>,
 }
 
 /// A number that a leader wrote.
@@ -61,11 +63,23 @@ impl Store {
         let mut connection = BufReader::new(connection);
         let mut request = String::new();
         while connection.read_line(&mut request).await? > 0 {
-            let reply = self.answer(request.trim_end());
-            connection.write_all(format!("{reply}\n").as_bytes()).await?;
+            let is_chosen = |stream: &mut String| request.starts_with(&format!("WRITE {stream} "));
+            if self.hangs().take_if(is_chosen).is_none() {
+                let reply = self.answer(request.trim_end());
+                connection.write_all(format!("{reply}\n").as_bytes()).await?;
+            }
             request.clear();
         }
         Ok(())
+    }
+
+    /// Ignores the next write to this stream, so that its leader waits for the reply forever.
+    pub(crate) fn hang(&self, stream: &str) {
+        *self.hangs() = Some(stream.to_owned());
+    }
+
+    fn hangs(&self) -> MutexGuard<'_, Option<String>> {
+        self.hangs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn answer(&self, request: &str) -> String {

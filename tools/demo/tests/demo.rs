@@ -77,9 +77,12 @@ fn tells_its_story(arguments: &[&str], table: &str) {
         "(SIGTERM), which led orders",
         "was refused: token",
         "w4 got its share",
+        "but still renews its lock",
     ] {
         assert!(text.contains(claim), "no {claim:?} in\n{text}");
     }
+    let (_, after_the_hang) = text.split_once(" hangs in a write ").unwrap();
+    assert!(after_the_hang.contains(" took over "), "{text}");
     assert_eq!(text.matches(table).count(), 3, "{text}");
     assert_eq!(
         (processes(temporary.path()), files(temporary.path())),
