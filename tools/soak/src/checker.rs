@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
-use crate::work::Line;
+use crate::work::{Line, Stall};
 
 /// One leadership of one process, as far as it is known.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -17,6 +17,7 @@ pub(crate) struct Term {
     pub(crate) first: u64,
     pub(crate) last: u64,
     pub(crate) handed_over: bool,
+    pub(crate) stalled: Option<Stall>,
 }
 
 /// The terms of all streams, by token.
@@ -78,6 +79,7 @@ impl Checker {
         if let Some(known) = under.iter_mut().find(|known| known.node == node) {
             known.last = known.last.max(line.last);
             known.handed_over |= line.handed_over;
+            known.stalled = known.stalled.or(line.stalled);
         } else {
             under.push(Term {
                 node,
@@ -85,6 +87,7 @@ impl Checker {
                 first: line.first,
                 last: line.last,
                 handed_over: line.handed_over,
+                stalled: line.stalled,
             });
             self.terms += 1;
             self.hand_overs += u64::from(from_another);
@@ -133,6 +136,25 @@ impl Checker {
                 .is_some_and(|latest| latest.node == node && !latest.handed_over)
         });
         led.cloned().collect()
+    }
+
+    /// The stream and token of a term of this process that has stalled after `since`, and has a successor.
+    pub(crate) fn replaced_after_stall(
+        &self,
+        node: usize,
+        stall: Stall,
+        since: u64,
+    ) -> Option<(String, i64)> {
+        self.streams.iter().find_map(|(stream, terms)| {
+            let mut replaced = terms
+                .values()
+                .rev()
+                .flatten()
+                .skip(1)
+                .take_while(|term| term.last > since);
+            let stalled = replaced.find(|term| term.node == node && term.stalled == Some(stall))?;
+            Some((stream.clone(), stalled.token))
+        })
     }
 
     /// The terms of a stream within a time, in order.
@@ -215,6 +237,7 @@ impl Checker {
             token: longest.token,
             first: middle,
             last: middle + 1,
+            stalled: None,
             handed_over: false,
         };
         let mut planted = self.clone();
@@ -235,6 +258,7 @@ mod tests {
             first,
             last,
             handed_over: false,
+            stalled: None,
         }
     }
 

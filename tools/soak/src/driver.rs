@@ -10,19 +10,18 @@ use std::{
 };
 
 use futures_util::future::{try_join, try_join_all};
-use leasewarden::{LeaderElector, LeaseLockService};
-use leasewarden_controlplane::ControlPlane;
-use leasewarden_faultproxy::FaultProxy;
+use leasewarden::LeaderElector;
 use leasewarden_harness::now;
 use tokio::task::JoinSet;
 
 use crate::{
     Error, Run,
     checker::Checker,
+    cluster::Cluster,
     commands::{Command, Commander, wait_for_leaders},
     evidence::write_evidence,
     faults::{Injected, Kind, Target},
-    node::Options,
+    node::{Locks, Options},
     process::{Node, Output, number_of},
     released,
     report::{Minimum, Report, damage_after},
@@ -43,7 +42,7 @@ struct Faults<'a> {
     run: &'a Run,
     streams: Streams,
     target: Target<'a>,
-    store: &'a Store,
+    turns: &'a Turns,
     begun: Instant,
     nodes: &'a [tokio::sync::Mutex<Node>],
     state: RefCell<State>,
@@ -74,13 +73,13 @@ impl Faults<'_> {
     fn damage(&self) -> usize {
         let pauses = &self.target.long_pauses;
         let pauses = pauses.lock().unwrap_or_else(PoisonError::into_inner);
-        damage_after(&pauses, &self.store.late())
+        damage_after(&pauses, &self.target.store.late())
     }
 
     fn next(&self) -> (Kind, fastrand::Rng) {
         let State { random, round, .. } = &mut *self.state.borrow_mut();
         if round.is_empty() {
-            round.extend(Kind::ALL);
+            round.extend(kinds(self.run));
             random.shuffle(round);
         }
         (round.pop().unwrap_or(Kind::Kill), random.fork())
@@ -93,13 +92,13 @@ impl Faults<'_> {
             tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
             let mut order: Vec<usize> = (0..self.nodes.len()).collect();
             random.shuffle(&mut order);
-            // There are more processes than faults at once, so one is free.
-            let Some(mut node) = order.iter().find_map(|nth| self.nodes[*nth].try_lock().ok()) else {
+            // There are more processes of this version than faults at once, so one is free.
+            let mut free = order.iter().filter_map(|nth| self.nodes[*nth].try_lock().ok());
+            let Some(mut node) = free.find(|node| node.can_stall() || !matches!(kind, Kind::Stall(_))) else {
                 continue;
             };
             let from = now();
             let happened = self.target.inject(kind, &mut node, &mut random).await?;
-            node.proxy.forget_seen();
             if happened {
                 self.record(kind.name(), node.name(), from);
             }
@@ -113,11 +112,7 @@ impl Faults<'_> {
         let mut random = self.state.borrow_mut().random.fork();
         while self.streams.spread > 0 && !self.is_over() {
             tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
-            let Some(stream) = self
-                .target
-                .turns
-                .take(&[Group::Commanded, Group::Mixed], &mut random)
-            else {
+            let Some(stream) = self.turns.take(&[Group::Commanded, Group::Mixed], &mut random) else {
                 continue;
             };
             // The one that has succeeded least often, so that the run does not have to wait for it.
@@ -186,24 +181,24 @@ impl Faults<'_> {
     }
 }
 
+fn kinds(run: &Run) -> Vec<Kind> {
+    let of_cluster = Kind::OF_CLUSTER.into_iter().filter(|_| run.store.is_none());
+    Kind::OF_PROCESSES.into_iter().chain(of_cluster).collect()
+}
+
 /// The kinds of faults and moves that a run needs, none of which has happened yet.
-fn needed(streams: Streams) -> Happened {
-    let mut kinds = Vec::from(Kind::ALL.map(Kind::name));
-    if streams.spread > 0 {
+fn needed(run: &Run) -> Happened {
+    let mut kinds: Vec<_> = kinds(run).into_iter().map(Kind::name).collect();
+    if run.spread > 0 {
         kinds.extend(Command::ALL.map(Command::name));
         kinds.extend([MOVED_BY_SPREADING, LED_BY_THE_RELEASE]);
     }
     kinds.into_iter().map(|kind| (kind, 0)).collect()
 }
 
-/// Ends the faults, waits until each stream has a leader, and ends all processes.
+/// Waits until each stream has a leader, and ends all processes.
 async fn end(nodes: &mut [tokio::sync::Mutex<Node>], output: &Output, streams: Streams) -> Result<(), Error> {
     eprintln!("soak: stopping the processes");
-    for node in &mut *nodes {
-        let node = node.get_mut();
-        node.proxy.clear_rules();
-        node.proxy.restore();
-    }
     wait_for_leaders(output, &streams.names(&Group::ALL)).await;
     for node in nodes {
         node.get_mut().end().await?;
@@ -241,29 +236,31 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     };
     let at_once = run.at_once.max(1);
     let programs = programs(run.nodes.max(at_once + 1), streams).await?;
-    eprintln!("soak: seed {seed}; starting etcd and kube-apiserver");
-    let plane = ControlPlane::builder()
-        .without_controller_manager()
-        .start()
-        .await?;
-    let namespace = plane.namespace("soak").await?;
-    let (config, client) = (plane.kube_config(), plane.client()?);
+    eprintln!("soak: seed {seed}");
+    let (output, turns) = (Output::default(), Arc::new(Turns::new(streams)));
+    let ttl = Duration::from_secs(run.ttl);
+    let (mut cluster, url) = (None, Locks::At(run.store.clone().unwrap_or_default()));
+    let locks = if run.store.is_some() {
+        url.open().await?
+    } else {
+        let started = Cluster::start(Arc::clone(&turns), ttl, output.clone()).await?;
+        Arc::new(cluster.insert(started).locks()?)
+    };
     let store = Arc::new(Store::default());
     let (address, serving) = Arc::clone(&store).serve().await?;
     let mut background = JoinSet::new();
     background.spawn(serving);
     let folder = tempfile::tempdir()?;
-    let output = Output::default();
     let mut nodes = Vec::new();
     for (number, released) in programs.into_iter().enumerate() {
-        let proxy = FaultProxy::start(&config)?;
         let name = format!("node-{number}");
-        let kubeconfig: PathBuf = folder.path().join(&name);
-        proxy.write_kubeconfig(&kubeconfig)?;
         let options = Options {
+            locks: match &mut cluster {
+                Some(cluster) => cluster.add_proxy(&folder.path().join(&name))?,
+                None => url.clone(),
+            },
             name,
-            kubeconfig,
-            namespace: namespace.name().to_owned(),
+            folder: folder.path().to_owned(),
             store: address.clone(),
             streams,
             ttl: run.ttl,
@@ -271,41 +268,37 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
             seed,
             released,
         };
-        let mut node = Node::new(number, proxy, options, output.clone());
+        let mut node = Node::new(number, options, output.clone());
         node.start()?;
         nodes.push(tokio::sync::Mutex::new(node));
     }
 
-    let (begun, turns) = (Instant::now(), Turns::new(streams));
+    let begun = Instant::now();
     let faults = Faults {
         run: &run,
         streams,
         target: Target {
-            plane: &plane,
-            client: &client,
-            namespace: namespace.name(),
-            turns: &turns,
-            ttl: Duration::from_secs(run.ttl),
+            cluster: cluster.as_ref(),
+            store: &store,
+            ttl,
             output: &output,
-            server: tokio::sync::Mutex::default(),
             others: tokio::sync::RwLock::default(),
             long_pauses: Mutex::default(),
         },
-        store: &store,
+        turns: &turns,
         begun,
         nodes: &nodes,
         state: RefCell::new(State {
             random: fastrand::Rng::with_seed(seed),
             round: Vec::new(),
-            happened: needed(streams),
+            happened: needed(&run),
             injected: Vec::new(),
             next_progress: begun,
         }),
     };
-    let locks = LeaseLockService::builder(config).namespace(namespace.name());
     let commander = Commander {
-        elector: LeaderElector::new(locks.build()?).name("driver")?,
-        ttl: faults.target.ttl,
+        elector: LeaderElector::new(locks).name("driver")?,
+        ttl,
         output: &output,
     };
     // In this task, and so on the main thread: see `Node::start`.
@@ -315,6 +308,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     let State {
         happened, injected, ..
     } = faults.state.into_inner();
+    cluster.iter().for_each(Cluster::end_faults);
     end(&mut nodes, &output, streams).await?;
     drop(background);
 
@@ -327,8 +321,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
         output.checker(|checker| Report::new((seed, took), checker, problems, happened, damage, minimum));
     publish(&run, &report, &output, &injected)?;
     drop(nodes);
-    drop(namespace);
-    plane.stop()?;
+    cluster.map(Cluster::stop).transpose()?;
     Ok(if report.failures.is_empty() {
         ExitCode::SUCCESS
     } else {

@@ -1,21 +1,20 @@
-//! The faults: to processes, to their requests and replies, to the API server, and to Leases.
+//! The kinds of faults, and those to processes and their work. [`Cluster`] has the others.
 
 use std::{
     sync::{Mutex, PoisonError},
     time::Duration,
 };
 
-use leasewarden_controlplane::ControlPlane;
-use leasewarden_faultproxy::{Canned, Fault, Match, Seen, StatusCode};
 use leasewarden_harness::{happens_within, is_stopped, now};
 use rustix::process::{Signal, kill_process};
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::{
     Error,
+    cluster::Cluster,
     process::{Node, Output},
-    streams::{Group, Turns},
+    store::Store,
+    work::Stall,
 };
 
 /// A kind of fault.
@@ -24,6 +23,7 @@ pub(crate) enum Kind {
     Pause,
     LongPause,
     Kill,
+    Stall(Stall),
     CutOff,
     CutConnections,
     HoldRequests,
@@ -42,10 +42,16 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 18] = [
+    /// The faults that a run on any store has.
+    pub(crate) const OF_PROCESSES: [Self; 5] = [
         Self::Pause,
         Self::LongPause,
         Self::Kill,
+        Self::Stall(Stall::Future),
+        Self::Stall(Stall::Thread),
+    ];
+
+    pub(crate) const OF_CLUSTER: [Self; 15] = [
         Self::CutOff,
         Self::CutConnections,
         Self::HoldRequests,
@@ -68,6 +74,8 @@ impl Kind {
             Self::Pause => "process paused (SIGSTOP) for less than a TTL",
             Self::LongPause => "process paused (SIGSTOP) for longer than a TTL",
             Self::Kill => "process killed",
+            Self::Stall(Stall::Future) => "work stalled in a future that never wakes",
+            Self::Stall(Stall::Thread) => "work stalled in a thread that wakes late",
             Self::CutOff => "process cut off from the API server",
             Self::CutConnections => "connections cut",
             Self::HoldRequests => "writes held, and delivered later",
@@ -106,14 +114,11 @@ pub(crate) struct Paused {
 
 /// Everything that the faults need.
 pub(crate) struct Target<'a> {
-    pub(crate) plane: &'a ControlPlane,
-    pub(crate) client: &'a kube::Client,
-    pub(crate) namespace: &'a str,
-    pub(crate) turns: &'a Turns,
+    /// `None` on other stores than Leases.
+    pub(crate) cluster: Option<&'a Cluster>,
+    pub(crate) store: &'a Store,
     pub(crate) ttl: Duration,
     pub(crate) output: &'a Output,
-    /// One fault at a time kills the API server.
-    pub(crate) server: tokio::sync::Mutex<()>,
     /// A Lease is deleted while there are no other faults.
     pub(crate) others: tokio::sync::RwLock<()>,
     /// The pauses of more than a TTL.
@@ -121,13 +126,11 @@ pub(crate) struct Target<'a> {
 }
 
 /// How long a fault may take to have an effect. Processes renew within a TTL, and the API server starts within seconds.
-const EFFECT_WITHIN: Duration = Duration::from_secs(20);
+pub(crate) const EFFECT_WITHIN: Duration = Duration::from_secs(20);
 
-/// After a fault, a process may wait up to 5 s until it opens its watch again.
-const WATCHES_AGAIN_WITHIN: Duration = Duration::from_secs(8);
-
-fn is_watch(seen: &Seen) -> bool {
-    seen.path.contains("watch=true")
+/// A random time between these multiples of the TTL.
+pub(crate) fn part_of(ttl: Duration, random: &mut fastrand::Rng, from: f64, to: f64) -> Duration {
+    ttl.mul_f64(from + random.f64() * (to - from))
 }
 
 impl Target<'_> {
@@ -138,19 +141,16 @@ impl Target<'_> {
         node: &mut Node,
         random: &mut fastrand::Rng,
     ) -> Result<bool, Error> {
-        let part_of_ttl = |random: &mut fastrand::Rng, from: f64, to: f64| {
-            self.ttl.mul_f64(from + random.f64() * (to - from))
-        };
-        let _others = match kind {
-            Kind::DeleteLease => return self.delete(random).await,
-            _ => self.others.read().await,
+        let (_alone, _beside_others) = match kind {
+            Kind::DeleteLease => (Some(self.others.write().await), None),
+            _ => (None, Some(self.others.read().await)),
         };
         match kind {
-            Kind::Pause => self.pause(node, part_of_ttl(random, 0.1, 0.9)).await,
-            Kind::LongPause => self.pause(node, part_of_ttl(random, 1.1, 2.0)).await,
+            Kind::Pause => self.pause(node, part_of(self.ttl, random, 0.1, 0.9)).await,
+            Kind::LongPause => self.pause(node, part_of(self.ttl, random, 1.1, 2.0)).await,
             Kind::Kill => {
                 let died = node.kill().await?;
-                tokio::time::sleep(part_of_ttl(random, 0.0, 0.5)).await;
+                tokio::time::sleep(part_of(self.ttl, random, 0.0, 0.5)).await;
                 // Under the same name, it starts in reserve, and claims no streams for a long time.
                 if random.bool() {
                     node.rename();
@@ -158,72 +158,11 @@ impl Target<'_> {
                 node.start()?;
                 Ok(died)
             }
-            Kind::CutOff => {
-                node.proxy.cut_all();
-                let before = node.proxy.count(|_| true);
-                tokio::time::sleep(part_of_ttl(random, 0.3, 1.5)).await;
-                let silent = node.proxy.count(|_| true) == before;
-                node.proxy.restore();
-                // It must also come back.
-                Ok(silent
-                    && happens_within(EFFECT_WITHIN, async || node.proxy.count(|_| true) > before).await)
-            }
-            Kind::CutConnections => {
-                let before = node.proxy.count(is_watch);
-                node.proxy.cut_connections();
-                // A watch lasts for minutes unless it is cut.
-                Ok(happens_within(EFFECT_WITHIN, async || node.proxy.count(is_watch) > before).await)
-            }
-            Kind::HoldRequests => self.rule(node, Fault::Hold, random).await,
-            Kind::HoldPastTakeover => self.hold_past_takeover(node, random).await,
-            Kind::DelayRequests => {
-                let delay = part_of_ttl(random, 0.05, 0.5);
-                self.rule(node, Fault::Delay(delay), random).await
-            }
-            Kind::DropReplies => self.rule(node, Fault::DropReply, random).await,
-            Kind::DelayReplies => {
-                let delay = part_of_ttl(random, 0.05, 0.5);
-                self.rule(node, Fault::DelayReply(delay), random).await
-            }
-            Kind::Refuse429 => {
-                self.refuse(node, StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", random)
-                    .await
-            }
-            Kind::Refuse500 => {
-                self.refuse(node, StatusCode::INTERNAL_SERVER_ERROR, "InternalError", random)
-                    .await
-            }
-            Kind::Refuse503 => {
-                self.refuse(
-                    node,
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "ServiceUnavailable",
-                    random,
-                )
-                .await
-            }
-            Kind::KillServer => {
-                let _turn = self.server.lock().await;
-                self.plane.kill_apiserver().await?;
-                let asked = tokio::time::timeout(Duration::from_secs(2), self.client.apiserver_version());
-                let gone = !matches!(asked.await, Ok(Ok(_)));
-                self.plane.start_apiserver().await?;
-                Ok(gone)
-            }
-            Kind::RemoveLabels => {
-                let patch = json!({"metadata": {"labels": null}});
-                self.edit("/metadata/labels", Value::Null, &patch, random).await
-            }
-            Kind::ShortenTtl => {
-                let patch = json!({"spec": {"leaseDurationSeconds": 1}});
-                self.edit("/spec/leaseDurationSeconds", json!(1), &patch, random)
-                    .await
-            }
-            Kind::WipeHolder => {
-                let patch = json!({"spec": {"holderIdentity": ""}});
-                self.edit("/spec/holderIdentity", json!(""), &patch, random).await
-            }
-            Kind::DeleteLease => Ok(false),
+            Kind::Stall(stall) => self.stall(node, stall).await,
+            _ => match self.cluster {
+                Some(cluster) => cluster.inject(kind, node.id(), random).await,
+                None => Ok(false),
+            },
         }
     }
 
@@ -246,100 +185,19 @@ impl Target<'_> {
         Ok(paused)
     }
 
-    /// Holds all writes of the process to one Lease that it leads, and delivers them after another process took over.
-    async fn hold_past_takeover(&self, node: &Node, random: &mut fastrand::Rng) -> Result<bool, Error> {
-        let me = node.id();
-        let mut led = self.output.checker(|checker| checker.led_by(me));
-        if led.is_empty() {
-            return Ok(false);
-        }
-        let stream = led.swap_remove(random.usize(..led.len()));
-        let is_conflict =
-            |seen: &Seen| seen.path.contains(&stream) && seen.status() == Some(StatusCode::CONFLICT);
-        let before = node.proxy.count(is_conflict);
-        let rule = node
-            .proxy
-            .rule(Match::put(format!("/leases/{stream}")), Fault::Hold);
-        let another_leads = || {
-            let latest = self.output.checker(|checker| checker.latest(&stream).cloned());
-            rule.fired() > 0 && latest.is_some_and(|latest| latest.node != me)
+    /// Lets the next work of the process hang. Returns whether the watchdog ended that leadership, and another one followed. For a
+    /// thread, the store must also have refused its late write.
+    async fn stall(&self, node: &mut Node, stall: Stall) -> Result<bool, Error> {
+        let (me, since) = (node.id(), now());
+        node.stall(stall).await?;
+        let is_over = async || {
+            let replaced = self
+                .output
+                .checker(|checker| checker.replaced_after_stall(me, stall, since));
+            replaced.is_some_and(|(stream, token)| {
+                stall == Stall::Future || self.store.has_refused_after_stall(&stream, token)
+            })
         };
-        let taken = happens_within(EFFECT_WITHIN + 3 * self.ttl, async || another_leads()).await;
-        rule.release();
-        Ok(taken && happens_within(EFFECT_WITHIN, async || node.proxy.count(is_conflict) > before).await)
-    }
-
-    /// Applies a fault to a few writes of the process.
-    async fn rule(&self, node: &Node, fault: Fault, random: &mut fastrand::Rng) -> Result<bool, Error> {
-        let rule = node
-            .proxy
-            .rule(Match::put("/leases/").times(random.u64(1..8)), fault);
-        let happened = rule.wait_fired(1, EFFECT_WITHIN).await.is_ok();
-        tokio::time::sleep(self.ttl.mul_f64(random.f64())).await;
-        rule.release();
-        Ok(happened)
-    }
-
-    async fn refuse(
-        &self,
-        node: &Node,
-        status: StatusCode,
-        reason: &str,
-        random: &mut fastrand::Rng,
-    ) -> Result<bool, Error> {
-        let canned = Canned::status(status, reason).header("Retry-After", &self.ttl.as_secs().to_string());
-        self.rule(node, Fault::Respond(canned), random).await
-    }
-
-    fn lease(&self, stream: &str) -> String {
-        let namespace = self.namespace;
-        format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{stream}")
-    }
-
-    /// Edits a Lease, whatever its version. Returns whether that changed the field.
-    async fn edit(
-        &self,
-        field: &str,
-        becomes: Value,
-        patch: &Value,
-        random: &mut fastrand::Rng,
-    ) -> Result<bool, Error> {
-        let Some(stream) = self.turns.take(&Group::ALL, random) else {
-            return Ok(false);
-        };
-        let lease = self.lease(&stream);
-        let read = http::Request::get(&lease).body(Vec::new())?;
-        let request = http::Request::patch(lease).header("content-type", "application/merge-patch+json");
-        let request = request.body(serde_json::to_vec(patch)?)?;
-        let is = |lease: &Value| lease.pointer(field).cloned().unwrap_or_default();
-        let (Ok(before), Ok(after)) = (
-            self.client.request::<Value>(read).await,
-            self.client.request::<Value>(request).await,
-        ) else {
-            return Ok(false);
-        };
-        Ok(is(&before) != becomes && is(&after) == becomes)
-    }
-
-    /// Deletes a Lease, and waits until it was created again.
-    ///
-    /// Other processes then wait for the TTL of the holder that they saw. A process that did not see the holder cannot do that, so
-    /// all of them must be able to see the Lease when it is deleted.
-    async fn delete(&self, random: &mut fastrand::Rng) -> Result<bool, Error> {
-        let _no_others = self.others.write().await;
-        let Some(stream) = self.turns.take(&Group::ALL, random) else {
-            return Ok(false);
-        };
-        tokio::time::sleep(WATCHES_AGAIN_WITHIN).await;
-        let lease = self.lease(&stream);
-        let delete = http::Request::delete(&lease).body(Vec::new())?;
-        if self.client.request::<Value>(delete).await.is_err() {
-            return Ok(false);
-        }
-        let is_back = async || match http::Request::get(&lease).body(Vec::new()) {
-            Ok(read) => self.client.request::<Value>(read).await.is_ok(),
-            Err(_) => false,
-        };
-        Ok(happens_within(EFFECT_WITHIN + 3 * self.ttl, is_back).await)
+        Ok(happens_within(EFFECT_WITHIN + 4 * self.ttl, is_over).await)
     }
 }

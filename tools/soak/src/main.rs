@@ -2,6 +2,7 @@
 //! two leaders at once, and for lost or doubled work.
 
 mod checker;
+mod cluster;
 mod commands;
 mod driver;
 mod evidence;
@@ -26,7 +27,8 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// Starts etcd, kube-apiserver and NODES processes. Each process competes for all STREAMS through a proxy of its own. Leaders hand
 /// over. Processes are paused and killed, connections are cut, requests and replies are lost, delayed or refused, the API server is
-/// killed, and Leases are edited and deleted. Every leader writes to a store that checks fencing tokens, and to one that does not.
+/// killed, and Leases are edited and deleted. Work stalls until the watchdog ends it, and a blocked thread then writes too late.
+/// Every leader writes to a store that checks fencing tokens, and to one that does not.
 /// Further streams are spread, transferred and paused, beside one more process that runs version 0.1.0.
 ///
 /// It fails if two processes led a stream at once, if a token did not rise, if a paused stream was led, if a stream stayed without
@@ -55,6 +57,10 @@ pub(crate) struct Run {
     /// printed
     #[arg(long)]
     seed: Option<u64>,
+    /// Keep the locks in a store that nothing else uses, in place of Leases: `local:FILE`, `redis://HOST` or
+    /// `mongodb://HOST/DATABASE`. Then the only faults are pauses, kills and stalls
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
     /// Run for at least this long
     #[arg(long = "for", value_parser = humantime::parse_duration, default_value = "2m", value_name = "TIME")]
     at_least: Duration,

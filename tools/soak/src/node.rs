@@ -1,11 +1,17 @@
 //! One of the processes: competes for every stream, and prints a [`Line`] about each of its leaderships.
 
-use std::{ffi::CStr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    ffi::CStr,
+    path::PathBuf,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use futures_util::future::try_join_all;
 use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService, Ttl,
+    LeaderElector, Leadership, LeaseLockService, LockService, Ttl,
     election::{DeploymentMode, LeaderElectionCoordinator},
+    stores::{MongoLockService, RedisLockService, SqliteLockService},
 };
 use leasewarden_harness::now;
 use rustix::{
@@ -13,21 +19,29 @@ use rustix::{
     thread::set_name,
 };
 use serde::{Deserialize, Serialize};
-use tokio::{io::AsyncReadExt, sync::watch, task::JoinSet, time::sleep};
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    sync::watch,
+    task::{JoinSet, spawn_blocking},
+    time::sleep,
+};
 
 use crate::{
-    Error, released,
+    Error,
+    faults::part_of,
+    released,
     store::Client,
     streams::{Group, Streams},
-    work::{Line, Work},
+    work::{Line, Next, Stall, Work},
 };
 
 /// The options that the driver gives to a process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Options {
     pub(crate) name: String,
-    pub(crate) kubeconfig: PathBuf,
-    pub(crate) namespace: String,
+    /// For its files.
+    pub(crate) folder: PathBuf,
+    pub(crate) locks: Locks,
     pub(crate) store: String,
     pub(crate) streams: Streams,
     pub(crate) ttl: u64,
@@ -36,6 +50,45 @@ pub(crate) struct Options {
     /// The program of version 0.1.0, if the process runs that instead.
     pub(crate) released: Option<PathBuf>,
 }
+
+/// Where the locks are.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Locks {
+    Leases {
+        kubeconfig: PathBuf,
+        namespace: String,
+    },
+    /// A value of `--store`.
+    At(String),
+}
+
+impl Locks {
+    pub(crate) async fn open(&self) -> Result<Arc<dyn LockService>, Error> {
+        Ok(match self {
+            Self::Leases {
+                kubeconfig,
+                namespace,
+            } => {
+                let kubeconfig = kube::config::Kubeconfig::read_from(kubeconfig)?;
+                let config = kube::Config::from_custom_kubeconfig(
+                    kubeconfig,
+                    &kube::config::KubeConfigOptions::default(),
+                )
+                .await?;
+                Arc::new(LeaseLockService::builder(config).namespace(namespace).build()?)
+            }
+            Self::At(url) => match url.split_once(':') {
+                Some(("local", file)) => Arc::new(SqliteLockService::open(file)?),
+                Some(("mongodb", _)) => Arc::new(MongoLockService::new(url)?),
+                Some(("redis", _)) => Arc::new(RedisLockService::new(url)?),
+                _ => return Err("--store must begin with local:, redis:// or mongodb://".into()),
+            },
+        })
+    }
+}
+
+/// The stall that the driver has asked for, until a leader takes it.
+type Wanted = Arc<Mutex<Option<Stall>>>;
 
 /// The process takes this name when it has told the kernel to end it together with the driver.
 const NAME: &CStr = c"soak-node";
@@ -50,17 +103,14 @@ pub(crate) fn end_with_driver(options: &Options) -> Result<(), Error> {
     }
 }
 
-/// Runs until its standard input ends.
+/// Runs until its standard input ends. Each line of that asks for a [`Stall`].
 pub(crate) async fn run(options: Options) -> Result<(), Error> {
-    let kubeconfig = kube::config::Kubeconfig::read_from(&options.kubeconfig)?;
-    let config =
-        kube::Config::from_custom_kubeconfig(kubeconfig, &kube::config::KubeConfigOptions::default()).await?;
-    let locks = LeaseLockService::builder(config)
-        .namespace(&options.namespace)
-        .build()?;
-    let elector = LeaderElector::new(locks)
+    // With a watchdog of one TTL, work survives the short pauses of its process. After a long one, the stall races with the expiry.
+    let elector = LeaderElector::new(options.locks.open().await?)
         .name(&options.name)?
-        .ttl(Ttl::from_secs(options.ttl)?);
+        .ttl(Ttl::from_secs(options.ttl)?)
+        .watchdog(Duration::from_secs(options.ttl))?;
+    let wanted = Wanted::default();
     let store = Arc::new(Client::connect(&options.store, &options.name).await?);
     let (stop, stopping) = watch::channel(false);
     let mut random = fastrand::Rng::with_seed(options.seed);
@@ -75,7 +125,8 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
         streams.spawn(compete(
             work_for(stream),
             elector.clone(),
-            options.term_ms,
+            options.clone(),
+            Arc::clone(&wanted),
             stopping.clone(),
         ));
     }
@@ -94,8 +145,10 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
         coordinators.push(coordinator);
     }
     let input_ended = async {
-        let mut input = [0; 16];
-        while tokio::io::stdin().read(&mut input).await.is_ok_and(|n| n > 0) {}
+        let mut lines = BufReader::new(tokio::io::stdin()).lines();
+        while let Ok(Some(line)) = lines.next_line().await {
+            *wanted.lock().unwrap_or_else(PoisonError::into_inner) = serde_json::from_str(&line).ok();
+        }
     };
     tokio::select! {
         () = input_ended => drop(stop.send_replace(true)),
@@ -118,22 +171,28 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
 async fn compete(
     mut work: Work,
     elector: LeaderElector,
-    term_ms: u64,
+    options: Options,
+    wanted: Wanted,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), Error> {
     while !*stop.borrow() {
-        let patience = Duration::from_millis(work.random.u64(..=10 * term_ms));
+        let patience = Duration::from_millis(work.random.u64(..=10 * options.term_ms));
         let leadership = tokio::select! {
             leadership = elector.lead(&work.stream) => leadership?,
             // Dropping `lead` at any moment must neither strand the lock nor make a second leader.
             () = sleep(patience) => continue,
             _ = stop.wait_for(|stop| *stop) => break,
         };
-        if let Some(token) = leadership.token() {
-            let end = work.end_of_term(term_ms);
-            work.run(token, || leadership.is_valid(), || now() >= end || *stop.borrow())
-                .await;
-        }
+        let end = work.end_of_term(options.term_ms);
+        let is_time = || now() >= end || *stop.borrow();
+        lead(
+            &mut work,
+            &leadership,
+            is_time,
+            &wanted,
+            Duration::from_secs(options.ttl),
+        )
+        .await;
         if work.random.bool() || *stop.borrow() {
             leadership.release().await;
         } else {
@@ -144,12 +203,47 @@ async fn compete(
     Ok(())
 }
 
+/// Works until it `is_time` to hand over, or until the driver wants a stall and the watchdog has ended the leadership.
+async fn lead(
+    work: &mut Work,
+    leadership: &Leadership,
+    is_time: impl Fn() -> bool,
+    wanted: &Wanted,
+    ttl: Duration,
+) {
+    let Some(token) = leadership.token() else { return };
+    // The watchdog takes one TTL, and the lock expires after another one.
+    let blocked = part_of(ttl, &mut work.random, 2.3, 3.0);
+    let (store, mut stall) = (Arc::clone(&work.store), None);
+    let after_step = || {
+        leadership.progress();
+        stall = wanted.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if stall == Some(Stall::Thread) {
+            let (store, leadership) = (Arc::clone(&store), leadership.clone());
+            spawn_blocking(move || store.blocked_step(leadership.stream().as_str(), token, blocked));
+        }
+        stall.map_or_else(|| Next::hand_over_if(is_time()), |_| Next::Hang)
+    };
+    let line = work.run(token, || leadership.is_valid(), after_step).await;
+    if let Some(line) = line.filter(|_| stall.is_some())
+        && leadership.lost().await.is_stall()
+    {
+        print(&Line {
+            stalled: stall,
+            ..line
+        });
+    }
+}
+
 async fn work_until_stopped(mut work: Work, leadership: Leadership) {
     let Some(token) = leadership.token() else { return };
     // In a task of its own, because the coordinator drops this future after a loss. The checker would miss the end of the term.
     let working = tokio::spawn(async move {
-        work.run(token, || leadership.is_valid(), || leadership.is_stop_requested())
-            .await;
+        let after_step = || {
+            leadership.progress();
+            Next::hand_over_if(leadership.is_stop_requested())
+        };
+        work.run(token, || leadership.is_valid(), after_step).await;
     });
     let _ = working.await;
 }

@@ -8,10 +8,9 @@ use std::{
     time::Duration,
 };
 
-use leasewarden_faultproxy::FaultProxy;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
-    io::{AsyncBufReadExt, BufReader},
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     process::{Child, ChildStdout, Command},
     task::JoinSet,
 };
@@ -21,7 +20,7 @@ use crate::{
     checker::{Checker, Pause},
     node::Options,
     released,
-    work::Line,
+    work::{Line, Stall},
 };
 
 /// The output of the processes so far.
@@ -88,11 +87,10 @@ pub(crate) fn number_of(id: usize) -> usize {
     id % IDS_APART
 }
 
-/// A process, and its proxy to the API server. It is killed when this is dropped, and by the kernel when the driver dies.
+/// A process. It is killed when this is dropped, and by the kernel when the driver dies.
 pub(crate) struct Node {
     number: usize,
     starts: usize,
-    pub(crate) proxy: FaultProxy,
     options: Options,
     child: Option<Child>,
     output: Output,
@@ -102,11 +100,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(number: usize, proxy: FaultProxy, options: Options, output: Output) -> Self {
+    pub(crate) fn new(number: usize, options: Options, output: Output) -> Self {
         Self {
             number,
             starts: 0,
-            proxy,
             options,
             child: None,
             output,
@@ -155,6 +152,21 @@ impl Node {
         let id = self.child.as_ref().and_then(Child::id);
         let id = id.ok_or_else(|| format!("{} ended by itself", self.name()))?;
         Pid::from_raw(i32::try_from(id)?).ok_or_else(|| "no process".into())
+    }
+
+    /// Version 0.1.0 has no watchdog.
+    pub(crate) fn can_stall(&self) -> bool {
+        self.options.released.is_none()
+    }
+
+    /// Lets the work hang that finishes a step next.
+    pub(crate) async fn stall(&mut self, stall: Stall) -> Result<(), Error> {
+        let input = self.child.as_mut().and_then(|child| child.stdin.as_mut());
+        let line = serde_json::to_string(&stall)? + "\n";
+        Ok(input
+            .ok_or("the process has no input")?
+            .write_all(line.as_bytes())
+            .await?)
     }
 
     /// Whether the kernel says that this killed it.

@@ -26,10 +26,10 @@ use tokio::{
 
 use crate::{
     Error,
-    node::Options,
+    node::{Locks, Options},
     store::Client,
     streams::{Group, Streams},
-    work::{Line, Work},
+    work::{Line, Next, Work},
 };
 
 /// Finds the program, and builds it if necessary.
@@ -47,17 +47,23 @@ pub(crate) async fn program() -> Result<PathBuf, Error> {
 
 /// Each process has its own, because one that was killed leaves it behind.
 fn socket(options: &Options) -> PathBuf {
-    options
-        .kubeconfig
-        .with_file_name(format!("{}.sock", options.seed))
+    options.folder.join(format!("{}.sock", options.seed))
 }
 
 /// Replaces this process with `program`, which then ends with the driver too. Returns only if that fails.
 pub(crate) fn serve(program: &Path, options: &Options) -> Error {
     let mut serve = Command::new(program);
-    serve.args(["serve", "--log=off", "--namespace", &options.namespace]);
+    serve.args(["serve", "--log=off"]);
     serve.arg(format!("--listen=unix:{}", socket(options).display()));
-    serve.arg("--kubeconfig").arg(&options.kubeconfig);
+    match &options.locks {
+        Locks::Leases {
+            kubeconfig,
+            namespace,
+        } => serve
+            .args(["--namespace", namespace, "--kubeconfig"])
+            .arg(kubeconfig),
+        Locks::At(url) => serve.args(["--store", url]),
+    };
     serve.env_clear().env("POD_NAME", &options.name).exec().into()
 }
 
@@ -136,7 +142,8 @@ async fn lead(work: &mut Work, options: &Options) -> Result<(), Error> {
         let token = FencingToken::new(elected.await?).ok_or("not a token")?;
         let end = work.end_of_term(options.term_ms);
         let is_valid = || now() < valid_until.load(Relaxed);
-        work.run(token, is_valid, || now() >= end).await;
+        work.run(token, is_valid, || Next::hand_over_if(now() >= end))
+            .await;
         Ok(())
     });
     tokio::select! {

@@ -35,7 +35,7 @@ pub(crate) struct Report {
     pub(crate) hand_overs: u64,
     /// After a leader handed over. This includes the pauses of streams.
     pub(crate) graceful: Takeovers,
-    /// After it was killed, paused, cut off or removed from the Lease.
+    /// After it was killed, paused, stalled, cut off or removed from the Lease.
     pub(crate) after_a_loss: Takeovers,
     pub(crate) faults: Happened,
     pub(crate) store: Tally,
@@ -180,6 +180,11 @@ impl fmt::Display for Report {
             "  {:>7}   rejected by it because of an old token",
             self.store.refused
         )?;
+        writeln!(
+            f,
+            "  {:>7}   of them from a thread that woke after a stall",
+            self.store.refused_after_stall
+        )?;
         writeln!(f, "  {:>7}   lost or doubled in it", self.store.wrong)?;
         writeln!(
             f,
@@ -235,6 +240,7 @@ mod tests {
             first,
             last,
             handed_over: true,
+            stalled: None,
         }
     }
 

@@ -5,7 +5,7 @@
 //! is accepted, which shows that the faults would do damage.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -43,6 +43,8 @@ struct Write {
     unchecked: u64,
     /// When the process had read the positions before them, by the boot clock.
     read_at: u64,
+    /// Whether it comes from a thread that was blocked since then.
+    after_stall: bool,
 }
 
 /// A write of a former leader that did damage where nothing is checked. Times are nanoseconds of the boot clock.
@@ -68,6 +70,8 @@ pub(crate) struct Tally {
     pub(crate) accepted: u64,
     /// Refused because of their token.
     pub(crate) refused: u64,
+    /// Those of them that came from a thread that had stalled.
+    pub(crate) refused_after_stall: u64,
     /// Accepted, but they did not follow the write before: work was lost or done twice.
     pub(crate) wrong: u64,
     /// The same where no token is checked.
@@ -94,6 +98,8 @@ struct State {
     positions: HashMap<String, Position>,
     tally: Tally,
     late: Vec<Late>,
+    /// The streams and tokens of the writes that were refused after a stall.
+    fenced_stalls: HashSet<(String, i64)>,
 }
 
 impl Store {
@@ -107,6 +113,10 @@ impl Store {
 
     pub(crate) fn late(&self) -> Vec<Late> {
         self.state().late.clone()
+    }
+
+    pub(crate) fn has_refused_after_stall(&self, stream: &str, token: i64) -> bool {
+        self.state().fenced_stalls.contains(&(stream.to_owned(), token))
     }
 
     /// Serves until the future is dropped. Returns the address too.
@@ -149,6 +159,7 @@ impl Store {
             positions,
             tally,
             late,
+            fenced_stalls,
         } = &mut *self.state();
         let position = positions.entry(ask.stream.clone()).or_default();
         let fresh = self.tokens.check(&stream, token).is_ok();
@@ -156,6 +167,7 @@ impl Store {
             checked,
             unchecked,
             read_at,
+            after_stall,
         }) = ask.write
         {
             if fresh {
@@ -164,10 +176,14 @@ impl Store {
                 position.checked = checked;
             } else {
                 tally.refused += 1;
+                if after_stall {
+                    tally.refused_after_stall += 1;
+                    fenced_stalls.insert((ask.stream.clone(), ask.token));
+                }
             }
             let wrong = unchecked != position.unchecked + 1;
             tally.wrong_unchecked += u64::from(wrong);
-            if wrong && !fresh {
+            if wrong && !fresh && !after_stall {
                 late.push(Late {
                     by: ask.by.clone(),
                     read_at,
@@ -231,16 +247,36 @@ impl Client {
         token: FencingToken,
         pause: Duration,
     ) -> Result<(), Error> {
-        let read = self.ask(stream.clone(), token, None).await?;
-        let read_at = now();
+        let next = self.read(&stream, token).await?;
         tokio::time::sleep(pause).await;
-        let next = Write {
-            checked: read.checked + 1,
-            unchecked: read.unchecked + 1,
-            read_at,
-        };
         self.ask(stream, token, Some(next)).await?;
         Ok(())
+    }
+
+    /// A step that blocks its thread during the pause.
+    pub(crate) fn blocked_step(
+        &self,
+        stream: &str,
+        token: FencingToken,
+        pause: Duration,
+    ) -> Result<(), Error> {
+        let runtime = tokio::runtime::Handle::current();
+        let mut next = runtime.block_on(self.read(stream, token))?;
+        std::thread::sleep(pause);
+        next.after_stall = true;
+        runtime.block_on(self.ask(stream.to_owned(), token, Some(next)))?;
+        Ok(())
+    }
+
+    /// Reads the position, and returns the write that follows it.
+    async fn read(&self, stream: &str, token: FencingToken) -> Result<Write, Error> {
+        let read = self.ask(stream.to_owned(), token, None).await?;
+        Ok(Write {
+            checked: read.checked + 1,
+            unchecked: read.unchecked + 1,
+            read_at: now(),
+            after_stall: false,
+        })
     }
 
     async fn ask(&self, stream: String, token: FencingToken, write: Option<Write>) -> Result<Answer, Error> {
@@ -279,6 +315,7 @@ mod tests {
                 checked: next,
                 unchecked: next,
                 read_at: 7,
+                after_stall: false,
             }),
         }
     }

@@ -24,6 +24,32 @@ pub(crate) struct Line {
     pub(crate) last: u64,
     /// Whether the process ended it by itself, while it was valid.
     pub(crate) handed_over: bool,
+    /// How the work hung, if the watchdog has ended the leadership for that.
+    pub(crate) stalled: Option<Stall>,
+}
+
+/// How work hangs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Stall {
+    /// It waits for something that never comes. It can be dropped, so the lock is released.
+    Future,
+    /// It blocks a thread, which keeps its clone of the leadership. That wakes after the lock has expired, and finishes its step.
+    Thread,
+}
+
+/// What the work does after a step.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Next {
+    Step,
+    HandOver,
+    /// It shows no more progress.
+    Hang,
+}
+
+impl Next {
+    pub(crate) fn hand_over_if(is_time: bool) -> Self {
+        if is_time { Self::HandOver } else { Self::Step }
+    }
 }
 
 /// How often the leadership is checked while a step is under way.
@@ -45,18 +71,18 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    /// Works until the leadership is lost, or until `should_hand_over`.
+    /// Works until the leadership is lost, or until `after_step` ends it. Returns the last line that it has reported.
     pub(crate) async fn run(
         &mut self,
         token: FencingToken,
         is_valid: impl Fn() -> bool,
-        should_hand_over: impl Fn() -> bool,
-    ) {
+        mut after_step: impl FnMut() -> Next,
+    ) -> Option<Line> {
         // Read the clock first. If the leadership is valid after that, it was valid at this time, even if the process was
         // paused in between.
         let first = now();
         if !is_valid() {
-            return;
+            return None;
         }
         let mut line = Line {
             stream: self.stream.clone(),
@@ -64,6 +90,7 @@ impl Work {
             first,
             last: first,
             handed_over: false,
+            stalled: None,
         };
         let (report, mut reported) = (&self.report, first);
         report(&line);
@@ -89,13 +116,22 @@ impl Work {
             while timeout(CHECK_EVERY, &mut writing).await.is_err() {
                 check(&mut line);
             }
-            if should_hand_over() {
-                line.handed_over = check(&mut line);
-                break;
+            match after_step() {
+                Next::Step => sleep(Duration::from_millis(self.random.u64(5..30))).await,
+                Next::HandOver => {
+                    line.handed_over = check(&mut line);
+                    break;
+                }
+                // Only the checks go on, so that the checker knows for how long the leadership stays valid.
+                Next::Hang => {
+                    while check(&mut line) {
+                        sleep(CHECK_EVERY).await;
+                    }
+                }
             }
-            sleep(Duration::from_millis(self.random.u64(5..30))).await;
         }
         report(&line);
+        Some(line)
     }
 
     /// When a leader that begins now should hand over, by the boot clock. `term_ms` is the average.

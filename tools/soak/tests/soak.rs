@@ -28,7 +28,15 @@ async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() 
     for file in fs::read_dir(kept.path()).unwrap() {
         println!("{}", fs::read_to_string(file.unwrap().path()).unwrap());
     }
-    output.success();
+    let report = output.success();
+    for what in [
+        "work stalled in a future that never wakes",
+        "work stalled in a thread that wakes late",
+        "of them from a thread that woke after a stall",
+    ] {
+        let times = report.lines().find_map(|line| line.strip_suffix(what));
+        assert!(times.unwrap().trim().parse::<u64>().unwrap() >= 2, "{what}");
+    }
 }
 
 /// The processes of a soak with this name. They have it only after they have told the kernel to end them together with the driver.
