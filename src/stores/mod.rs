@@ -18,6 +18,7 @@ pub(crate) mod mongodb;
 pub(crate) mod redis;
 #[cfg(feature = "sqlite")]
 pub(crate) mod sqlite;
+mod work;
 
 use std::time::{Duration, SystemTime};
 
@@ -29,6 +30,7 @@ pub use self::mongodb::MongoLockService;
 pub use self::redis::RedisLockService;
 #[cfg(feature = "sqlite")]
 pub use self::sqlite::SqliteLockService;
+pub(crate) use self::work::StoredLock;
 
 /// A time that a store keeps in milliseconds since 1970.
 pub(crate) fn time(millis: i64) -> Option<SystemTime> {

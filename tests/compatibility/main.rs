@@ -36,6 +36,7 @@ mod placement;
 mod reading;
 mod rust;
 mod stored;
+mod stores;
 mod support;
 mod takeovers;
 mod work;

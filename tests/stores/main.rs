@@ -26,6 +26,8 @@ mod run;
 mod sqlite;
 #[cfg(all(feature = "mongodb", feature = "redis"))]
 mod urls;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod work;
 
 use leasewarden::{InstanceId, StreamName};
 use leasewarden_harness::{LIMIT, Mongo, Redis, eventually};

@@ -12,17 +12,20 @@ pub(crate) use self::{
     redis::RedisAdmin,
 };
 
-use crate::{LockError, LockService, LockState, StreamName};
+use crate::{LockError, LockService, LockState, StreamName, stores::StoredLock};
 
 /// A store that people can inspect and repair.
 #[async_trait::async_trait]
 pub(crate) trait Admin: Send + Sync {
     fn locks(&self) -> Arc<dyn LockService>;
 
-    /// The [record](LockService::record) of each lock that is held. Expired ones may be included.
+    /// The lock with what is known about its work. A store may keep one that has expired, or was released.
+    async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError>;
+
+    /// Each lock that is held, or whose last work has failed. Others may be included.
     ///
     /// It reads them in pages, each with its own time limit, so that a long list does not delay renewals.
-    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError>;
+    async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError>;
 
     /// The time on the clock that the records refer to.
     async fn now(&self) -> Result<SystemTime, LockError>;

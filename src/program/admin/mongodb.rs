@@ -13,10 +13,11 @@ use super::{
 use crate::{
     LockError, LockService, LockState, StreamName,
     stores::{
-        MongoLockService,
+        MongoLockService, StoredLock,
         mongodb::{
             error::describe,
-            record::{LOCKS, RIGHTS, TOKENS, date, mark_expired, state},
+            record::{LOCKS, RIGHTS, TOKENS, date, mark_expired},
+            work::{is_latest, released, stored},
         },
     },
 };
@@ -43,28 +44,22 @@ impl Admin for MongoLockService {
         Arc::new(self.clone())
     }
 
-    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError> {
-        let (mut records, mut last) = (BTreeMap::new(), String::new());
-        loop {
-            let read = [
-                doc! { "$match": { "_id": { "$gt": &last } } },
-                doc! { "$sort": { "_id": 1 } },
-                doc! { "$limit": i32::from(PAGE) },
-                mark_expired(),
-            ];
-            let page = self
-                .connection
-                .call(|store| async { store.locks.aggregate(read).await?.try_collect().await });
-            let page: Vec<Document> = page.await?;
-            for lock in &page {
-                let Ok(name) = lock.get_str("_id") else { continue };
-                name.clone_into(&mut last);
-                records.extend(StreamName::new(name).map(|stream| (stream, state(lock))));
-            }
-            if page.len() < PAGE.into() {
-                return Ok(records);
-            }
+    async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        match self.unreleased(stream).await? {
+            None => Ok(self
+                .released(doc! { "_id": stream.as_str() })
+                .await?
+                .remove(stream)),
+            lock => Ok(lock),
         }
+    }
+
+    async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
+        // In this order, because a release copies the lock before it deletes it.
+        let locks = self.pages(LOCKS, doc! {}, |lock| Some(stored(lock))).await?;
+        let mut records = self.released(doc! {}).await?;
+        records.extend(locks);
+        Ok(records)
     }
 
     async fn now(&self) -> Result<SystemTime, LockError> {
@@ -76,8 +71,7 @@ impl Admin for MongoLockService {
     async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError> {
         let expires_at = seen.expires_at.map(DateTime::from_system_time);
         let lock = doc! { "_id": stream.as_str(), "instanceId": &seen.holder, "expiresAt": expires_at };
-        let deleted = self.connection.call(|store| store.locks.delete_one(lock)).await?;
-        Ok(deleted.deleted_count == 1)
+        self.release_found(lock).await
     }
 
     async fn check(&self) -> Vec<Finding> {
@@ -94,6 +88,49 @@ impl Admin for MongoLockService {
 }
 
 impl MongoLockService {
+    /// Reads the locks in the documents that `filter` finds.
+    async fn pages(
+        &self,
+        collection: &str,
+        filter: Document,
+        lock: fn(&Document) -> Option<StoredLock>,
+    ) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
+        let (mut records, mut last) = (BTreeMap::new(), String::new());
+        loop {
+            let read = [
+                doc! { "$match": { "$and": [{ "_id": { "$gt": &last } }, &filter] } },
+                doc! { "$sort": { "_id": 1 } },
+                doc! { "$limit": i32::from(PAGE) },
+                mark_expired(),
+            ];
+            let page = self.connection.call(|store| async {
+                let collection = store.database.collection::<Document>(collection);
+                collection.aggregate(read).await?.try_collect().await
+            });
+            let page: Vec<Document> = page.await?;
+            for document in &page {
+                let Ok(name) = document.get_str("_id") else {
+                    continue;
+                };
+                name.clone_into(&mut last);
+                records.extend(StreamName::new(name).ok().zip(lock(document)));
+            }
+            if page.len() < PAGE.into() {
+                return Ok(records);
+            }
+        }
+    }
+
+    /// The locks that were released with failures.
+    async fn released(&self, mut filter: Document) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
+        filter.extend(doc! { "released": { "$exists": true }, "$expr": is_latest() });
+        match self.pages(TOKENS, filter, released).await {
+            // A user who only looks at locks may lack the right to read tokens.
+            Err(LockError::ActionRequired(_)) => Ok(BTreeMap::new()),
+            records => records,
+        }
+    }
+
     async fn run_command(&self, command: Document) -> Result<Document, LockError> {
         self.connection
             .call(|store| store.database.run_command(command))

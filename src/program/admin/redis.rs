@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, Mutex},
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use async_trait::async_trait;
@@ -14,10 +14,11 @@ use super::{Admin, Finding};
 use crate::{
     lock::{Clock, LockError, LockService, LockState, StreamName, SystemClock},
     stores::{
-        RedisLockService,
+        RedisLockService, StoredLock,
         redis::{
             keys::{lock_key, own_key, pattern},
             url::{Address, Kind},
+            work::WorkField,
         },
         time,
     },
@@ -27,10 +28,13 @@ use crate::{
 /// How many locks are read at once.
 const PAGE: usize = 100;
 
+/// A run may begin and fail between two listings. So free locks are read again after this time, or later if there are more than 1,000.
+const READ_FREE_AGAIN: Duration = Duration::from_secs(10);
+
 pub(crate) struct RedisAdmin {
     locks: RedisLockService,
-    /// The streams that the last listing found free, and that still have a key.
-    listed_as_free: Mutex<BTreeSet<StreamName>>,
+    /// The streams that were found free and without failures, and that still have a key. Each has the time of that read.
+    listed_as_free: Mutex<BTreeMap<StreamName, Instant>>,
 }
 
 #[async_trait]
@@ -39,25 +43,30 @@ impl Admin for RedisAdmin {
         Arc::new(self.locks.clone())
     }
 
-    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError> {
+    async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        self.locks.stored(stream).await
+    }
+
+    async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
         let (found, now) = (self.scan().await?, self.now().await?);
-        // An acquisition or a renewal writes the first key. Until that is back, a lock that was free is not read again.
+        // An acquisition or a renewal writes the first key. Until that is back, a lock that was free is seldom read again.
         let mut free = std::mem::take(&mut *lock(&self.listed_as_free));
-        free.retain(|stream| found.get(stream) == Some(&false));
+        let again = READ_FREE_AGAIN * u32::try_from(free.len().div_ceil(1000)).unwrap_or(u32::MAX);
+        free.retain(|stream, read| found.get(stream) == Some(&false) && read.elapsed() < again);
         let unread: Vec<_> = found
             .into_iter()
-            .filter(|(stream, _)| !free.contains(stream))
+            .filter(|(stream, _)| !free.contains_key(stream))
             .collect();
         let mut records = BTreeMap::new();
         for page in unread.chunks(PAGE) {
             let reads = page
                 .iter()
-                .map(|(stream, has_first_key)| self.held(stream, *has_first_key, now));
+                .map(|(stream, has_first_key)| self.listed(stream, *has_first_key, now));
             for ((stream, _), state) in page.iter().zip(try_join_all(reads).await?) {
                 if let Some(state) = state {
                     records.insert(stream.clone(), state);
                 } else {
-                    free.insert(stream.clone());
+                    free.insert(stream.clone(), Instant::now());
                 }
             }
         }
@@ -82,7 +91,7 @@ impl Admin for RedisAdmin {
             .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
         let expiry = expiry.unwrap_or_default().as_millis().to_string();
         self.locks
-            .run("release", stream, &seen.holder, SystemClock.now(), expiry)
+            .run("release", stream, &seen.holder, SystemClock.now(), ("", expiry))
             .await
     }
 
@@ -161,28 +170,31 @@ impl RedisAdmin {
         Ok(found)
     }
 
-    async fn held(
+    async fn listed(
         &self,
         stream: &StreamName,
         has_first_key: bool,
         now: SystemTime,
-    ) -> Result<Option<LockState>, LockError> {
+    ) -> Result<Option<StoredLock>, LockError> {
         if !has_first_key {
             // Nearly all of these are free, which a plain read shows at less cost than the script.
             let key = own_key(&self.locks.key(stream));
-            let fields: HashMap<String, String> = self
+            let fields: HashMap<String, Vec<u8>> = self
                 .locks
                 .link
                 .query(&key, redis::cmd("HGETALL").arg(&key))
                 .await?;
-            let expiry = fields
-                .get("expiresAt")
-                .and_then(|millis| time(millis.parse().ok()?));
-            if expiry.is_none_or(|expiry| expiry <= now) {
+            let number = |name: &str| str::from_utf8(fields.get(name)?).ok()?.parse::<i64>().ok();
+            let is_held = number("expiresAt")
+                .and_then(time)
+                .is_some_and(|expiry| expiry > now);
+            let work = || WorkField::read(fields.get("work")?, number("token")?)?.work();
+            if !is_held && work().is_none_or(|work| work.failures == 0) {
                 return Ok(None);
             }
         }
-        self.locks.lock_state(stream).await
+        let lock = self.locks.stored(stream).await?;
+        Ok(lock.filter(|lock| !lock.state.expired || lock.has_failures()))
     }
 
     async fn check_rights(&self) -> Vec<Finding> {

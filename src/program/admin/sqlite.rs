@@ -8,7 +8,7 @@ use super::{Admin, Finding};
 use crate::{
     LockError, LockService, LockState, StreamName,
     stores::{
-        SqliteLockService,
+        SqliteLockService, StoredLock,
         sqlite::{file::is_writable, table::Table},
     },
 };
@@ -19,7 +19,12 @@ impl Admin for SqliteLockService {
         Arc::new(self.clone())
     }
 
-    async fn records(&self) -> Result<BTreeMap<StreamName, LockState>, LockError> {
+    async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        let stream = stream.clone();
+        self.queue.call(move |_, table| table.stored(&stream)).await
+    }
+
+    async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
         let mut records = BTreeMap::new();
         let mut last = Some(String::new());
         while let Some(after) = last {
@@ -37,11 +42,11 @@ impl Admin for SqliteLockService {
     async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError> {
         let (stream, seen) = (stream.clone(), seen.clone());
         let released = self.queue.call(move |_, table| {
-            let state = table.state(&stream)?;
+            let state = table.stored(&stream)?.and_then(StoredLock::record);
             let is_unchanged =
                 state.is_some_and(|now| now.holder == seen.holder && now.expires_at == seen.expires_at);
             if is_unchanged {
-                table.release(&stream, &seen.holder)?;
+                table.release(&stream, &seen.holder, None)?;
             }
             Ok(is_unchanged)
         });
@@ -55,7 +60,7 @@ impl Admin for SqliteLockService {
 }
 
 struct Page {
-    records: Vec<(StreamName, LockState)>,
+    records: Vec<(StreamName, StoredLock)>,
     /// The name after which the next page begins. `None` at the end.
     last: Option<String>,
 }
@@ -70,7 +75,7 @@ fn page(table: &mut Table<'_>, after: &str) -> Result<Page> {
     let last = names.last().cloned();
     let mut records = Vec::new();
     for stream in names.into_iter().flat_map(StreamName::new) {
-        records.extend(table.state(&stream)?.map(|state| (stream, state)));
+        records.extend(table.stored(&stream)?.map(|lock| (stream, lock)));
     }
     Ok(Page { records, last })
 }

@@ -115,7 +115,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         // As in kubectl, an object that is asked for by name is not in a list.
         printer.print(&rows).await
     } else {
-        printer.print_list(&rows).await
+        printer.print_list(&rows).await?;
+        // Scripts rely on this exit code, also if the stream is shown for its failures.
+        if is_named && rows.iter().all(|row| row.leader().is_none()) {
+            return Err(NO_LEADER.into());
+        }
+        Ok(())
     }
 }
 

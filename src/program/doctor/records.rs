@@ -40,7 +40,8 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
     findings.push(latency("the store", ttl, request).await);
     findings.extend(store.check().await);
     match store.records().await {
-        Ok(records) => findings.extend(records.iter().filter_map(|(stream, record)| {
+        Ok(records) => findings.extend(records.iter().filter_map(|(stream, lock)| {
+            let record = &lock.state;
             if record.expired || only.is_some_and(|only| only != stream) {
                 return None;
             }

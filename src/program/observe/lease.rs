@@ -103,6 +103,7 @@ fn observation(lease: &wire::Lease, takeover: Option<Timestamp>) -> Observation 
         .min();
     let crash_reason = released.and_then(|term| term.crash.as_deref());
     Observation {
+        is_over: false,
         term: holder.map(|holder| Term {
             holder: shorten(holder, HOLDER_MAX),
             transitions: i32::try_from(lease.transitions()).ok(),

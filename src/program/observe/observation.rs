@@ -8,10 +8,11 @@ use std::{
 use jiff::Timestamp;
 
 use crate::{
-    FencingToken, LockState,
+    FencingToken,
     crd::Ended,
     lock::{Message, Outcome, WorkRecord, pause_reason, replica_name},
     program::text::{printable, shorten},
+    stores::StoredLock,
 };
 
 /// How many bytes of a holder's id are shown. Other tools may write an id of any length.
@@ -25,6 +26,8 @@ pub(crate) struct Observation {
     pub(crate) holding: Holding,
     /// When the lock expires unless it is renewed.
     pub(crate) expiry: Option<Timestamp>,
+    /// Whether the store has judged that the lock is not held. The API server does not judge that.
+    pub(crate) is_over: bool,
     /// The holder's exact TTL. Without it, the holder is never overdue.
     pub(crate) ttl: Option<Duration>,
     /// When the store wrote this version.
@@ -74,11 +77,12 @@ pub(crate) struct End {
 }
 
 impl Observation {
-    /// A record of Redis, MongoDB or a file. One that has expired counts as none, as the store says.
-    pub(super) fn of_record(record: Option<LockState>) -> Self {
-        let Some(record) = record.filter(|record| !record.expired) else {
+    /// A lock of Redis, MongoDB or a file. One that is not held counts as none, unless a report tells how it has ended.
+    pub(super) fn of_record(lock: Option<StoredLock>) -> Self {
+        let Some(lock) = lock.filter(|lock| !lock.state.expired || lock.work.is_some()) else {
             return Self::default();
         };
+        let record = lock.state;
         let term = Term {
             transitions: None,
             token: record.token.map(FencingToken::get),
@@ -86,7 +90,19 @@ impl Observation {
             holder: record.holder,
             end: None,
         };
-        Self::held(term, record.expires_at.and_then(timestamp))
+        let expiry = record.expires_at.and_then(timestamp);
+        Self {
+            holding: if lock.is_released {
+                Holding::Free
+            } else {
+                Holding::Held
+            },
+            written: expiry.filter(|_| lock.is_released),
+            is_over: record.expired,
+            // These stores forget a finished run with its release, so a count would be wrong.
+            work: lock.work.map(|work| Box::new(WorkRecord { finished: 0, ..work })),
+            ..Self::held(term, expiry)
+        }
     }
 
     pub(super) fn held(term: Term, expiry: Option<Timestamp>) -> Self {

@@ -10,7 +10,7 @@ use super::{
     stream::{ObservedStream, Selection},
     timeline::Gap,
 };
-use crate::{LockError, StreamName, program::admin::Admin, support::backoff::backoff};
+use crate::{LockError, StreamName, program::admin::Admin, stores::StoredLock, support::backoff::backoff};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after failures.
@@ -41,7 +41,12 @@ pub(super) async fn list(store: &dyn Admin, selection: &Selection) -> Result<Vec
 }
 
 async fn read(store: &dyn Admin, stream: &StreamName) -> Result<Observation, LockError> {
-    store.locks().record(stream).await.map(Observation::of_record)
+    Ok(Observation::of_record(store.stored(stream).await?.filter(counts)))
+}
+
+/// A released lock counts only for its failures, so that all stores look alike.
+fn counts(lock: &StoredLock) -> bool {
+    !lock.is_released || lock.has_failures()
 }
 
 async fn read_all(
@@ -53,6 +58,7 @@ async fn read_all(
     }
     let records = store.records().await?.into_iter();
     Ok(records
+        .filter(|(_, lock)| counts(lock))
         .map(|(stream, record)| (stream, Observation::of_record(Some(record))))
         .collect())
 }
@@ -91,6 +97,8 @@ async fn changes(
         (
             stream.holder().map(str::to_owned),
             stream.token(),
+            // These stores do not tell a TTL, so no state depends on the time.
+            stream.state(Timestamp::MIN),
             stream.expires_at.filter(|_| renewals),
         )
     };

@@ -101,8 +101,13 @@ impl ObservedStream {
     }
 
     pub(super) fn observe_record(&mut self, seen: &Observation) {
-        // The store has already judged by its own clock that the lock has not expired.
-        self.observe(None, seen, Timestamp::MIN);
+        // The store has already judged by its own clock whether the lock has expired.
+        let now = if seen.is_over {
+            Timestamp::MAX
+        } else {
+            Timestamp::MIN
+        };
+        self.observe(None, seen, now);
         if seen.term.is_none() {
             // The record has gone with its holder, so only a watch can know why.
             self.vacancy = match self.timeline.past.first().and_then(Term::ended) {
@@ -232,9 +237,10 @@ impl ObservedStream {
         self.details.as_ref()?.lease.as_deref()
     }
 
-    /// Whether the store has a record of the stream. A Lease outlives a release, but the records of other stores do not.
+    /// Whether the store has a record of the stream. A Lease outlives a release, but the records of other stores only do so
+    /// after a failure.
     pub(crate) fn exists(&self) -> bool {
-        self.leader().is_some() || self.lease().is_some()
+        self.leader().is_some() || self.lease().is_some() || self.work.is_some()
     }
 
     /// Says in a sentence who leads, or why nobody does.

@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     error::{DUPLICATE_KEY, code, explain, without_primary},
     record::{LOCKS, TOKENS},
+    work::is_latest,
 };
 use crate::{LockError, support::runtime::runtime};
 
@@ -46,6 +47,7 @@ pub(crate) struct Connection {
 pub(crate) struct Store {
     pub(crate) database: Database,
     pub(crate) locks: Collection<Document>,
+    pub(crate) tokens: Collection<Document>,
     token_index: Once,
     _watch: AbortOnDropHandle<()>,
 }
@@ -121,22 +123,23 @@ impl Store {
         Ok(Self {
             _watch: AbortOnDropHandle::new(tokio::spawn(watch_releases(locks.clone(), freed))),
             token_index: Once::new(),
+            tokens: database.collection(TOKENS),
             database,
             locks,
         })
     }
 
-    /// Creates a fencing token that is higher than all earlier ones of the stream.
-    pub(super) async fn next_token(&self, stream: &str) -> Result<Option<i64>, Error> {
-        let tokens = self.database.collection(TOKENS);
+    /// Creates a fencing token that is higher than all earlier ones of the stream, and returns its document.
+    pub(super) async fn next_token(&self, stream: &str) -> Result<Option<Document>, Error> {
         self.token_index
-            .call_once(|| drop(runtime().spawn(expire_tokens(tokens.clone()))));
+            .call_once(|| drop(runtime().spawn(expire_tokens(self.tokens.clone()))));
         // A token that somebody has set in the shell is a floating-point number.
         let next = doc! { "$max": [{ "$add": [{ "$toLong": "$token" }, 1_i64] }, { "$toLong": "$$NOW" }] };
         // A token that is ahead of the clock must not expire before the clock has passed it.
-        let change = doc! { "$set": { "token": &next, "time": { "$toDate": &next } } };
-        let drawn = update(&tokens, doc! { "_id": stream }, change, true).await?;
-        Ok(drawn.and_then(|drawn| drawn.get_i64("token").ok()))
+        let time = doc! { "$toDate": &next };
+        let released = doc! { "$cond": [is_latest(), "$released", "$$REMOVE"] };
+        let change = doc! { "$set": { "token": next, "time": time, "released": released } };
+        update(&self.tokens, doc! { "_id": stream }, change, true).await
     }
 }
 

@@ -10,5 +10,6 @@ mod notes;
 pub(crate) mod record;
 mod service;
 mod url;
+pub(crate) mod work;
 
 pub use self::service::MongoLockService;

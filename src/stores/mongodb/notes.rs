@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use mongodb::bson::{Document, doc};
 
-use super::{connection::update, record::TOKENS, service::MongoLockService};
+use super::{connection::update, service::MongoLockService};
 use crate::{
     lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
     stores::millis,
@@ -29,15 +29,7 @@ impl NoteStore for MongoLockService {
         ];
         let notes: Vec<Document> = self
             .connection
-            .call(|store| async {
-                store
-                    .database
-                    .collection::<Document>(TOKENS)
-                    .aggregate(recent)
-                    .await?
-                    .try_collect()
-                    .await
-            })
+            .call(|store| async { store.tokens.aggregate(recent).await?.try_collect().await })
             .await?;
         let note = |note: &Document| {
             Some(StoredNote {
@@ -55,13 +47,7 @@ impl NoteStore for MongoLockService {
         let note = doc! { "_id": "$_id", "writer": { "$literal": writer }, "time": "$$NOW", "note": { "$literal": text } };
         let change = doc! { "$replaceWith": { "$cond": [may_write, note, "$$ROOT"] } };
         let written = self.connection.call(|store| async {
-            update(
-                &store.database.collection(TOKENS),
-                doc! { "_id": i64::from(slot) },
-                change,
-                true,
-            )
-            .await
+            update(&store.tokens, doc! { "_id": i64::from(slot) }, change, true).await
         });
         Ok(written
             .await?

@@ -2,9 +2,10 @@
 
 use mongodb::bson::{Bson, DateTime, Document, doc};
 
+use super::work;
 use crate::{
     lock::{FencingToken, Grant, InstanceId, LockState, StreamName, Ttl},
-    stores::{micros, millis, time},
+    stores::{micros, millis, time, work::Entry},
 };
 
 pub(crate) const LOCKS: &str = "_fw_locks";
@@ -23,6 +24,7 @@ pub(super) struct Claim {
     pub(super) instance: InstanceId,
     pub(super) process: String,
     pub(super) ttl: Ttl,
+    pub(super) entry: Option<Entry>,
     /// The result for the instance if the request succeeds, except for the token.
     pub(super) grant: Grant,
 }
@@ -41,22 +43,25 @@ impl Claim {
         } else {
             doc! { "$or": [is_mine.clone(), is_over()] }
         };
+        let work = work::fields(self.entry.as_ref(), &continues, &is_mine);
         // This request can arrive after its caller has given up and sent the next one. Then it must not change anything.
         let is_late =
             doc! { "$and": [is_mine, is_this_process, { "$gt": ["$leasewarden.sent", self.sent()] }] };
         let keep = |field: &str, new: Bson| doc! { "$cond": [continues.clone(), field, new] };
+        let mut ours = doc! {
+            "instanceId": { "$literal": self.instance.as_str() },
+            "process": &self.process,
+            "sent": self.sent(),
+            "validUntil": micros(self.grant.valid_until),
+            "token": keep("$leasewarden.token", Bson::Null),
+        };
+        ours.extend(work);
         let record = doc! {
             "_id": "$_id",
             "instanceId": { "$literal": self.instance.as_str() },
             "acquiredAt": keep("$acquiredAt", "$$NOW".into()),
             "expiresAt": { "$add": ["$$NOW", millis(self.ttl.as_duration())] },
-            "leasewarden": {
-                "instanceId": { "$literal": self.instance.as_str() },
-                "process": &self.process,
-                "sent": self.sent(),
-                "validUntil": micros(self.grant.valid_until),
-                "token": keep("$leasewarden.token", Bson::Null),
-            },
+            "leasewarden": ours,
         };
         let is_granted = doc! { "$and": [may_have_it, { "$not": [is_late] }] };
         doc! { "$replaceWith": { "$cond": [is_granted, record, "$$ROOT"] } }
@@ -106,7 +111,7 @@ pub(crate) fn mark_expired() -> Document {
     doc! { "$set": { "isOver": is_over() } }
 }
 
-pub(crate) fn state(lock: &Document) -> LockState {
+pub(super) fn state(lock: &Document) -> LockState {
     LockState {
         holder: holder(lock),
         acquired_at: date(lock, "acquiredAt"),

@@ -12,15 +12,15 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{
     connection::{Connection, Store, update},
-    record::{Claim, date, holder, mark_expired, state, token},
-    url,
+    record::{Claim, date, holder, mark_expired, token},
+    url, work,
 };
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, NotHeld, Notes,
-        StreamName, SystemClock, Ttl,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, NotHeld,
+        Notes, Operation, StreamName, SystemClock, Ttl, WorkReport, granted,
     },
-    stores::micros,
+    stores::{StoredLock, micros, work::Entry},
     support::{runtime::runtime, telemetry::LOCK},
 };
 
@@ -79,14 +79,71 @@ impl MongoLockService {
         self.connection.url.default_database.as_deref()
     }
 
-    fn claim(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Claim {
+    fn claim(&self, request: &LockRequest<'_>) -> Claim {
         Claim {
-            stream: stream.clone(),
-            instance: instance.clone(),
+            stream: request.stream.clone(),
+            instance: request.instance.clone(),
             process: self.process.clone(),
-            ttl,
-            grant: Grant::new(SystemClock.now(), ttl, None),
+            ttl: request.ttl,
+            entry: Entry::of(request),
+            grant: Grant::new(SystemClock.now(), request.ttl, None),
         }
+    }
+
+    /// Reads the lock, even if it has expired.
+    pub(crate) async fn unreleased(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
+        let lock = self
+            .connection
+            .call(|store| async { store.locks.aggregate(read).await?.try_next().await });
+        Ok(lock.await?.as_ref().map(work::stored))
+    }
+
+    /// Releases the lock that `lock` finds in the name of its holder. Returns whether there was one.
+    pub(crate) async fn release_found(&self, lock: Document) -> Result<bool, LockError> {
+        self.connection
+            .call(|store| delete(store, lock, None, None))
+            .await
+    }
+
+    async fn acquire(&self, claim: Claim) -> Result<Grant, LockError> {
+        let service = self.clone();
+        self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
+        // The task goes on if this call is dropped, so that a release can wait for its answer.
+        let acquisition = runtime().spawn(async move {
+            let answer = service.send(&claim, false).await;
+            service
+                .acquisitions
+                .send_modify(|claims| claims.retain(|other| *other != claim));
+            answer
+        });
+        acquisition
+            .await
+            .map_err(|error| LockError::Unknown(error.to_string()))?
+    }
+
+    async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
+        // A release leaves no record that could refuse an earlier acquisition, so it must not overtake one.
+        let (stream, instance, now) = (request.stream, request.instance, SystemClock.now());
+        let is_earlier =
+            |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
+        let mut acquisitions = self.acquisitions.subscribe();
+        let _ = acquisitions
+            .wait_for(|claims| !claims.iter().any(is_earlier))
+            .await;
+        // If this request arrives late, the instance may have acquired the lock again.
+        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.process } };
+        let is_not_late = doc! { "leasewarden.sent": { "$lte": micros(now) } };
+        let lock = doc! {
+            "_id": stream.as_str(),
+            "instanceId": instance.as_str(),
+            "$or": [is_another_process, is_not_late],
+        };
+        let (entry, report) = (Entry::of(request), request.report.as_ref());
+        let deleted = self
+            .connection
+            .call(|store| delete(store, lock, entry.as_ref(), report));
+        deleted.await.map(drop)
     }
 
     /// Acquires the lock, or only renews it.
@@ -142,9 +199,36 @@ async fn write(
         // This instance cannot lead, for example because it lacks a right. It must not block the others.
         let _ = store.locks.delete_one(claim.record()).await;
     }
-    let keep = doc! { "$set": { "leasewarden.token": drawn? } };
-    let kept = update(&store.locks, claim.record(), keep, false).await?;
+    let drawn = drawn?.unwrap_or_default();
+    let mut keep = doc! { "leasewarden.token": drawn.get_i64("token").ok() };
+    let goes_on = claim.entry.as_ref().is_some_and(|entry| !entry.ends_failures);
+    if let Some(earlier) = work::carried(&drawn).filter(|_| goes_on) {
+        keep.insert("leasewarden.earlier", earlier);
+    }
+    let kept = update(&store.locks, claim.record(), doc! { "$set": keep }, false).await?;
     Ok((lock, kept.as_ref().and_then(token)))
+}
+
+/// Deletes the record that `lock` finds, and returns whether there was one. That takes one request, unless there are failures to keep.
+async fn delete(
+    store: &Store,
+    lock: Document,
+    entry: Option<&Entry>,
+    report: Option<&WorkReport>,
+) -> Result<bool, Error> {
+    if let Some(mut plain) = work::without_failures(entry) {
+        plain.extend(lock.clone());
+        if store.locks.delete_one(plain).await?.deleted_count == 1 {
+            return Ok(true);
+        }
+    }
+    // Before the deletion, because a standby acquires the lock right after that. An error here must not keep the lock.
+    if let Ok(Some(last)) = store.locks.find_one(lock.clone()).await
+        && let Some(keep) = work::keep_released(&last, report)
+    {
+        let _ = update(&store.tokens, doc! { "_id": last.get("_id") }, keep, true).await;
+    }
+    Ok(store.locks.delete_one(lock).await?.deleted_count == 1)
 }
 
 #[async_trait]
@@ -155,52 +239,34 @@ impl LockService for MongoLockService {
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        let (service, claim) = (self.clone(), self.claim(stream, instance, ttl));
-        self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
-        // The task goes on if this call is dropped, so that `release` can wait for its answer.
-        let acquisition = runtime().spawn(async move {
-            let answer = service.send(&claim, false).await;
-            service
-                .acquisitions
-                .send_modify(|claims| claims.retain(|other| *other != claim));
-            answer
-        });
-        acquisition
-            .await
-            .map_err(|error| LockError::Unknown(error.to_string()))?
+        granted(
+            self.lock_request(LockRequest::new(Operation::Acquire, stream, instance, ttl))
+                .await,
+        )
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        self.send(&self.claim(stream, instance, ttl), true).await
+        granted(
+            self.lock_request(LockRequest::new(Operation::Renew, stream, instance, ttl))
+                .await,
+        )
     }
 
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        // A release leaves no record that could refuse an earlier acquisition, so it must not overtake one.
-        let now = SystemClock.now();
-        let is_earlier =
-            |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
-        let mut acquisitions = self.acquisitions.subscribe();
-        let _ = acquisitions
-            .wait_for(|claims| !claims.iter().any(is_earlier))
-            .await;
-        // If this request arrives late, the instance may have acquired the lock again.
-        let is_another_process = doc! { "leasewarden.process": { "$ne": &self.process } };
-        let is_not_late = doc! { "leasewarden.sent": { "$lte": micros(now) } };
-        let lock = doc! {
-            "_id": stream.as_str(),
-            "instanceId": instance.as_str(),
-            "$or": [is_another_process, is_not_late],
-        };
-        self.connection.call(|store| store.locks.delete_one(lock)).await?;
-        Ok(())
+        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
+        self.lock_request(request).await.map(drop)
+    }
+
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        match request.operation {
+            Operation::Acquire => self.acquire(self.claim(&request)).await.map(Some),
+            Operation::Renew => self.send(&self.claim(&request), true).await.map(Some),
+            Operation::Release => self.free(&request).await.map(|()| None),
+        }
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let read = [doc! { "$match": { "_id": stream.as_str() } }, mark_expired()];
-        let lock = self
-            .connection
-            .call(|store| async { store.locks.aggregate(read).await?.try_next().await });
-        Ok(lock.await?.as_ref().map(state))
+        Ok(self.unreleased(stream).await?.and_then(StoredLock::record))
     }
 
     async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {

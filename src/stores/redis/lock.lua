@@ -3,7 +3,8 @@
 
 local lock_key, own_key = KEYS[1], KEYS[2]
 -- `caller` is the instance in its process, because several processes may use the same id.
-local action, instance, caller, sent = unpack(ARGV)
+-- `entry` is the JSON of an `Entry` about the work, or empty.
+local action, instance, caller, sent, entry = unpack(ARGV)
 
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -39,11 +40,35 @@ end
 -- and the HSET of an older replica ends the expiry. This fails before Redis 7.4.
 local function forget_a_day_after(moment)
     redis.pcall('HPEXPIREAT', own_key, text(math.max(moment, own.token or 0) + 86400000),
-        'FIELDS', 7, 'instanceId', 'acquiredAt', 'expiresAt', 'caller', 'sent', 'validUntil', 'token')
+        'FIELDS', 8, 'instanceId', 'acquiredAt', 'expiresAt', 'caller', 'sent', 'validUntil', 'token', 'work')
+end
+
+-- Writes the field `work`, once `own` describes this leadership. `last_token` and `last_holder` are from before this request. Call it with
+-- `pcall`, because no fault in it may cost the lock.
+local function keep_work(last_token, last_holder)
+    local is_readable, last = pcall(cjson.decode, own.work)
+    -- An older replica draws a new token, and leaves this field as it is.
+    last = is_readable and type(last) == 'table' and last.token == last_token and last
+    local is_same = last and last.token == own.token
+    local work = is_same and last
+    if entry ~= '' and not (is_same and last.hasEnded) then
+        work = cjson.decode(entry)
+        work.holder, work.token, work.acquiredAt = instance, own.token, tonumber(own.acquiredAt)
+        if last and not work.endsFailures then
+            work.earlier, work.earlierFailure = tonumber(last.earlier), last.earlierFailure
+            if not is_same and last.failure and (last.hasEnded or (last_holder or instance) ~= instance) then
+                work.earlier, work.earlierFailure = (work.earlier or 0) + 1, last.failure
+            end
+        end
+    end
+    if work then
+        work.writtenAt = now
+        redis.call('HSET', own_key, 'work', cjson.encode(work))
+    end
 end
 
 if action == 'release' then
-    local seen_expiry = ARGV[5]
+    local seen_expiry = ARGV[6]
     if seen_expiry and (record.instanceId ~= instance or (record.expiresAt or '0') ~= seen_expiry) then
         return 0
     end
@@ -53,6 +78,7 @@ if action == 'release' then
         redis.pcall('PUBLISH', lock_key, 'released')
     end
     if own.instanceId == instance then
+        pcall(keep_work, own.token, instance)
         redis.call('HDEL', own_key, 'instanceId', 'acquiredAt', 'expiresAt', 'validUntil')
         own.instanceId = nil
     end
@@ -71,11 +97,12 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
     local continues = is_same_caller and tonumber(sent) < tonumber(own.validUntil)
     is_granted = continues or action == 'acquire' or (is_held and not is_same_caller)
     if is_granted then
-        local valid_until, ttl = ARGV[5], ARGV[6]
+        local valid_until, ttl = ARGV[6], ARGV[7]
         -- An error undoes no write, so the lock would stay forever.
         if redis.acl_check_cmd and not redis.acl_check_cmd('PEXPIREAT', lock_key, 0) then
             return redis.error_reply("NOPERM this user has no permissions to run the 'pexpireat' command")
         end
+        local last_token, last_holder = own.token, own.instanceId
         if not continues then
             own.token = text(math.max(now, (own.token or 0) + 1))
             own.acquiredAt = text(now)
@@ -85,6 +112,7 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
         redis.call('PEXPIREAT', lock_key, own.expiresAt)
         redis.call('HSET', own_key, 'instanceId', instance, 'acquiredAt', own.acquiredAt, 'expiresAt', own.expiresAt,
             'caller', caller, 'sent', sent, 'validUntil', valid_until, 'token', own.token)
+        pcall(keep_work, last_token, last_holder)
         forget_a_day_after(now + ttl)
         record, is_ours = own, true
     end
@@ -97,4 +125,5 @@ return {
     record.acquiredAt or '0',
     record.expiresAt or '0',
     is_ours and own.token or '0',
+    action == 'read' and own.work or '',
 }

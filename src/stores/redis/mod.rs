@@ -1,7 +1,7 @@
 //! Locks in Redis or Valkey.
 //!
 //! Each lock has two hashes. The first one has FlowWarden's format, so that its instances and ours see each other's locks. The second one
-//! has our own fields, such as the fencing token. One script (`lock.lua`) reads and changes both.
+//! has our own fields, such as the fencing token and the report on the work. One script (`lock.lua`) reads and changes both.
 
 mod cached;
 mod error;
@@ -12,5 +12,6 @@ mod pool;
 mod service;
 mod topology;
 pub(crate) mod url;
+pub(crate) mod work;
 
 pub use self::service::RedisLockService;

@@ -10,14 +10,15 @@ use super::{
     keys::{own_key, pattern},
     link::Link,
     url::Url,
+    work::WorkField,
 };
 use crate::{
     cluster::choose_tls_provider,
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockService, LockState, Moment, NotHeld, Notes,
-        StreamName, SystemClock, Ttl,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
+        NotHeld, Notes, Operation, StreamName, SystemClock, Ttl, granted,
     },
-    stores::{micros, time},
+    stores::{StoredLock, micros, time, work::Entry},
     support::telemetry::LOCK,
 };
 
@@ -107,7 +108,7 @@ impl RedisLockService {
         format!("{}{stream}", self.prefix)
     }
 
-    /// Runs `lock.lua`, which says what `more` is for each action.
+    /// Runs `lock.lua`, which says what `more` is for each action. It begins with the entry about the work.
     pub(crate) async fn run<T: FromRedisValue>(
         &self,
         action: &str,
@@ -150,17 +151,39 @@ impl RedisLockService {
         })
     }
 
-    async fn claim(
-        &self,
-        action: &str,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        let sent = SystemClock.now();
-        let term = (micros(Grant::new(sent, ttl, None).valid_until), ttl.as_millis());
-        let answer: Answer = self.run(action, stream, instance.as_str(), sent, term).await?;
-        let (is_granted, is_held, holder, acquired_at, expires_at, token) = answer;
+    /// Reads the lock, even if it has expired or was released.
+    pub(crate) async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
+        let (_, is_held, holder, acquired_at, expires_at, token, work): Answer =
+            self.run("read", stream, "", SystemClock.now(), "").await?;
+        let field = WorkField::read(&work, token);
+        if holder.is_empty() {
+            return Ok(field.map(WorkField::released));
+        }
+        Ok(Some(StoredLock {
+            state: LockState {
+                holder,
+                acquired_at: time(acquired_at),
+                expires_at: time(expires_at),
+                token: FencingToken::new(token),
+                expired: !is_held,
+            },
+            is_released: false,
+            work: field.and_then(|field| field.work()),
+        }))
+    }
+
+    async fn claim(&self, request: &LockRequest<'_>, entry: &str) -> Result<Grant, LockError> {
+        let (instance, ttl, sent) = (request.instance, request.ttl, SystemClock.now());
+        let more = (
+            entry,
+            micros(Grant::new(sent, ttl, None).valid_until),
+            ttl.as_millis(),
+        );
+        let action = request.operation.as_str();
+        let answer: Answer = self
+            .run(action, request.stream, instance.as_str(), sent, more)
+            .await?;
+        let (is_granted, is_held, holder, acquired_at, expires_at, token, _) = answer;
         if is_granted {
             return Ok(Grant::new(sent, ttl, FencingToken::new(token)));
         }
@@ -179,8 +202,8 @@ impl RedisLockService {
 }
 
 /// The reply of the script: whether it granted the lock, whether the lock was held before, and the record. The record's holder is empty if
-/// the lock is free.
-type Answer = (bool, bool, String, i64, i64, i64);
+/// the lock is free. Only a read gets the field `work`.
+type Answer = (bool, bool, String, i64, i64, i64, Vec<u8>);
 
 #[async_trait]
 impl LockService for RedisLockService {
@@ -190,35 +213,38 @@ impl LockService for RedisLockService {
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        self.claim("acquire", stream, instance, ttl).await
+        granted(
+            self.lock_request(LockRequest::new(Operation::Acquire, stream, instance, ttl))
+                .await,
+        )
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        self.claim("renew", stream, instance, ttl).await
+        granted(
+            self.lock_request(LockRequest::new(Operation::Renew, stream, instance, ttl))
+                .await,
+        )
     }
 
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        self.run::<()>(
-            "release",
-            stream,
-            instance.as_str(),
-            SystemClock.now(),
-            None::<i64>,
-        )
-        .await
+        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
+        self.lock_request(request).await.map(drop)
+    }
+
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let entry = Entry::of(&request).and_then(|entry| serde_json::to_string(&entry).ok());
+        let entry = entry.unwrap_or_default();
+        if request.operation != Operation::Release {
+            return self.claim(&request, &entry).await.map(Some);
+        }
+        let (stream, instance) = (request.stream, request.instance.as_str());
+        self.run::<()>("release", stream, instance, SystemClock.now(), entry)
+            .await?;
+        Ok(None)
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let (_, is_held, holder, acquired_at, expires_at, token): Answer = self
-            .run("read", stream, "", SystemClock.now(), None::<i64>)
-            .await?;
-        Ok((!holder.is_empty()).then(|| LockState {
-            holder,
-            acquired_at: time(acquired_at),
-            expires_at: time(expires_at),
-            token: FencingToken::new(token),
-            expired: !is_held,
-        }))
+        Ok(self.stored(stream).await?.and_then(StoredLock::record))
     }
 
     async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {

@@ -5,7 +5,13 @@ use std::{path::Path, sync::Arc};
 use async_trait::async_trait;
 
 use super::{file::locate, queue::Queue, table::Request};
-use crate::lock::{Grant, InstanceId, LockError, LockService, LockState, Notes, StreamName, Ttl};
+use crate::{
+    lock::{
+        Grant, InstanceId, LockError, LockRequest, LockService, LockState, Notes, Operation, StreamName, Ttl,
+        granted,
+    },
+    stores::StoredLock,
+};
 
 /// Keeps locks in a SQLite file, so that the processes of one machine can elect a leader without a server. Cheap to clone.
 ///
@@ -58,10 +64,10 @@ impl LockService for SqliteLockService {
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        let request = Request::new(stream, instance, ttl);
-        self.queue
-            .call(move |contender, table| contender.acquire(table, &request, false))
-            .await?
+        granted(
+            self.lock_request(LockRequest::new(Operation::Acquire, stream, instance, ttl))
+                .await,
+        )
     }
 
     async fn try_acquire_with_crash_takeover(
@@ -70,29 +76,47 @@ impl LockService for SqliteLockService {
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        let request = Request::new(stream, instance, ttl);
-        self.queue
-            .call(move |contender, table| contender.acquire(table, &request, true))
-            .await?
+        let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
+        request.crash_takeover = true;
+        granted(self.lock_request(request).await)
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        let request = Request::new(stream, instance, ttl);
-        self.queue
-            .call(move |contender, table| contender.renew(table, &request))
-            .await?
+        granted(
+            self.lock_request(LockRequest::new(Operation::Renew, stream, instance, ttl))
+                .await,
+        )
     }
 
     async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        let (stream, instance) = (stream.clone(), instance.clone());
-        self.queue
-            .call(move |_, table| table.release(&stream, instance.as_str()))
-            .await
+        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
+        self.lock_request(request).await.map(drop)
+    }
+
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let (operation, crash_takeover) = (request.operation, request.crash_takeover);
+        let request = Request::new(request);
+        let answer = self.queue.call(move |contender, table| {
+            Ok(match operation {
+                Operation::Acquire => contender.acquire(table, &request, crash_takeover)?.map(Some),
+                Operation::Renew => contender.renew(table, &request)?.map(Some),
+                Operation::Release => {
+                    table.release(
+                        &request.stream,
+                        request.instance.as_str(),
+                        request.report.as_ref(),
+                    )?;
+                    Ok(None)
+                }
+            })
+        });
+        answer.await?
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
         let stream = stream.clone();
-        self.queue.call(move |_, table| table.state(&stream)).await
+        let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
+        Ok(stored.and_then(StoredLock::record))
     }
 
     async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {

@@ -9,13 +9,16 @@ use rusqlite::{Connection, OptionalExtension, Result, Statement};
 use super::process_lock::has_ended;
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockState, Moment, StreamName, SystemClock, Ttl,
-        pause_reason,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockState, Moment, StreamName,
+        SystemClock, Ttl, WorkRecord, WorkReport, pause_reason,
     },
-    stores::{micros, millis, time},
+    stores::{
+        StoredLock, micros, millis, time,
+        work::{from_json, has_failures, to_json},
+    },
 };
 
-/// A row is deleted when its lock is released. `AUTOINCREMENT` makes SQLite remember the highest token in `sqlite_sequence`.
+/// A release deletes the row, unless the work has failed. `AUTOINCREMENT` makes SQLite remember the highest token in `sqlite_sequence`.
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS locks (
     token INTEGER PRIMARY KEY AUTOINCREMENT,
     stream TEXT NOT NULL UNIQUE,
@@ -30,14 +33,23 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS locks (
     expires_at INTEGER NOT NULL
 ) STRICT";
 
-const READ: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at FROM locks WHERE stream = ?1";
+/// The [`WorkRecord`] as JSON. Older versions replace the whole row without this column, so it is never about another leadership.
+const ADD_WORK: &str = "ALTER TABLE locks ADD COLUMN work TEXT";
+
+const READ: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at, work FROM locks WHERE stream = ?1";
+
+/// For a file that only older versions have written to. Its reader may lack the permission to add a column.
+const READ_WITHOUT_WORK: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at, NULL FROM locks WHERE stream = ?1";
+
+/// Keeps the row of a released lock for its failures. It has no process, and older versions take it for a lock that has expired.
+const KEEP_RELEASED: &str = "UPDATE locks SET process = '', written = ?2, valid_until = ?2, expires = ?2, expires_at = ?3, work = ?4 WHERE stream = ?1";
 
 /// If the token is null, SQLite assigns the next one.
 const WRITE: &str = "INSERT OR REPLACE INTO locks
-        (token, stream, holder, process, written, valid_until, expires, acquired_at, expires_at)
+        (token, stream, holder, process, written, valid_until, expires, acquired_at, expires_at, work)
     VALUES (
         coalesce(?1, max(?8, 1 + coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'locks'), 0))),
-        ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9
+        ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10
     ) RETURNING token";
 
 /// The row of a lock.
@@ -51,9 +63,18 @@ pub(super) struct Record {
     pub(super) expires: i64,
     pub(super) acquired_at: i64,
     pub(super) expires_at: i64,
+    work: Option<String>,
 }
 
 impl Record {
+    fn is_released(&self) -> bool {
+        self.process.is_empty()
+    }
+
+    fn work(&self) -> Option<WorkRecord> {
+        from_json(self.work.as_deref()?)
+    }
+
     /// Whether `end` is still to come, and the machine has not restarted since the record was written.
     ///
     /// The clock restarts from zero with the machine. So a record from the future was written before the restart, and its holder is gone.
@@ -74,20 +95,22 @@ impl Record {
     }
 }
 
-/// A call that acquires or renews a lock.
+/// A [`LockRequest`] for the thread that works on the file.
 pub(super) struct Request {
     pub(super) stream: StreamName,
     pub(super) instance: InstanceId,
+    pub(super) report: Option<WorkReport>,
     ttl: Ttl,
     sent: Moment,
 }
 
 impl Request {
-    pub(super) fn new(stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Self {
+    pub(super) fn new(request: LockRequest<'_>) -> Self {
         Self {
-            stream: stream.clone(),
-            instance: instance.clone(),
-            ttl,
+            stream: request.stream.clone(),
+            instance: request.instance.clone(),
+            report: request.report,
+            ttl: request.ttl,
             sent: SystemClock.now(),
         }
     }
@@ -97,6 +120,7 @@ pub(crate) struct Table<'a> {
     pub(crate) file: &'a Path,
     pub(crate) connection: &'a Connection,
     read: Statement<'a>,
+    has_work_column: bool,
     /// Whether a process has ended. One process may hold thousands of locks.
     ended: HashMap<String, bool>,
 }
@@ -106,10 +130,12 @@ impl<'a> Table<'a> {
     pub(super) fn begin(file: &'a Path, connection: &'a Connection) -> Result<Self> {
         connection.execute_batch("BEGIN IMMEDIATE")?;
         connection.execute_batch(TABLE)?;
+        let read = connection.prepare(READ);
         Ok(Self {
             file,
             connection,
-            read: connection.prepare(READ)?,
+            has_work_column: read.is_ok(),
+            read: read.or_else(|_| connection.prepare(READ_WITHOUT_WORK))?,
             ended: HashMap::new(),
         })
     }
@@ -118,7 +144,12 @@ impl<'a> Table<'a> {
         self.connection.execute_batch("COMMIT")
     }
 
+    /// The record of a lock that is held, or has expired.
     pub(super) fn read(&mut self, stream: &StreamName) -> Result<Option<Record>> {
+        Ok(self.row(stream)?.filter(|record| !record.is_released()))
+    }
+
+    fn row(&mut self, stream: &StreamName) -> Result<Option<Record>> {
         let read = |row: &rusqlite::Row<'_>| {
             Ok(Record {
                 token: row.get(0)?,
@@ -129,18 +160,23 @@ impl<'a> Table<'a> {
                 expires: row.get(5)?,
                 acquired_at: row.get(6)?,
                 expires_at: row.get(7)?,
+                work: row.get(8).unwrap_or_default(),
             })
         };
         self.read.query_row([stream.as_str()], read).optional()
     }
 
-    pub(crate) fn state(&mut self, stream: &StreamName) -> Result<Option<LockState>> {
-        Ok(self.read(stream)?.map(|record| LockState {
-            expired: !self.is_held(&record),
-            acquired_at: time(record.acquired_at),
-            expires_at: time(record.expires_at),
-            token: FencingToken::new(record.token),
-            holder: record.holder,
+    pub(crate) fn stored(&mut self, stream: &StreamName) -> Result<Option<StoredLock>> {
+        Ok(self.row(stream)?.map(|record| StoredLock {
+            is_released: record.is_released(),
+            work: record.work(),
+            state: LockState {
+                expired: record.is_released() || !self.is_held(&record),
+                acquired_at: time(record.acquired_at),
+                expires_at: time(record.expires_at),
+                token: FencingToken::new(record.token),
+                holder: record.holder,
+            },
         }))
     }
 
@@ -159,7 +195,29 @@ impl<'a> Table<'a> {
     }
 
     /// Acquires the lock, or extends it if there is an earlier record.
-    pub(super) fn grant(&self, request: &Request, process: &str, earlier: Option<&Record>) -> Result<Grant> {
+    pub(super) fn grant(
+        &mut self,
+        request: &Request,
+        process: &str,
+        earlier: Option<&Record>,
+    ) -> Result<Grant> {
+        if !self.has_work_column {
+            self.connection.execute_batch(ADD_WORK)?;
+            (self.read, self.has_work_column) = (self.connection.prepare(READ)?, true);
+        }
+        let report = request.report.as_ref();
+        let work = if let Some(own) = earlier {
+            WorkRecord::next(own.work().as_ref(), report)
+        } else {
+            let last = self.row(&request.stream)?;
+            let expired = last.as_ref().filter(|last| !last.is_released());
+            WorkRecord::begin(
+                last.as_ref().and_then(Record::work).as_ref(),
+                expired.map(|last| last.holder.as_str()),
+                request.instance.as_str(),
+                report,
+            )
+        };
         let grant = Grant::new(request.sent, request.ttl, None);
         let (now, ttl) = (SystemClock.now(), request.ttl.as_duration());
         let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -176,6 +234,7 @@ impl<'a> Table<'a> {
                 micros(now + ttl),
                 earlier.map_or_else(|| millis(wall), |record| record.acquired_at),
                 millis(wall + ttl),
+                work.as_ref().and_then(to_json),
             ),
             |row| row.get(0),
         )?;
@@ -205,7 +264,7 @@ impl<'a> Table<'a> {
         Ok(self.connection.execute(restore, values)? > 0)
     }
 
-    /// Deletes the locks that expired a day ago. Nobody releases a lock after a crash or a minimum hold.
+    /// Deletes the locks that expired a day ago. They remain after a crash, a minimum hold or a failure.
     pub(super) fn delete_expired(&self) -> Result<()> {
         // The wall clock may jump, so it only decides among the locks that have expired.
         let delete = "DELETE FROM locks WHERE ?1 NOT BETWEEN written AND expires AND expires_at < unixepoch('now', '-1 day') * 1000";
@@ -214,10 +273,28 @@ impl<'a> Table<'a> {
             .map(drop)
     }
 
-    pub(crate) fn release(&self, stream: &StreamName, holder: &str) -> Result<()> {
-        let delete = "DELETE FROM locks WHERE stream = ?1 AND holder = ?2";
+    pub(crate) fn release(
+        &mut self,
+        stream: &StreamName,
+        holder: &str,
+        report: Option<&WorkReport>,
+    ) -> Result<()> {
+        let Some(record) = self.read(stream)?.filter(|record| record.holder == holder) else {
+            return Ok(());
+        };
+        let work = record.work().and_then(|own| WorkRecord::next(Some(&own), report));
+        if has_failures(work.as_ref()) {
+            let wall = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+            let values = (
+                stream.as_str(),
+                micros(SystemClock.now()),
+                wall,
+                work.as_ref().and_then(to_json),
+            );
+            return self.connection.execute(KEEP_RELEASED, values).map(drop);
+        }
         self.connection
-            .execute(delete, (stream.as_str(), holder))
+            .execute("DELETE FROM locks WHERE stream = ?1", [stream.as_str()])
             .map(drop)
     }
 }
