@@ -213,6 +213,11 @@ impl Leadership {
         self.0.work.progress(self.0.locks.clock().now());
     }
 
+    /// For a runner that learns of progress later than it happened.
+    pub(crate) fn progress_at(&self, at: Moment) {
+        self.0.work.progress(at);
+    }
+
     /// Says that the work has failed, and asks all clones to [stop](Self::stop_requested). Then [`release`](Self::release) the lock, or
     /// return from the work of a coordinator. The stream shows as `Failing` until a later leader's work goes well. A panic counts as a
     /// failure without this call.
