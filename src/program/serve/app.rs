@@ -1,7 +1,7 @@
 //! The state that all requests share.
 
 use std::{
-    collections::HashSet,
+    collections::HashMap,
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -13,6 +13,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     expiring::Expiring,
     held::{Held, until_now},
+    work::ClientWork,
 };
 use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
 
@@ -34,12 +35,16 @@ pub(super) struct Leader {
     pub(super) seen: Moment,
 }
 
+/// The locks that `lead` holds, by stream and instance id. One whose client no longer leads has no work.
+type Led = HashMap<(StreamName, String), Option<ClientWork>>;
+
 pub(super) struct App {
     pub(super) locks: Arc<dyn LockService>,
     pub(super) elector: LeaderElector,
     pub(super) held: Held,
-    /// The streams and instance ids of the locks that `lead` holds.
-    pub(super) led: Mutex<HashSet<(StreamName, String)>>,
+    pub(super) led: Mutex<Led>,
+    /// Until when the lock of a client that has stalled stays held.
+    pub(super) stalled: Mutex<HashMap<StreamName, Moment>>,
     /// Whether all callers run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream.
@@ -56,6 +61,7 @@ impl App {
             locks,
             held: Held::default(),
             led: Mutex::default(),
+            stalled: Mutex::default(),
             is_local,
             leaders: Mutex::default(),
             callers: Arc::new(Semaphore::new(CALLERS)),
@@ -64,7 +70,7 @@ impl App {
         }
     }
 
-    pub(super) fn led(&self) -> MutexGuard<'_, HashSet<(StreamName, String)>> {
+    pub(super) fn led(&self) -> MutexGuard<'_, Led> {
         lock(&self.led)
     }
 }

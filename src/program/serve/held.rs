@@ -38,7 +38,7 @@ pub(super) fn until_now<S: Serializer>(from: &Moment, serializer: S) -> Result<S
     serializer.serialize_u64(millis(SystemClock.now().since(*from)))
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -11,19 +11,22 @@ use axum::{
 use futures_util::stream::unfold;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::{select, sync::watch, time::sleep};
 
 use super::{
     app::App,
-    held::{Grant, until_now},
+    held::{Grant, millis, until_now},
     json::{Json, StreamPath},
     locks::ttl,
     problem::{Code, Problem},
+    work::{ClientWork, Parting, Reports},
 };
 use crate::{
-    StreamName, Ttl,
-    election::StopReason,
+    Leadership, StreamName, Ttl,
+    election::{StopReason, check_watchdog},
     lock::{Clock, Moment, SystemClock},
+    support::mutex::lock,
 };
 
 /// Half of the 5 seconds that [`Line`] promises, so that a line that is late still keeps the promise.
@@ -35,6 +38,44 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(2500);
 pub(super) struct Lead {
     /// How long the lock stays held if the server crashes, in milliseconds. Default: 15000.
     ttl_ms: Option<u64>,
+    /// Ends your leadership if your work shows no progress for this many milliseconds. At least 100. Default: no watchdog.
+    #[schemars(with = "Option<u64>")]
+    watchdog_ms: Option<Value>,
+}
+
+/// What a caller has asked for.
+#[derive(Debug, Clone, Copy, Default)]
+struct Options {
+    ttl: Ttl,
+    watchdog: Option<Duration>,
+    reports: Reports,
+}
+
+impl Options {
+    fn new(lead: &Lead, reports: Reports) -> Result<Self, Problem> {
+        let watchdog = match lead.watchdog_ms.as_ref().map(Value::as_u64) {
+            None => None,
+            Some(Some(millis)) => Some(check_watchdog(Duration::from_millis(millis))?),
+            Some(None) => {
+                let text = "watchdog_ms must be a whole number of milliseconds, such as 60000. Leave it out to have no watchdog";
+                return Err(Problem::bad_request(text));
+            }
+        };
+        Ok(Self {
+            ttl: ttl(lead.ttl_ms)?,
+            watchdog,
+            reports,
+        })
+    }
+
+    fn has_reports(self) -> bool {
+        self.reports != Reports::Nothing || self.watchdog.is_some()
+    }
+
+    /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.
+    fn progress_pause(self) -> Option<Duration> {
+        Some((self.watchdog? / 4).min(self.ttl.as_duration() / 3))
+    }
 }
 
 /// A line of the response. There is one at least every 5 seconds. If none arrives for longer, the connection is broken.
@@ -52,7 +93,7 @@ pub(super) enum Line {
 }
 
 /// Until when you lead. You may read a line late, so count the time from your request: you lead until `sent_ms` + `valid_ms` after it.
-#[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Serialize, JsonSchema)]
 pub(super) struct Term {
     /// When this line was sent, in milliseconds since your request arrived.
     #[serde(rename = "sent_ms", serialize_with = "until_now")]
@@ -60,6 +101,12 @@ pub(super) struct Term {
     asked: Moment,
     #[serde(flatten)]
     grant: Grant,
+    /// Your name for /progress and /outcome. It is there if you have announced an outcome, or have a watchdog.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    instance: Option<String>,
+    /// With a watchdog: after you have sent progress, wait this many milliseconds. Then send new progress as soon as there is some.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress_ms: Option<u64>,
 }
 
 /// The lines of a reply. If the caller reads too slowly, it gets only the latest.
@@ -81,11 +128,12 @@ impl IntoResponse for Lines {
 pub(super) async fn lead(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
+    reports: Reports,
     Json(lead): Json<Lead>,
 ) -> Result<Lines, Problem> {
     let asked = SystemClock.now();
     app.takes_new_locks()?;
-    let ttl = ttl(lead.ttl_ms)?;
+    let options = Options::new(&lead, reports)?;
     let Ok(place) = Arc::clone(&app.callers).try_acquire_owned() else {
         return Err(Problem::unavailable(
             Code::Busy,
@@ -96,94 +144,142 @@ pub(super) async fn lead(
     lines.mark_changed(); // so that the first line is sent too
     let leads = app.leads.clone();
     leads.spawn(async move {
-        app.lead(&stream, ttl, asked, tell).await;
+        app.lead(&stream, options, asked, tell).await;
         drop(place);
     });
     Ok(Lines(lines))
 }
 
+/// The longest time between two lines.
+fn pause(ttl: Ttl) -> Duration {
+    (ttl.as_duration() / 6).clamp(Duration::from_millis(50), LONGEST_PAUSE)
+}
+
 impl App {
     /// Leads until the caller has closed its connection, which also closes `tell`, or until leadership is lost.
-    async fn lead(&self, stream: &StreamName, ttl: Ttl, asked: Moment, tell: watch::Sender<Line>) {
-        let pause = (ttl.as_duration() / 6).clamp(Duration::from_millis(50), LONGEST_PAUSE);
-        let give_up = async {
+    async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, tell: watch::Sender<Line>) {
+        let leadership = match self.compete(stream, options, &tell).await {
+            Ok(leadership) => leadership,
+            Err(problem) => {
+                tell.send_replace(Line::Ended(problem));
+                return;
+            }
+        };
+        let key = (stream.clone(), leadership.instance().to_owned());
+        let work = ClientWork::new(leadership.clone(), options.reports);
+        self.led().insert(key.clone(), Some(work));
+        let (parting, promised) = self.send_terms(&leadership, options, asked, tell).await;
+        self.held.remove(stream, leadership.instance());
+        let work = self.led().get_mut(&key).and_then(Option::take);
+        if let Some(work) = work {
+            work.end(parting, promised);
+        }
+        // A remote caller may still work when its connection has closed. So may one that does not read its lines.
+        if !self.is_local || matches!(parting, Parting::Overdue | Parting::Stalled) {
+            SystemClock.sleep_until(promised).await;
+        }
+        if parting == Parting::Stalled {
+            lock(&self.stalled).remove(stream);
+        }
+        leadership.release().await;
+        self.led().remove(&key);
+    }
+
+    async fn compete(
+        &self,
+        stream: &StreamName,
+        options: Options,
+        tell: &watch::Sender<Line>,
+    ) -> Result<Leadership, Problem> {
+        let mut elector = self.elector.clone().ttl(options.ttl);
+        if !options.has_reports() {
+            elector = elector.without_reports();
+        }
+        if let Some(watchdog) = options.watchdog {
+            elector = elector.watchdog(watchdog)?;
+        }
+        let give_up = || async {
             loop {
                 select! {
                     () = tell.closed() => return,
                     () = self.stop.cancelled() => return,
-                    () = sleep(pause) => tell.send_modify(|_| {}),
+                    () = sleep(pause(options.ttl)) => tell.send_modify(|_| {}),
                 }
             }
         };
-        let leadership = match self
-            .elector
-            .clone()
-            .without_reports()
-            .ttl(ttl)
-            .lead_unless(stream, give_up)
-            .await
-        {
-            Some(Ok(leadership)) => leadership,
-            Some(Err(error)) => {
-                tell.send_replace(Line::Ended(error.into()));
-                return;
+        // After a stall, the election gives other replicas a head start. That must not be over before the lock is free.
+        let stalled_until = lock(&self.stalled).get(stream).copied();
+        if let Some(until) = stalled_until {
+            select! {
+                () = SystemClock.sleep_until(until) => {}
+                () = give_up() => return Err(Problem::stopping()),
             }
-            None => {
-                tell.send_replace(Line::Ended(Problem::stopping()));
-                return;
-            }
-        };
-        let lock = (stream.clone(), leadership.instance().to_owned());
-        self.led().insert(lock.clone());
-        let stop = leadership.stop();
+        }
+        let answer = elector.lead_unless(stream, give_up()).await;
+        Ok(answer.ok_or_else(Problem::stopping)??)
+    }
+
+    /// Tells the caller until when it leads. Returns why it no longer does, and the latest time that it was promised.
+    async fn send_terms(
+        &self,
+        leadership: &Leadership,
+        options: Options,
+        asked: Moment,
+        tell: watch::Sender<Line>,
+    ) -> (Parting, Moment) {
+        let (stream, stop) = (leadership.stream(), leadership.stop());
         let mut overdue = Box::pin(async {
             stop.requested_for(StopReason::Moved).await;
-            sleep(ttl.as_duration()).await;
+            sleep(options.ttl.as_duration()).await;
         });
-        // A remote caller may still work when its connection has closed. So may one that does not read its lines.
-        let mut may_work = !self.is_local;
-        let promised = loop {
+        let mut promised = Moment::ORIGIN;
+        let parting = loop {
             let seen = leadership.renewed(None).await;
             let grant = Grant {
                 token: leadership.token(),
                 valid_until: SystemClock.now() + leadership.remaining(),
             };
+            // A stall may just have ended the leadership. The caller may still rely on the line before.
+            promised = promised.max(grant.valid_until);
             self.held.insert(stream, leadership.instance(), grant);
             if self.stop.is_cancelled() {
                 stop.request(StopReason::Shutdown);
             }
-            let (term, stopping) = (Term { asked, grant }, stop.reason().is_some());
+            let term = Term {
+                asked,
+                grant,
+                instance: options.has_reports().then(|| leadership.instance().to_owned()),
+                progress_ms: options.progress_pause().map(millis),
+            };
+            let stopping = stop.reason().is_some();
             tell.send_replace(if stopping {
                 Line::Stopping(term)
             } else {
                 Line::Leading(term)
             });
             select! {
-                () = tell.closed() => break grant.valid_until,
+                () = tell.closed() => break if stopping { Parting::ClosedOnRequest } else { Parting::Closed },
                 lost = leadership.lost() => {
+                    if lost.is_stall() {
+                        lock(&self.stalled).insert(stream.clone(), promised);
+                    }
                     tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
-                    break grant.valid_until;
+                    break if lost.is_stall() { Parting::Stalled } else { Parting::Lost };
                 }
-                () = &mut overdue => {
+                // With a watchdog, a drain may take as long as it shows progress.
+                () = &mut overdue, if options.watchdog.is_none() => {
                     let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
                     tell.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
-                    may_work = true;
-                    break grant.valid_until;
+                    break Parting::Overdue;
                 }
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
                 () = self.stop.cancelled(), if !stopping => {}
                 () = stop.requested(), if !stopping => {}
-                () = sleep(pause) => {}
+                () = sleep(pause(options.ttl)) => {}
             }
         };
-        drop((tell, overdue));
-        self.held.remove(stream, leadership.instance());
-        if may_work {
-            SystemClock.sleep_until(promised).await;
-        }
-        leadership.release().await;
-        self.led().remove(&lock);
+        (parting, promised)
     }
 }
 

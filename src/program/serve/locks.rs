@@ -12,8 +12,12 @@ use super::{
     held::Grant,
     json::{Json, StreamPath},
     problem::{Code, Problem},
+    work::{Ending, Reports, WorkOutcome},
 };
-use crate::{FencingToken, InstanceId, LockError, LockService, StreamName, Ttl, lock};
+use crate::{
+    FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
+    lock::{self, LockRequest, Operation, Outcome, WorkReport, granted},
+};
 
 /// The instance that asks for a lock, and its TTL.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -31,6 +35,19 @@ pub(super) struct Claim {
 pub(super) struct Release {
     /// The name of your instance.
     instance: String,
+}
+
+/// The instance whose job has ended.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct End {
+    /// The name of your instance.
+    instance: String,
+    outcome: WorkOutcome,
+    /// Why the job has failed. Everybody who may read the lock can read this. It is cut after 256 bytes.
+    message: Option<String>,
+    /// For how many more milliseconds the lock stays held, so that nobody runs the job again too soon. Default: 0.
+    hold_ms: Option<u64>,
 }
 
 /// The lock of a stream.
@@ -68,7 +85,7 @@ impl App {
     /// Refuses the name of a client of `lead`. A release or a shorter TTL would free the lock while that client works.
     fn instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = InstanceId::new(&name)?;
-        if self.led().contains(&(stream.clone(), name)) {
+        if self.led().contains_key(&(stream.clone(), name)) {
             let text = format!(
                 "{instance} is a client of /lead, and may still work. To release the lock, stop that client"
             );
@@ -103,11 +120,16 @@ impl App {
 pub(super) async fn acquire(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
+    reports: Reports,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     app.takes_new_locks()?;
     let (instance, ttl) = (app.instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
-    let answer = app.locks.try_acquire(&stream, &instance, ttl).await;
+    let request = LockRequest {
+        report: reports.first(),
+        ..LockRequest::new(Operation::Acquire, &stream, &instance, ttl)
+    };
+    let answer = granted(app.locks.lock_request(request).await);
     app.answer(&stream, &instance, answer)
 }
 
@@ -129,6 +151,29 @@ pub(super) async fn release(
     let instance = app.instance(&stream, release.instance)?;
     app.held.remove(&stream, instance.as_str());
     app.locks.release(&stream, &instance).await?;
+    Ok(NoContent)
+}
+
+/// A minimum hold is a last renewal that carries the outcome. So readers show a release, and no crash, when the lock expires.
+pub(super) async fn end(
+    State(app): State<Arc<App>>,
+    StreamPath(stream): StreamPath,
+    Json(end): Json<End>,
+) -> Result<NoContent, Problem> {
+    let instance = app.instance(&stream, end.instance)?;
+    let ending = Ending::new(end.outcome, end.message.as_deref())?;
+    let hold = end.hold_ms.filter(|hold| *hold > 0);
+    let operation = hold.map_or(Operation::Release, |_| Operation::Renew);
+    let request = LockRequest {
+        report: Some(WorkReport {
+            outcome: ending.outcome.or(Some(Outcome::Stopped)),
+            problem: ending.failure,
+            ..WorkReport::default()
+        }),
+        ..LockRequest::new(operation, &stream, &instance, ttl(hold)?)
+    };
+    app.held.remove(&stream, instance.as_str());
+    app.locks.lock_request(request).await?;
     Ok(NoContent)
 }
 

@@ -5,6 +5,7 @@
 //! | `start`, `routes` | start and stop the server, and list its routes |
 //! | `app` | the state that all requests share |
 //! | `lead` | **keeps a lock renewed while a caller's connection is open** |
+//! | `work` | takes the progress and the outcome of a caller's work |
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
 //! | `held`, `expiring` | remember the locks that callers hold, until they expire |
@@ -25,5 +26,6 @@ mod openapi;
 mod problem;
 mod routes;
 mod start;
+mod work;
 
 pub(super) use start::run;

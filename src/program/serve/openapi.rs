@@ -17,6 +17,7 @@ use super::{
     json::{Json, StreamPath},
     lead::{Line, Lines},
     problem::Problem,
+    work::Reports,
 };
 
 /// A type that a route can return.
@@ -85,11 +86,38 @@ impl Api {
         F: Fn(State<Arc<App>>, StreamPath, Json<B>) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
-        let mut operation = self.describe::<A>(summary);
-        operation["requestBody"] = content::<B>(&mut self.types, "", "application/json");
+        let operation = self.describe_post::<B, A>(summary);
         self.paths.insert(path.to_owned(), json!({"post": operation}));
         self.router = self.router.route(path, routing::post(handler));
         self
+    }
+
+    /// Like [`post`](Self::post), for a request that may announce reports.
+    pub(super) fn post_with_reports<B, A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
+    where
+        B: DeserializeOwned + JsonSchema + Send + 'static,
+        A: Answer,
+        F: Fn(State<Arc<App>>, StreamPath, Reports, Json<B>) -> R + Clone + Send + Sync + 'static,
+        R: Future<Output = Result<A, Problem>> + Send + 'static,
+    {
+        let mut operation = self.describe_post::<B, A>(summary);
+        let header = json!({
+            "name": Reports::HEADER,
+            "in": "header",
+            "description": "Announces that you will say how your work ends. Then an end without an outcome is a failure. \
+                For /acquire, `never-renews` adds that the TTL covers the whole job.",
+            "schema": {"type": "string", "enum": Reports::VALUES.map(|(value, _)| value)},
+        });
+        operation["parameters"] = json!([operation["parameters"][0], header]);
+        self.paths.insert(path.to_owned(), json!({"post": operation}));
+        self.router = self.router.route(path, routing::post(handler));
+        self
+    }
+
+    fn describe_post<B: JsonSchema, A: Answer>(&mut self, summary: &str) -> Value {
+        let mut operation = self.describe::<A>(summary);
+        operation["requestBody"] = content::<B>(&mut self.types, "", "application/json");
+        operation
     }
 
     fn describe<A: Answer>(&mut self, summary: &str) -> Value {

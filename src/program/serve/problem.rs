@@ -46,6 +46,8 @@ pub(super) enum Code {
     Stopping,
     /// The stream is being moved or paused, and you did not finish in time. Ask to lead again.
     Moved,
+    /// Your work showed no progress for the time of its watchdog. Stop it, and ask to lead again.
+    Stalled,
 }
 
 impl Problem {
@@ -88,6 +90,7 @@ impl Problem {
         let (status, code) = match error {
             LockError::Held { .. } => (StatusCode::CONFLICT, Code::Held),
             LockError::NotHeld(NotHeld::Expired) => (StatusCode::CONFLICT, Code::Expired),
+            LockError::NotHeld(NotHeld::Stalled) => (StatusCode::CONFLICT, Code::Stalled),
             LockError::NotHeld(_) => (StatusCode::CONFLICT, Code::NotHeld),
             LockError::Unknown(_) => (StatusCode::SERVICE_UNAVAILABLE, Code::Unknown),
             LockError::ActionRequired(_) => (StatusCode::INTERNAL_SERVER_ERROR, Code::ActionRequired),

@@ -11,6 +11,7 @@ use super::{
     lead, leader, locks,
     openapi::Api,
     problem::Problem,
+    work,
 };
 use crate::program::http::{StandbysMetric, metrics, probes};
 
@@ -29,12 +30,22 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
     };
     Api::new()
         .get("/v1/streams/{stream}", "Read the lock of a stream", locks::read)
-        .post(
+        .post_with_reports(
             "/v1/streams/{stream}/lead",
             "Wait until you lead the stream, and lead it until you close the connection",
             lead::lead,
         )
         .post(
+            "/v1/streams/{stream}/progress",
+            "Say that your work under /lead has begun, or has shown progress",
+            work::progress,
+        )
+        .post(
+            "/v1/streams/{stream}/outcome",
+            "Say how your work under /lead has ended. Then close that connection",
+            work::outcome,
+        )
+        .post_with_reports(
             "/v1/streams/{stream}/acquire",
             "Take the lock, if it is free, expired or already yours",
             locks::acquire,
@@ -44,6 +55,11 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
             "/v1/streams/{stream}/release",
             "Release the lock, if it is yours",
             locks::release,
+        )
+        .post(
+            "/v1/streams/{stream}/end",
+            "Say how your job has ended, and release the lock that you have acquired, now or after a minimum hold",
+            locks::end,
         )
         .get(
             "/leader/{stream}",

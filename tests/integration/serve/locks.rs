@@ -134,6 +134,19 @@ async fn the_openapi_description_matches_the_replies() {
             fits(&description, schema, &answer);
         }
     }
+    for action in ["lead", "acquire"] {
+        let parameters = &paths[&format!("/v1/streams/{{stream}}/{action}")]["post"]["parameters"];
+        assert_eq!(parameters[1]["name"], "Leasewarden-Reports");
+    }
+    for action in ["outcome", "end"] {
+        let body = &paths[&format!("/v1/streams/{{stream}}/{action}")]["post"]["requestBody"];
+        let request = json!({"instance": "a", "outcome": "failed", "message": "why"});
+        fits(
+            &description,
+            &body["content"]["application/json"]["schema"],
+            &request,
+        );
+    }
     let (_, problem) = server.get("/is-leader/orders").await;
     let schema = &paths["/is-leader/{stream}"]["get"]["responses"]["default"]["content"];
     fits(

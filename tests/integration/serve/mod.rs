@@ -6,6 +6,7 @@ mod limits;
 mod locks;
 mod manifests;
 mod spread;
+mod work;
 
 use std::process::Command;
 

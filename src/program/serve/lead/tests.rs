@@ -7,6 +7,13 @@ use crate::{
     lock::InMemoryLockService,
 };
 
+fn options(ttl: Ttl) -> Options {
+    Options {
+        ttl,
+        ..Options::default()
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_client_survives_what_the_docs_say() {
     fastrand::seed(1);
@@ -18,7 +25,7 @@ async fn a_client_survives_what_the_docs_say() {
         };
         let (stream, ttl) = (StreamName::new("orders").unwrap(), Ttl::from_secs(ttl).unwrap());
         let (tell, mut lines) = watch::channel(Line::Waiting);
-        tokio::spawn(async move { app.lead(&stream, ttl, SystemClock.now(), tell).await });
+        tokio::spawn(async move { app.lead(&stream, options(ttl), SystemClock.now(), tell).await });
         lines.changed().await.unwrap();
         fault.begin(&store);
         while store.clock().now().since_origin() < ttl.as_duration() * 2 {
@@ -40,7 +47,7 @@ async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
     let app = App::new(locks.clone(), true);
     let (stream, ttl) = (StreamName::new("orders").unwrap(), Ttl::from_secs(9).unwrap());
     let (tell, mut lines) = watch::channel(Line::Waiting);
-    tokio::spawn(async move { app.lead(&stream, ttl, SystemClock.now(), tell).await });
+    tokio::spawn(async move { app.lead(&stream, options(ttl), SystemClock.now(), tell).await });
     lines
         .wait_for(|line| matches!(line, Line::Leading(_)))
         .await
@@ -56,7 +63,7 @@ async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
     let last_promise = async {
         let mut promised = None;
         while lines.changed().await.is_ok() {
-            if let Line::Stopping(term) = *lines.borrow_and_update() {
+            if let Line::Stopping(term) = &*lines.borrow_and_update() {
                 promised = Some(term.grant.valid_until);
             }
         }

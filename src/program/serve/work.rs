@@ -1,0 +1,243 @@
+//! What callers say about their work: that they will report on it, that it shows progress, and how it has ended.
+//!
+//! Released servers refuse unknown fields in a body. So the announcement is a header, and the reports have routes of their own.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    extract::{FromRequestParts, State},
+    http::{StatusCode, request::Parts},
+    response::NoContent,
+};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    app::App,
+    json::{Json, StreamPath},
+    problem::{Code, Problem},
+};
+use crate::{
+    Leadership, StreamName,
+    lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport},
+};
+
+/// What a caller announces in its header.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Reports {
+    #[default]
+    Nothing,
+    Outcome,
+    OutcomeWithoutRenewals,
+}
+
+impl Reports {
+    pub(super) const HEADER: &str = "Leasewarden-Reports";
+    pub(super) const VALUES: [(&str, Self); 2] = [
+        ("outcome", Self::Outcome),
+        ("outcome, never-renews", Self::OutcomeWithoutRenewals),
+    ];
+
+    /// The report for an acquisition.
+    pub(super) fn first(self) -> Option<WorkReport> {
+        (self != Self::Nothing).then(|| WorkReport {
+            never_renews: self == Self::OutcomeWithoutRenewals,
+            ..WorkReport::default()
+        })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Reports {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let Some(sent) = parts.headers.get(Self::HEADER) else {
+            return Ok(Self::Nothing);
+        };
+        let known = Self::VALUES.into_iter().find(|(value, _)| sent == *value);
+        known.map(|(_, reports)| reports).ok_or_else(|| {
+            let [(first, _), (second, _)] = Self::VALUES;
+            Problem::bad_request(format!(
+                "the header {} must be {first:?} or {second:?}",
+                Self::HEADER
+            ))
+        })
+    }
+}
+
+/// How your work has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum WorkOutcome {
+    /// It is done, as a job after a successful run.
+    Finished,
+    /// It has ended because somebody asked for that.
+    Stopped,
+    /// It has failed.
+    Failed,
+    /// It has ended, but you cannot tell how.
+    Unknown,
+}
+
+/// A [`WorkOutcome`] with its message.
+#[derive(Debug, Clone)]
+pub(super) struct Ending {
+    pub(super) outcome: Option<Outcome>,
+    pub(super) failure: Option<Message>,
+}
+
+impl Ending {
+    const UNKNOWN: Self = Self {
+        outcome: None,
+        failure: None,
+    };
+    const STOPPED: Self = Self {
+        outcome: Some(Outcome::Stopped),
+        failure: None,
+    };
+
+    pub(super) fn new(outcome: WorkOutcome, message: Option<&str>) -> Result<Self, Problem> {
+        match (outcome, message) {
+            (WorkOutcome::Failed, message) => Ok(Self::failed(message.unwrap_or_default())),
+            (_, Some(_)) => Err(Problem::bad_request(
+                "only the outcome \"failed\" has a message. Leave it out",
+            )),
+            (WorkOutcome::Finished, None) => Ok(Self {
+                outcome: Some(Outcome::Finished),
+                failure: None,
+            }),
+            (WorkOutcome::Stopped, None) => Ok(Self::STOPPED),
+            (WorkOutcome::Unknown, None) => Ok(Self::UNKNOWN),
+        }
+    }
+
+    fn failed(message: &str) -> Self {
+        Self {
+            outcome: Some(Outcome::Failed),
+            failure: Some(Message::new(message)),
+        }
+    }
+}
+
+/// Why a client of `lead` no longer leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Parting {
+    /// It has closed its connection.
+    Closed,
+    /// It has closed its connection after a request to stop.
+    ClosedOnRequest,
+    /// It has ignored a move for a TTL.
+    Overdue,
+    /// The lock is lost. The election reports that.
+    Lost,
+    /// The watchdog has seen no progress. The election reports that too.
+    Stalled,
+}
+
+/// The work of a client of `lead`. Its outcome counts only when the client stops to lead, so that the watchdog watches until then.
+pub(super) struct ClientWork {
+    leadership: Leadership,
+    reports: Reports,
+    /// A client that gives up its wait may close the connection just as it gets the lock. Only progress proves that it knew.
+    has_begun: bool,
+    ending: Option<Ending>,
+}
+
+impl ClientWork {
+    pub(super) fn new(leadership: Leadership, reports: Reports) -> Self {
+        Self {
+            leadership,
+            reports,
+            has_begun: false,
+            ending: None,
+        }
+    }
+
+    /// Tells the election how the work has ended. The lock may stay held until `promised`.
+    pub(super) fn end(self, parting: Parting, promised: Moment) {
+        let ending = self.ending.unwrap_or_else(|| match parting {
+            Parting::Overdue => Ending::failed("did not stop within a TTL, for a move or a pause"),
+            Parting::Lost | Parting::Stalled => Ending::UNKNOWN,
+            Parting::Closed if self.reports == Reports::Nothing => Ending::UNKNOWN,
+            Parting::Closed if self.has_begun => Ending::failed("closed its connection without an outcome"),
+            Parting::Closed | Parting::ClosedOnRequest => Ending::STOPPED,
+        });
+        if let Some(failure) = ending.failure {
+            self.leadership.fail(failure);
+        }
+        match ending.outcome {
+            Some(outcome) => self.leadership.end_work(outcome),
+            // Work that has ended cannot stall while its lock waits for the release.
+            None => self.leadership.progress_at(promised),
+        }
+    }
+}
+
+/// Progress of your work.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Progress {
+    /// The `instance` of your line `leading`.
+    instance: String,
+    /// How long ago the work last showed progress, in milliseconds. Default: 0.
+    age_ms: Option<u64>,
+}
+
+/// The end of your work.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Report {
+    /// The `instance` of your line `leading`.
+    instance: String,
+    outcome: WorkOutcome,
+    /// Why the work has failed. Everybody who may read the lock can read this. It is cut after 256 bytes.
+    message: Option<String>,
+}
+
+impl App {
+    fn update_work(
+        &self,
+        stream: StreamName,
+        instance: String,
+        update: impl FnOnce(&mut ClientWork),
+    ) -> Result<NoContent, Problem> {
+        let key = (stream, instance);
+        let mut led = self.led();
+        let Some(Some(work)) = led.get_mut(&key) else {
+            let text = format!(
+                "this instance does not lead {} through /lead of this server. Send the `instance` of your line `leading`, before you close that connection",
+                key.0
+            );
+            return Err(Problem::new(StatusCode::CONFLICT, Code::NotHeld, text));
+        };
+        update(work);
+        Ok(NoContent)
+    }
+}
+
+pub(super) async fn progress(
+    State(app): State<Arc<App>>,
+    StreamPath(stream): StreamPath,
+    Json(progress): Json<Progress>,
+) -> Result<NoContent, Problem> {
+    let age = Duration::from_millis(progress.age_ms.unwrap_or(0));
+    let at = Moment::from_origin(SystemClock.now().since_origin().saturating_sub(age));
+    app.update_work(stream, progress.instance, |work| {
+        work.has_begun = true;
+        work.leadership.progress_at(at);
+    })
+}
+
+pub(super) async fn outcome(
+    State(app): State<Arc<App>>,
+    StreamPath(stream): StreamPath,
+    Json(report): Json<Report>,
+) -> Result<NoContent, Problem> {
+    let ending = Ending::new(report.outcome, report.message.as_deref())?;
+    app.update_work(stream, report.instance, |work| {
+        // The first failure stays, as with `Leadership::fail`.
+        if work.ending.as_ref().is_none_or(|first| first.failure.is_none()) {
+            work.ending = Some(ending);
+        }
+    })
+}
