@@ -9,11 +9,27 @@
 # The command may be a function, which sees our variables. So their names begin with lw_.
 
 # lead STREAM COMMAND...: returns the exit code of the command, or 76 if the lock was lost or the server stopped the command.
-# LEASEWARDEN_TTL_MS sets the TTL.
+# LEASEWARDEN_TTL_MS sets the TTL. With LEASEWARDEN_WATCHDOG_MS, the lock is lost if the command shows no progress for that long.
 lead() { leasewarden_supervise leasewarden_once "$@"; }
 
 # lead_until_shutdown STREAM COMMAND...: leads again and again, until the script gets SIGTERM, SIGINT or SIGHUP, or the command fails.
 lead_until_shutdown() { leasewarden_supervise leasewarden_repeat "$@"; }
+
+# lead_progress: for the command. Tells the watchdog that the work is alive. Any program can touch $LEASEWARDEN_PROGRESS_FILE instead.
+lead_progress() { [ -z "${LEASEWARDEN_PROGRESS_FILE:-}" ] || printf '' >|"$LEASEWARDEN_PROGRESS_FILE" || true; }
+
+# lead_fail MESSAGE: for the command, before it exits. Says why the work has failed. Everybody who may read the lock can read MESSAGE.
+lead_fail() (
+    [ -n "${LEASEWARDEN_LEADERSHIP:-}" ] || leasewarden_fail "call lead_fail inside the command of lead" || exit
+    LC_ALL=C lw_instance=${LEASEWARDEN_LEADERSHIP%%$'\n'*} lw_stream=${LEASEWARDEN_LEADERSHIP#*$'\n'} lw_text=$*
+    # The server keeps 256 bytes. It would refuse a large body, or a character that is cut in half.
+    lw_text=${lw_text:0:300}
+    [[ ${lw_text:299} != [$'\x80'-$'\xff'] ]] || lw_text=${lw_text%[$'\xc0'-$'\xff']*}
+    lw_text=$(leasewarden_quote "${lw_text//[[:cntrl:]]/ }")
+    leasewarden_report outcome ",\"outcome\":\"failed\",\"message\":$lw_text" 2>/dev/null ||
+        # Perhaps the text is no UTF-8.
+        leasewarden_report outcome ",\"outcome\":\"failed\",\"message\":${lw_text//[! -~]/?}" || true
+)
 
 # acquire STREAM INSTANCE [TTL_MS]: takes the lock, or fails. Prints {"token":…,"valid_ms":…}, or why it failed.
 acquire() { leasewarden_hold acquire "$@"; }
@@ -60,8 +76,18 @@ leasewarden_supervisor() { # function stream command...
     trap - ERR
     trap lw_signal=TERM TERM INT HUP PIPE
     [ ! -t 0 ] || exec </dev/null
-    local lw_stream=$2 lw_ttl=${LEASEWARDEN_TTL_MS:-15000}
-    leasewarden_check_ttl "$lw_ttl" && "$1" "${@:3}"
+    local lw_stream=$2 lw_ttl=${LEASEWARDEN_TTL_MS:-15000} lw_watchdog=${LEASEWARDEN_WATCHDOG_MS:-} lw_folder='' lw_status
+    leasewarden_check_ttl "$lw_ttl" || return
+    if [ -n "$lw_watchdog" ]; then
+        [[ $lw_watchdog =~ ^[1-9][0-9]{2,}$ ]] ||
+            leasewarden_fail "the watchdog must be a number of at least 100 milliseconds, or empty, but is ${lw_watchdog@Q}" || return
+        lw_folder=$(mktemp -d) || leasewarden_fail "the watchdog needs a folder for its progress file. Set TMPDIR" || return
+        local -x LEASEWARDEN_PROGRESS_FILE=$lw_folder/progress
+    fi
+    "$1" "${@:3}"
+    lw_status=$?
+    [ -z "$lw_folder" ] || rm -rf -- "$lw_folder"
+    return "$lw_status"
 }
 
 leasewarden_is_shut_down() {
@@ -89,11 +115,13 @@ leasewarden_once() {
         leasewarden_settings || return
         leasewarden_clock
         local lw_asked=$lw_now lw_heard=$lw_now lw_until=0 lw_event=waiting lw_part='' lw_reason='' lw_code='' lw_token=''
+        local lw_instance='' lw_pause=''
         lw_was_stopped=''
         # The end of curl releases the lock, so it ignores signals to all processes of a service.
         exec {lw_lines}< <(
             trap '' TERM INT HUP
-            leasewarden_request lead "$lw_stream" "{\"ttl_ms\":$lw_ttl}" --no-buffer --write-out '\nstatus %{http_code}\n' 2>&1
+            leasewarden_request lead "$lw_stream" "{${lw_watchdog:+\"watchdog_ms\":$lw_watchdog,}\"ttl_ms\":$lw_ttl}" \
+                --header 'Leasewarden-Reports: outcome' --no-buffer --write-out '\nstatus %{http_code}\n' 2>&1
         )
         lw_curl=$!
         if leasewarden_wait; then
@@ -103,6 +131,7 @@ leasewarden_once() {
         [ -z "$lw_curl" ] || kill -KILL "$lw_curl" 2>/dev/null
         exec {lw_lines}<&-
         [ -z "$lw_result" ] || return "$lw_result"
+        [[ $lw_reason != *"unknown field \`watchdog_ms\`"* ]] || lw_reason="it is too old for a watchdog. Update \`leasewarden serve\`"
         case $lw_code in
             # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
             '' | 000 | 200 | 409 | 502 | 503 | 504) ;;
@@ -130,13 +159,17 @@ leasewarden_wait() {
 
 # Runs the command until all its processes have ended.
 leasewarden_work() {
-    local lw_work lw_is_asked='' lw_kill_at='' lw_exit lw_id="<$BASHPID-$lw_now>"
+    local lw_work lw_is_asked='' lw_kill_at='' lw_exit lw_id="<$BASHPID-$lw_now>" lw_progress_at='' lw_sent_at=$lw_now
+    # From now on, the server takes a close without an outcome for a crash.
+    leasewarden_report progress '' $(((lw_until - lw_now) / 4))
+    [ -z "$lw_folder" ] || { lead_progress && printf '' >|"$lw_folder/seen"; }
     set -m
-    LEASEWARDEN_WORK=${LEASEWARDEN_WORK:-}$lw_id LEASEWARDEN_TOKEN=$lw_token "$@" <&0 &
+    LEASEWARDEN_WORK=${LEASEWARDEN_WORK:-}$lw_id LEASEWARDEN_TOKEN=$lw_token LEASEWARDEN_LEADERSHIP=$lw_instance$'\n'$lw_stream "$@" <&0 &
     lw_work=$!
     set +m
     while leasewarden_group_runs "$lw_work" || leasewarden_signal_strays 0; do
         leasewarden_read
+        [ -z "$lw_pause" ] || leasewarden_relay_progress
         if [ "$lw_event" = ended ]; then
             # The lock outlasts our time by almost a tenth of the TTL. The command gets half of that.
             : "${lw_kill_at:=$((lw_now + (lw_ttl < 20000 ? lw_ttl / 20 : 1000)))}"
@@ -152,9 +185,45 @@ leasewarden_work() {
     leasewarden_signal KILL 2>/dev/null
     wait "$lw_work" 2>/dev/null
     lw_exit=$?
+    leasewarden_report outcome ",\"outcome\":$(leasewarden_outcome)"
     [ -z "$lw_was_stopped" ] || leasewarden_fail "no longer leading ${lw_stream@Q}: $lw_reason" || return 76
     return "$lw_exit"
 }
+
+leasewarden_outcome() {
+    if [ "$lw_event" = ended ]; then
+        echo '"failed","message":"lost the lock"'
+    elif [ -n "$lw_was_stopped" ] || leasewarden_is_shut_down; then
+        echo '"stopped"'
+    elif ((lw_exit == 0)); then
+        echo '"finished"'
+    else
+        echo "\"failed\",\"message\":\"exit code $lw_exit\""
+    fi
+}
+
+# New progress goes out at once after a pause. A fixed beat would be too late for work with long steps.
+leasewarden_relay_progress() {
+    if [[ $LEASEWARDEN_PROGRESS_FILE -nt $lw_folder/seen ]]; then
+        printf '' >|"$lw_folder/seen"
+        lw_progress_at=$lw_now
+    fi
+    [ -n "$lw_progress_at" ] && ((lw_now - lw_sent_at >= lw_pause)) || return 0
+    # In the background, so that we go on reading lines. After a failure, the touch makes us try again.
+    { leasewarden_report progress ",\"age_ms\":$((lw_now - lw_progress_at))" || lead_progress; } >/dev/null &
+    lw_progress_at='' lw_sent_at=$lw_now
+}
+
+# Tells the server about the work, within 2 s. An older server has sent no instance, and gets nothing.
+leasewarden_report() ( # action fields limit
+    [ -n "$lw_instance" ] || exit 0
+    trap '' TERM INT HUP
+    lw_limit=$((${3:-2000} < 2000 ? ${3:-2000} + 1 : 2000))
+    printf -v lw_limit %d.%03d $((lw_limit / 1000)) $((lw_limit % 1000))
+    lw_reply=$(leasewarden_request "$1" "$lw_stream" "{\"instance\":$lw_instance$2}" --max-time "$lw_limit" 2>&1) ||
+        # The server is older, or the leadership is over.
+        [[ $lw_reply =~ \"status\":40[49] ]] || leasewarden_fail "cannot report the $1 of ${lw_stream@Q}: $lw_reply"
+)
 
 leasewarden_signal() {
     kill "-$1" -- "-$lw_work"
@@ -183,7 +252,7 @@ leasewarden_group_runs() {
 
 # Waits a moment for a line, and updates lw_now, lw_event and lw_until. The event `ended` is final.
 leasewarden_read() {
-    local lw_line='' lw_read=0 lw_sent
+    local lw_line='' lw_read=0 lw_sent lw_pattern='"instance":("([^"\]|\\.)*")'
     if [ "$lw_event" = ended ]; then sleep 0.05; else IFS='' read -r -t 0.1 -u "$lw_lines" lw_line || lw_read=$?; fi
     leasewarden_clock
     [ "$lw_event" != ended ] || return 0
@@ -204,6 +273,10 @@ leasewarden_read() {
             ((lw_now - lw_sent >= lw_asked)) || lw_asked=$((lw_now - lw_sent))
             lw_until=$((lw_asked + lw_sent + $(leasewarden_number valid_ms "$lw_line") + 0))
             lw_token=$(leasewarden_number token "$lw_line")
+            if [[ -z $lw_instance && $lw_line =~ $lw_pattern ]]; then
+                lw_instance=${BASH_REMATCH[1]}
+                lw_pause=$(leasewarden_number progress_ms "$lw_line")
+            fi
             ;;
         *'"code":"'*'"detail":"'*) lw_event=ended lw_reason=$lw_line lw_code=$(leasewarden_number status "$lw_line") ;;
         *'"event":"'* | '') ;;

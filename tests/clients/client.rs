@@ -2,6 +2,9 @@
 //!
 //! - `once` leads once, and `again` leads until SIGTERM. The work prints `leads TOKEN`, and fails if the file `fail` exists. When it is
 //!   asked to stop, it prints `finishing` ten times a second, until the file `finish` exists (`finished`) or the lock is `lost`.
+//! - `job` leads once, and returns at once. `raises` does that with an error, and `complains` calls `fail` with a megabyte.
+//! - `watched` leads until SIGTERM, with a watchdog of `$WATCHDOG_MS`. Each second, the work shows progress and prints `works`. If the
+//!   file `hang` exists, it removes it, and hangs until the lock is lost.
 //! - `locks` acquires, renews and releases the lock under the stream's name, and then acquires it as `STREAM2`.
 //!
 //! At the end, it prints `done`.
@@ -48,7 +51,7 @@ pub(crate) fn java(class_path: &[PathBuf], class: &str) -> Command {
 }
 
 pub(crate) struct Client {
-    language: &'static str,
+    pub(crate) language: &'static str,
     program: &'static str,
     folder: PathBuf,
 }

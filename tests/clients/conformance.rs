@@ -10,6 +10,11 @@ use crate::{
     client::{Client, LONG, Program, keeps_finishing},
     scripted::Scripted,
     server::Server,
+    work::{
+        w3_the_lock_says_how_the_work_has_ended, w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs,
+        w13_it_works_with_a_released_server_but_not_without_its_watchdog,
+        w13_the_end_of_a_released_client_is_no_failure,
+    },
 };
 
 macro_rules! suite {
@@ -23,7 +28,10 @@ macro_rules! suite {
                 it_leads_only_for_the_time_that_counts_from_its_request,
                 a_shutdown_ends_the_wait,
                 failed_work_and_wrong_settings_are_errors,
-                only_the_server_sees_the_bearer_token
+                only_the_server_sees_the_bearer_token,
+                w3_the_lock_says_how_the_work_has_ended,
+                w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs,
+                w13_it_works_with_a_released_server_but_not_without_its_watchdog
                 $(, $more)*
             );
 
@@ -33,7 +41,8 @@ macro_rules! suite {
                     a_stolen_lock_is_a_loss,
                     a_crash_of_the_server_is_a_loss,
                     a_shutdown_ends_the_wait,
-                    failed_work_and_wrong_settings_are_errors
+                    failed_work_and_wrong_settings_are_errors,
+                    w13_the_end_of_a_released_client_is_no_failure
                     $(, $more)*
                 );
             }

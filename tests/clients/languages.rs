@@ -3,6 +3,7 @@
 use std::{fs, os::unix::process::ExitStatusExt};
 
 use leasewarden_harness::{Release, Signal, command};
+use serde_json::json;
 
 use crate::{
     client::{Client, LONG, Program, installed, java, keeps_finishing},
@@ -20,6 +21,8 @@ async fn forked_python_workers_neither_keep_nor_release_the_lock() {
     assert!(server.is_held().await);
     program.signal(Signal::KILL);
     server.releases().await;
+    // The exit of the child has not reported an outcome for its parent.
+    assert_eq!(server.work("orders").await["outcome"], "failed");
 }
 
 fn worker_runs(script: &Program) -> bool {
@@ -76,19 +79,45 @@ async fn bash_passes_on_input_output_and_the_exit_code_and_counts_milliseconds()
 }
 
 #[tokio::test]
-async fn java_frameworks_get_the_locks_that_they_expect() {
-    keeps_the_contract(None).await;
+async fn w4_java_frameworks_get_their_locks_and_shedlock_reports_finished_runs() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    keeps_the_contract(&server, None).await;
+    // Two runs, and one whose `lockAtLeastFor` goes on.
+    assert_eq!(
+        server.work("s1").await,
+        json!({"outcome": "finished", "finished": 2})
+    );
+    assert_eq!(
+        server.work("s2").await,
+        json!({"outcome": "finished", "finished": 1})
+    );
+    assert!(server.namespace().is_held("s2").await);
+    // The run after a `lockAtLeastFor` that has run out.
+    assert_eq!(
+        server.work("s3").await,
+        json!({"finished": 1, "never_renews": true})
+    );
+    // The other adapters announce nothing.
+    assert!(server.work("f1").await.is_null());
 }
 
 #[tokio::test]
 async fn the_released_java_adapters_work() {
-    keeps_the_contract(Some(&Release::latest())).await;
-}
-
-async fn keeps_the_contract(release: Option<&Release>) {
-    let folder = installed("java", release);
     let server = Server::new().await;
     let _sidecar = server.start().await;
+    keeps_the_contract(&server, Some(&Release::latest())).await;
+}
+
+#[tokio::test]
+async fn w13_the_java_adapters_work_with_a_released_server() {
+    let server = Server::new().await;
+    let _sidecar = server.start_released(&crate::work::without_reports()).await;
+    keeps_the_contract(&server, None).await;
+}
+
+async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
+    let folder = installed("java", release);
     let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
     let mut program = Program::start(java(&class_path, "Contract").env("LEASEWARDEN_URL", &server.url));
     for _ in 0..33 {

@@ -11,3 +11,4 @@ mod languages;
 mod protocol;
 mod scripted;
 mod server;
+mod work;

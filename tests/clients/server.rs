@@ -1,7 +1,7 @@
 //! The real `leasewarden serve`, at an address that outlasts its restarts.
 
 use leasewarden_harness::{
-    Namespace, Process, Store, eventually, free_port,
+    Namespace, Process, Release, Store, command, eventually, free_port,
     http::{self, Request, Streaming},
     within,
 };
@@ -30,6 +30,23 @@ impl Server {
         let process = Process::start(&mut self.store.command(&["serve", "--listen", &self.address]));
         process.logs("serving").await;
         process
+    }
+
+    pub(crate) async fn start_released(&self, release: &Release) -> Process {
+        let mut serve = command(release.program());
+        let process = Process::start(
+            self.store
+                .configure(serve.args(["serve", "--listen", &self.address])),
+        );
+        process.logs("serving").await;
+        process
+    }
+
+    /// What the Lease of this stream says about the work. Null if it says nothing.
+    pub(crate) async fn work(&self, stream: &str) -> Value {
+        let lease = self.namespace().lease(stream).await;
+        let term = lease["metadata"]["annotations"]["leasewarden.dev/term"].as_str();
+        serde_json::from_str::<Value>(term.unwrap()).unwrap()["work"].take()
     }
 
     pub(crate) fn namespace(&self) -> &Namespace {

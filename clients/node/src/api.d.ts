@@ -13,6 +13,8 @@ export interface LockOptions extends ServerOptions {
 export interface LeadOptions extends LockOptions {
   /** Ends the wait, or asks the work to stop. It never releases a lock that your work has. */
   signal?: AbortSignal;
+  /** The leadership is lost if the work has not called `progress` for this long. Default: no watchdog. */
+  watchdogMs?: number;
 }
 
 export interface Leadership {
@@ -26,6 +28,10 @@ export interface Leadership {
   isValid(): boolean;
   /** For how many milliseconds you still lead without a renewal, also after a request to stop. 0 after a loss. */
   remaining(): number;
+  /** Tells the watchdog that the work is alive. This is cheap enough for each event. */
+  progress(): void;
+  /** Says that the work has failed, and aborts `stopping`. Everybody who may read the lock can read `message`. */
+  fail(message: string): void;
   /** Lets another process lead. Call it when your work has ended, also after a loss. */
   release(): void;
 }
@@ -44,12 +50,17 @@ export class LockError extends Error {
   status: number;
 }
 
-/** Waits until this process leads the stream, or throws the reason of `signal`. A number as `options` is `ttlMs`. */
+/**
+ * Waits until this process leads the stream, or throws the reason of `signal`. A number as `options` is `ttlMs`. `release` cannot know
+ * whether your work has thrown, so call `fail` then, or use `leadOnce`.
+ */
 export function lead(stream: string, options?: number | LeadOptions): Promise<Leadership>;
 
+/** Waits until this process leads, awaits `work`, and releases the lock. An error of `work` is reported as a failure, with its type only. */
+export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOptions): Promise<T>;
+
 /**
- * Awaits `work` each time this process leads, and then releases the lock. Ends when `signal` is aborted, or when `work` throws. An abort
- * by `stopping` or `lost` is no error.
+ * Like `leadOnce`, again and again. Ends when `signal` is aborted, or when `work` throws. An abort by `stopping` or `lost` is no error.
  */
 export function leadUntilShutdown(
   stream: string,

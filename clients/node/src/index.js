@@ -1,3 +1,3 @@
-export { lead, leadUntilShutdown } from "./lead.js";
+export { lead, leadOnce, leadUntilShutdown } from "./lead.js";
 export { acquire, release, renew } from "./locks.js";
 export { LockError } from "./server.js";

@@ -1,10 +1,10 @@
 // Follows the server's lines while you lead. Closing the connection releases the lock, so only `release` does that.
 
 /** @import * as api from "./api.js" */
-/** @typedef {api.Grant & {stopping: boolean}} Term */
+/** @import { Reports } from "./reports.js" */
+import { LONGEST_TIMER_MS } from "./reports.js";
 
-// A longer timer would fire at once.
-const LONGEST_TIMER_MS = 2 ** 31 - 1;
+/** @typedef {api.Grant & {stopping: boolean, instance?: string, progressMs?: number}} Term */
 
 /** @implements {api.Leadership} */
 export class Leadership {
@@ -12,9 +12,14 @@ export class Leadership {
   #lost = new AbortController();
   stopping = this.#stopping.signal;
   lost = this.#lost.signal;
+  /** Whether the work has ended by itself. Such work must not flood the store. */
+  mustRest = false;
   #stream;
   #until;
   #connection;
+  #reports;
+  /** @type {Promise<void> | undefined} */
+  #released;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
 
@@ -23,13 +28,15 @@ export class Leadership {
    * @param {Term} first
    * @param {AsyncIterable<Term>} terms
    * @param {AbortController} connection
+   * @param {Reports} reports
    * @param {AbortSignal} [shutdown]
    */
-  constructor(stream, first, terms, connection, shutdown) {
+  constructor(stream, first, terms, connection, reports, shutdown) {
     this.token = first.token;
     this.#stream = stream;
     this.#until = first.until;
     this.#connection = connection;
+    this.#reports = reports;
     const stop = () => this.#stopping.abort();
     shutdown?.addEventListener("abort", stop);
     this.stopping.addEventListener("abort", () => shutdown?.removeEventListener("abort", stop));
@@ -45,9 +52,33 @@ export class Leadership {
     return this.lost.aborted ? 0 : Math.max(0, this.#until - performance.now());
   }
 
+  progress() {
+    this.#reports.progress();
+  }
+
+  /** @param {string} message */
+  fail(message) {
+    this.#reports.fail(message);
+    this.#stopping.abort();
+  }
+
   release() {
-    this.#end();
-    this.#connection.abort();
+    void this.finish("unknown");
+  }
+
+  /**
+   * Sends the outcome, and releases the lock. It never rejects.
+   * @param {"finished" | "unknown"} outcome unless the work has failed, or was asked to stop
+   */
+  finish(outcome) {
+    if (!this.#released) {
+      this.mustRest = this.isValid() || this.#reports.hasFailed;
+      if (!this.remaining()) this.#reports.fail("lost the lock");
+      this.#reports.settle(this.isValid() ? outcome : "stopped");
+      this.#released = this.#reports.end().then(() => this.#connection.abort());
+      this.#end();
+    }
+    return this.#released;
   }
 
   /** @param {AsyncIterable<Term>} terms */

@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
+import { inspect } from "node:util";
 
 const ADDRESS = /^(https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?)(\/[\w.~%/-]*)?$/i;
 
@@ -20,10 +21,13 @@ export class LockError extends Error {
 
 /** @param {number | api.LeadOptions} options */
 export function withDefaults(options = {}) {
-  const { ttlMs = 15000, url, signal } = typeof options === "object" ? options : { ttlMs: options };
+  const { ttlMs = 15000, url, signal, watchdogMs } = typeof options === "object" ? options : { ttlMs: options };
   // JSON has null for NaN, which the server would take for the default.
   if (!Number.isFinite(ttlMs)) throw new TypeError(`ttlMs must be a number of milliseconds, but is ${ttlMs}`);
-  return { ttlMs: Math.round(ttlMs), url, signal };
+  if (watchdogMs !== undefined && !(Number.isFinite(watchdogMs) && watchdogMs >= 100)) {
+    throw new TypeError(`watchdogMs must be a number of at least 100 milliseconds, or undefined, but is ${inspect(watchdogMs)}`);
+  }
+  return { ttlMs: Math.round(ttlMs), url, signal, watchdogMs: watchdogMs && Math.round(watchdogMs) };
 }
 
 /** The requests for one stream, with the bearer token as it is now. */
@@ -51,6 +55,12 @@ export class Server {
     }
   }
 
+  /** @param {string} action */
+  options(action) {
+    const headers = action === "lead" ? { ...this.#headers, "leasewarden-reports": "outcome" } : this.#headers;
+    return { method: "POST", path: `${this.#path}/${action}`, headers, agent: false };
+  }
+
   /**
    * @param {string} action
    * @param {object} body
@@ -58,14 +68,16 @@ export class Server {
    */
   async post(action, body, signal) {
     const { request } = this.url.startsWith("https:") ? https : http;
-    const options = { method: "POST", path: `${this.#path}/${action}`, headers: this.#headers, agent: false, signal };
+    const options = { ...this.options(action), signal };
     /** @type {http.IncomingMessage} */
     const reply = await new Promise((resolve, reject) => {
       request(this.url, options, resolve).on("error", reject).end(JSON.stringify(body));
     });
     const status = Number(reply.statusCode);
-    if (status >= 300) throw new LockError(this.parse(await text(reply), ["status", "code", "detail"], status));
-    return reply;
+    if (status < 300) return reply;
+    const problem = this.parse(await text(reply), ["status", "code", "detail"], status);
+    if (/unknown field `watchdog_ms`/.test(problem.detail)) problem.detail = `${this.url} is too old for a watchdog. Update \`leasewarden serve\``;
+    throw new LockError(problem);
   }
 
   /**

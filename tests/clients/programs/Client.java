@@ -1,4 +1,5 @@
 import dev.leasewarden.Leasewarden;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -24,6 +25,13 @@ final class Client {
                     }
                 }
                 case "again" -> client.leadUntilShutdown(stream, ttl, Client::work);
+                case "job" -> client.leadOnce(stream, ttl, leadership -> {});
+                case "raises" -> client.leadOnce(stream, ttl, leadership -> {
+                    throw new IllegalStateException("a secret");
+                });
+                case "complains" -> client.leadOnce(stream, ttl, leadership -> leadership.fail("\"disk\"\tis full \udc80" + "€".repeat(350_000)));
+                case "watched" ->
+                    client.leadUntilShutdown(stream, ttl, Duration.ofMillis(Long.parseLong(System.getenv("WATCHDOG_MS"))), Client::watched);
                 default -> lock(client, stream, ttl);
             }
             System.out.println("done");
@@ -44,6 +52,19 @@ final class Client {
             Thread.sleep(100);
         }
         System.out.println(leadership.remaining().isZero() ? "lost" : "finished");
+    }
+
+    private static void watched(Leasewarden.Leadership leadership) throws IOException, InterruptedException {
+        System.out.println("leads " + leadership.token());
+        while (leadership.isValid()) {
+            if (Files.deleteIfExists(Path.of("hang"))) {
+                leadership.lost().join();
+                return;
+            }
+            leadership.progress();
+            System.out.println("works");
+            Thread.sleep(1000);
+        }
     }
 
     private static void lock(Leasewarden client, String name, Duration ttl) throws Exception {

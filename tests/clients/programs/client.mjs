@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { existsSync } from "node:fs";
+import { existsSync, rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { LockError, acquire, lead, leadUntilShutdown, release, renew } from "leasewarden";
+import { LockError, acquire, lead, leadOnce, leadUntilShutdown, release, renew } from "leasewarden";
 
 const [mode, stream] = process.argv.slice(2);
 const ttlMs = Number(process.argv[4]);
@@ -26,7 +26,31 @@ async function work(leadership) {
   if (mode === "again") await sleep(1, undefined, { signal: leadership.stopping });
 }
 
-if (mode === "once") {
+/** @param {import("leasewarden").Leadership} leadership */
+function job(leadership) {
+  if (mode === "raises") throw new RangeError("a secret");
+  if (mode === "complains") leadership.fail(`"disk"\tis full \udc80${"€".repeat(350_000)}`);
+}
+
+/** @param {import("leasewarden").Leadership} leadership */
+async function watched(leadership) {
+  console.log(`leads ${leadership.token}`);
+  while (leadership.isValid()) {
+    if (existsSync("hang")) {
+      rmSync("hang");
+      await sleep(1e9, undefined, { signal: leadership.lost });
+    }
+    leadership.progress();
+    console.log("works");
+    await sleep(1000);
+  }
+}
+
+if (["job", "raises", "complains"].includes(mode)) {
+  await leadOnce(stream, job, { ttlMs });
+} else if (mode === "watched") {
+  await leadUntilShutdown(stream, watched, { ttlMs, watchdogMs: Number(process.env.WATCHDOG_MS), signal: shutdown.signal });
+} else if (mode === "once") {
   const leadership = await lead(stream, ttlMs);
   assert(leadership.isValid());
   await work(leadership);

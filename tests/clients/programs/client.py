@@ -1,5 +1,6 @@
 """The program that ../client.rs describes, with threads."""
 
+import os
 import signal
 import sys
 import time
@@ -24,7 +25,27 @@ def work(leadership: Leadership) -> None:
     print("finished" if leadership.remaining() else "lost")
 
 
-if mode == "once":
+def watched(leadership: Leadership) -> None:
+    print("leads", leadership.token, time.monotonic())
+    while leadership.is_valid():
+        if Path("hang").exists():
+            Path("hang").unlink()
+            leadership.lost.wait()
+            return
+        leadership.progress()
+        print("works", time.monotonic() + leadership.remaining())
+        time.sleep(1)
+
+
+if mode in ("job", "raises", "complains"):
+    with lead(stream, ttl) as leadership:
+        if mode == "raises":
+            raise KeyError("a secret")
+        if mode == "complains":
+            leadership.fail('"disk"\tis full \udc80' + "€" * 350_000)
+elif mode == "watched":
+    lead_until_shutdown(stream, watched, ttl, watchdog=int(os.environ["WATCHDOG_MS"]) / 1000, shutdown=shutdown)
+elif mode == "once":
     with lead(stream, ttl) as leadership:
         assert leadership.is_valid()
         work(leadership)

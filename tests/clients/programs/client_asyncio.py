@@ -1,6 +1,7 @@
 """The program that ../client.rs describes, with asyncio."""
 
 import asyncio
+import os
 import signal
 import sys
 from pathlib import Path
@@ -20,10 +21,30 @@ async def work(leadership: Leadership) -> None:
     print("finished" if leadership.remaining() else "lost")
 
 
+async def watched(leadership: Leadership) -> None:
+    print("leads", leadership.token)
+    while leadership.is_valid():
+        if Path("hang").exists():
+            Path("hang").unlink()
+            await asyncio.Event().wait()
+        leadership.progress()
+        print("works")
+        await asyncio.sleep(1)
+
+
 async def main(mode: str, stream: str, ttl: float) -> None:
     shutdown = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, shutdown.set)
-    if mode == "once":
+    if mode in ("job", "raises", "complains"):
+        async with lead(stream, ttl) as leadership:
+            if mode == "raises":
+                raise KeyError("a secret")
+            if mode == "complains":
+                leadership.fail('"disk"\tis full ' + "€" * 350_000)
+    elif mode == "watched":
+        watchdog = int(os.environ["WATCHDOG_MS"]) / 1000
+        await lead_until_shutdown(stream, watched, ttl, watchdog=watchdog, shutdown=shutdown)
+    elif mode == "once":
         async with lead(stream, ttl) as leadership:
             assert leadership.is_valid()
             await work(leadership)

@@ -7,9 +7,9 @@
 Times are in seconds. `url` is the server's address, by default `LEASEWARDEN_URL` or http://127.0.0.1:7070.
 """
 
-from ._campaign import Cancelled
 from ._leadership import Leadership, lead, lead_until_shutdown
 from ._locks import acquire, release, renew
+from ._reports import Cancelled
 from ._server import LockError
 
 __all__ = ["Cancelled", "Leadership", "LockError", "acquire", "lead", "lead_until_shutdown", "release", "renew"]

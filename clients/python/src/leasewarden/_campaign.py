@@ -14,7 +14,8 @@ from http.client import HTTPConnection, HTTPException
 from threading import Event, Lock, Thread
 from typing import Protocol
 
-from ._server import LockError, Server
+from ._reports import DEADLINE, Cancelled, Reports, watchdog_ms
+from ._server import Json, LockError, Server
 
 RETRY_PAUSE = 1
 # The server sends a line at least every 5 s. After this time without one, a standby connects again.
@@ -23,10 +24,6 @@ _SILENCE = 15
 _PASSING = {409, 502, 503, 504}
 
 _log = logging.getLogger("leasewarden")
-
-
-class Cancelled(Exception):
-    """`shutdown` was set before this process could lead."""
 
 
 class Flag(Protocol):
@@ -38,7 +35,12 @@ class Flag(Protocol):
 class Campaign:
     """After it has set one of its events, it calls `notify`, from any thread."""
 
-    def __init__(self, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, stream: str, url: str | None, shutdown: Flag | None, notify: Callable[[], None] = lambda: None
+    ) -> None:
+        self._stream, self._url = stream, url
+        self.reports = Reports(stream, url)
+        self.has_stalled = False
         self.decided, self.stopping, self.lost, self._closed = Event(), Event(), Event(), Event()
         self._shutdown, self._notify = shutdown, notify
         self._outcome: int | Exception = Cancelled()
@@ -46,11 +48,13 @@ class Campaign:
         self._until_lock = Lock()
         self._socket: socket.socket | None = None
 
-    def start(self, stream: str, ttl: float, url: str | None) -> None:
+    def start(self, ttl: float, watchdog: float | None) -> None:
+        options = {} if watchdog is None else {"watchdog_ms": watchdog_ms(watchdog)}
+        options["ttl_ms"] = round(ttl * 1000)
         if self._is_shut_down():
             raise Cancelled
         _open.add(self)
-        Thread(target=self._run, args=(stream, ttl, url), name="leasewarden", daemon=True).start()
+        Thread(target=self._run, args=(options,), name="leasewarden", daemon=True).start()
         if self._shutdown:
             Thread(target=self._relay_shutdown, name="leasewarden-shutdown", daemon=True).start()
 
@@ -72,12 +76,38 @@ class Campaign:
     def ask_to_stop(self) -> None:
         self._set(self.stopping)
 
-    def end(self) -> None:
-        """Tells the work that it no longer leads. The lock stays held until `close`."""
+    def must_rest(self) -> bool:
+        """Whether work that has returned did so by itself. Such work must not flood the store."""
+        return self.is_valid() or self.reports.failure is not None
+
+    def end(self, error: BaseException | None) -> None:
+        """Notes the outcome, and tells the work that it no longer leads. The lock stays held until `close`."""
+        is_lost = self._until > 0 and not self.remaining()
+        if is_lost and not self.lost.is_set():
+            # This process was paused, and the work has noticed the end before the thread that reads the lines.
+            _log.warning("no longer leading %r: the lock was not renewed in time", self._stream)
+        self.reports.settle(error, is_valid=self.is_valid(), is_lost=is_lost)
         self._set(self.lost, self.stopping)
 
-    def close(self) -> None:
-        self._set(self._closed, self.lost, self.stopping)
+    def close(self, patience: float = DEADLINE) -> None:
+        """Sends the outcome, and releases the lock. After `patience`, that goes on in the background."""
+        if self.reports.instance is None:
+            return self._report_and_disconnect()
+        thread = Thread(target=self._report_and_disconnect, name="leasewarden-outcome", daemon=False)
+        try:
+            thread.start()
+        except RuntimeError:  # the interpreter shuts down
+            return self._report_and_disconnect()
+        thread.join(patience)
+
+    def _report_and_disconnect(self) -> None:
+        try:
+            self.reports.end()
+        finally:
+            self._disconnect()
+
+    def _disconnect(self) -> None:
+        self._set(self._closed)
         if self._socket:
             with suppress(OSError):
                 # The method of SSLSocket would switch off TLS while the thread may still send.
@@ -90,6 +120,7 @@ class Campaign:
             with suppress(OSError):
                 os.close(self._socket.detach())
         # The old events may be locked by threads that do not exist in the child.
+        self.reports = Reports(self._stream, self._url)
         self.stopping = self.lost = self._closed = Event()
         self.lost.set()
 
@@ -107,16 +138,16 @@ class Campaign:
             if self._is_shut_down():
                 self._set(self.stopping, self.decided)
 
-    def _run(self, stream: str, ttl: float, url: str | None) -> None:
-        reported = None
+    def _run(self, options: Json) -> None:
+        stream, reported = self._stream, None
         try:
             while not self._closed.is_set():
-                server = Server(url)
+                server = Server(self._url)
                 try:
                     with closing(server.connect(_SILENCE)) as connection:
                         self._socket = connection.sock
                         if not self._closed.is_set():
-                            self._lead(stream, connection.sock, _terms(server, connection, stream, ttl))
+                            self._lead(connection.sock, _terms(server, connection, stream, options))
                 except (OSError, HTTPException, LockError) as error:
                     if isinstance(error, LockError) and error.status not in _PASSING:
                         raise
@@ -128,35 +159,40 @@ class Campaign:
             self._outcome = error
             self._set(self.decided)
 
-    def _lead(self, stream: str, connection: socket.socket, terms: Iterator[tuple[int, float, bool]]) -> None:
-        token, self._until, stopping = next(term for term in terms if time.monotonic() < term[1])
-        if stopping:
+    def _lead(self, connection: socket.socket, terms: Iterator[tuple[Json, float]]) -> None:
+        line, until = next(term for term in terms if time.monotonic() < term[1])
+        if line["event"] == "stopping":
             return
-        self._outcome = token
+        self._until, self.reports.instance = until, line.get("instance")
+        # If the wait has just ended, `close` may have missed the instance, and sends no outcome.
+        if not self.lost.is_set():
+            self.reports.begin(line.get("progress_ms"), self.remaining())
+        self._outcome = line["token"]
         self._set(self.decided)
         try:
             while True:
                 connection.settimeout(max(self._until - time.monotonic(), 0.001))
-                _, until, stopping = next(terms)
+                line, until = next(terms)
                 with self._until_lock:
                     # This process was paused. The work may have seen the end, so the leadership must not come back.
                     if time.monotonic() >= self._until:
                         raise TimeoutError("the lock was not renewed in time")
                     self._until = until
-                if stopping:
+                if line["event"] == "stopping":
                     self.ask_to_stop()
         except Exception as error:
-            is_released = self._closed.is_set()
+            is_released = self.lost.is_set()
+            self.has_stalled = isinstance(error, LockError) and error.code == "stalled"
             self._set(self.lost, self.stopping)
             if not is_released:
-                _log.warning("no longer leading %r: %r", stream, error)
+                _log.warning("no longer leading %r: %r", self._stream, error)
         self._closed.wait()
 
 
-def _terms(server: Server, connection: HTTPConnection, stream: str, ttl: float) -> Iterator[tuple[int, float, bool]]:
-    """Yields the token, the end of its validity, and whether the server asks us to stop. Ends only with an error."""
+def _terms(server: Server, connection: HTTPConnection, stream: str, options: Json) -> Iterator[tuple[Json, float]]:
+    """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
     asked = time.monotonic()
-    reply = server.post(connection, stream, "lead", {"ttl_ms": round(ttl * 1000)})
+    reply = server.post(connection, stream, "lead", options)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
         if line["event"] == "ended":
@@ -165,7 +201,7 @@ def _terms(server: Server, connection: HTTPConnection, stream: str, ttl: float) 
             # We may read this line late, so count the time from the request.
             sent = line["sent_ms"] / 1000
             asked = min(asked, time.monotonic() - sent)
-            yield line["token"], asked + sent + line["valid_ms"] / 1000, line["event"] == "stopping"
+            yield line, asked + sent + line["valid_ms"] / 1000
     raise ConnectionError("the connection has ended")
 
 

@@ -53,10 +53,14 @@ class Server:
 
     def post(self, connection: HTTPConnection, stream: str, action: str, body: Json) -> HTTPResponse:
         path = f"{self._path}/v1/streams/{quote(stream, safe='')}/{action}"
-        connection.request("POST", path, json.dumps(body), self._headers)
+        announcement = {"Leasewarden-Reports": "outcome"} if action == "lead" else {}
+        connection.request("POST", path, json.dumps(body), self._headers | announcement)
         reply = connection.getresponse()
         if reply.status >= 300:
-            raise LockError(self.parse(reply.read(), "status", "code", "detail", status=reply.status))
+            problem = self.parse(reply.read(), "status", "code", "detail", status=reply.status)
+            if "unknown field `watchdog_ms`" in str(problem["detail"]):
+                problem["detail"] = f"{self.url} is too old for a watchdog. Update `leasewarden serve`"
+            raise LockError(problem)
         return reply
 
     def parse(self, text: bytes, *fields: str, status: int = 200) -> Json:

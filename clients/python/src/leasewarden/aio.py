@@ -6,11 +6,15 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 
-from ._campaign import RETRY_PAUSE, Campaign, Cancelled
+from ._campaign import RETRY_PAUSE, Campaign
 from ._jobs import Jobs
 from ._leadership import BaseLeadership
+from ._reports import Cancelled
 
 __all__ = ["Leadership", "lead", "lead_until_shutdown"]
+
+# How long the outcome may block the event loop. An `await` could be cancelled, and would hide the work's error then.
+_PATIENCE = 0.25
 
 
 class Leadership(BaseLeadership):
@@ -24,10 +28,16 @@ class Leadership(BaseLeadership):
 
 @asynccontextmanager
 async def lead(
-    stream: str, ttl: float = 15, *, shutdown: asyncio.Event | None = None, url: str | None = None
+    stream: str,
+    ttl: float = 15,
+    *,
+    watchdog: float | None = None,
+    shutdown: asyncio.Event | None = None,
+    url: str | None = None,
 ) -> AsyncIterator[Leadership]:
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
+    Failures and `watchdog` are as in `leasewarden.lead`.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task.
     If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
     """
@@ -43,15 +53,19 @@ async def lead(
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(copy_events)
 
-    campaign = Campaign(shutdown, notify)
+    campaign = Campaign(stream, url, shutdown, notify)
     jobs = Jobs(loop)
     try:
-        campaign.start(stream, ttl, url)
+        campaign.start(ttl, watchdog)
         await decided.wait()
         yield Leadership(campaign, stopping, lost)
+    except BaseException as error:
+        campaign.end(error)
+        raise
+    else:
+        campaign.end(None)
     finally:
-        campaign.end()
-        jobs.close(stream, then=campaign.close)
+        jobs.close(stream, then=lambda: campaign.close(_PATIENCE))
 
 
 async def lead_until_shutdown(
@@ -59,20 +73,21 @@ async def lead_until_shutdown(
     work: Callable[[Leadership], Awaitable[None]],
     ttl: float = 15,
     *,
+    watchdog: float | None = None,
     shutdown: asyncio.Event,
     url: str | None = None,
 ) -> None:
     """Awaits `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
 
     Cancelling the task sets `stopping`. The work is cancelled only after a TTL, or when the lock is lost.
+    Work that has stalled is cancelled too, and this process competes again.
     """
     while not shutdown.is_set():
         with suppress(Cancelled):
-            async with lead(stream, ttl, shutdown=shutdown, url=url) as leadership:
+            async with lead(stream, ttl, watchdog=watchdog, shutdown=shutdown, url=url) as leadership:
                 await _supervise(work, leadership, ttl)
-                is_early = leadership.is_valid()
-            if is_early:
-                # Work that returns at once must not flood the store.
+                must_rest = leadership._campaign.must_rest()
+            if must_rest:
                 await asyncio.sleep(RETRY_PAUSE)
 
 
@@ -87,7 +102,14 @@ async def _supervise(work: Callable[[Leadership], Awaitable[None]], leadership: 
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
 
+    async def cancel_after_stall() -> None:
+        await leadership.lost.wait()
+        if leadership._campaign.has_stalled:
+            task.cancel()
+
     task = asyncio.create_task(run())
+    watcher = asyncio.create_task(cancel_after_stall())
+    task.add_done_callback(lambda _: watcher.cancel())
     try:
         await asyncio.wait([task])
     except asyncio.CancelledError:
@@ -102,7 +124,8 @@ async def _supervise(work: Callable[[Leadership], Awaitable[None]], leadership: 
         await task
         if not exits:
             raise
-    await task
+    if not (task.cancelled() and leadership._campaign.has_stalled):
+        await task
     if exits:
         raise exits[0]
 

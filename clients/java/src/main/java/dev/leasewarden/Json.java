@@ -4,6 +4,8 @@ import java.util.regex.Pattern;
 
 /** The server's flat objects. The JDK has no JSON parser, and this library requires no other. */
 final class Json {
+    private static final Pattern CONTROL = Pattern.compile("\\p{Cntrl}");
+
     private Json() {}
 
     /** A field, or null. */
@@ -21,6 +23,7 @@ final class Json {
     }
 
     static String quote(String text) {
-        return '"' + text.replace("\\", "\\\\").replace("\"", "\\\"").replace("\n", "\\n").replace("\r", "\\r") + '"';
+        var escaped = text.replace("\\", "\\\\").replace("\"", "\\\"").replace("\n", "\\n").replace("\r", "\\r");
+        return '"' + CONTROL.matcher(escaped).replaceAll(found -> String.format("\\\\u%04x", (int) found.group().charAt(0))) + '"';
     }
 }

@@ -3,7 +3,6 @@ package dev.leasewarden;
 import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.net.http.HttpRequest;
-import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
@@ -54,7 +53,7 @@ public final class Leasewarden implements AutoCloseable {
         public final String code;
         public final int status;
 
-        private LockException(int status, String code, String detail) {
+        LockException(int status, String code, String detail) {
             super(detail);
             this.code = code;
             this.status = status;
@@ -78,19 +77,25 @@ public final class Leasewarden implements AutoCloseable {
         void run(Leadership leadership) throws E;
     }
 
-    /** Work while {@link #isValid} is true. Only {@link #close} releases the lock, so call it after a loss too. */
+    /**
+     * Work while {@link #isValid} is true. Only {@link #close} releases the lock, so call it after a loss too. It cannot know whether your
+     * work has thrown, so call {@link #fail} then, or use {@link Leasewarden#leadOnce}.
+     */
     public final class Leadership implements AutoCloseable {
         private final CompletableFuture<Void> stopping = new CompletableFuture<>();
         private final CompletableFuture<Void> lost = new CompletableFuture<>();
         private final CompletableFuture<Void> closed = new CompletableFuture<>();
         private final Lines lines;
+        private final Reports reports;
+        private String lastLine;
         private long asked = System.nanoTime();
         /** Null during the wait. */
         private Grant grant;
         private boolean isStopping;
         private volatile boolean isClosed;
 
-        private Leadership(HttpRequest request) {
+        private Leadership(String stream, HttpRequest request) {
+            reports = new Reports(server, stream);
             lines = new Lines(server.http, request);
         }
 
@@ -119,14 +124,58 @@ public final class Leasewarden implements AutoCloseable {
             return lost;
         }
 
+        /** Tells the watchdog that the work is alive. This only notes the time, so you can call it for each event. */
+        public void progress() {
+            reports.progress();
+        }
+
+        /** Says that the work has failed, and asks it to stop. Everybody who may read the lock can read {@code message}. */
+        public void fail(String message) {
+            reports.fail(String.valueOf(message));
+            askToStop();
+        }
+
         @Override
         public void close() throws IOException {
+            settle("unknown");
             isClosed = true;
+            reports.end();
             lines.close();
             open.remove(this);
             closed.complete(null);
             // Last, because a callback may call System.exit, which waits for a shutdown hook that waits for us.
             end();
+        }
+
+        /** Sets the outcome, unless the work has failed, or was asked to stop. */
+        private synchronized void settle(String outcome) {
+            if (grant == null || isClosed) {
+                return;
+            }
+            if (remaining().isZero()) {
+                reports.fail("lost the lock");
+            }
+            reports.settle(isValid() && !Thread.currentThread().isInterrupted() ? outcome : "stopped");
+        }
+
+        /** Runs the work, and closes this with its outcome. Returns whether the work has ended by itself. */
+        private <E extends Exception> boolean perform(Work<E> work) throws E, IOException {
+            try {
+                work.run(this);
+                var isEarly = isValid() || reports.hasFailed();
+                settle("finished");
+                return isEarly;
+            } catch (Throwable e) {
+                if (e instanceof InterruptedException || e instanceof CancellationException) {
+                    settle("stopped");
+                } else {
+                    // The text of an exception may have the user's data.
+                    reports.fail(e.getClass().getName());
+                }
+                throw e;
+            } finally {
+                close();
+            }
         }
 
         /** Returns false if somebody asks for a stop before the work can begin. */
@@ -137,16 +186,21 @@ public final class Leasewarden implements AutoCloseable {
             }
             synchronized (this) {
                 grant = first;
-                return !isStopping;
+                if (isStopping) {
+                    return false;
+                }
             }
+            reports.begin(lastLine, remaining());
+            return isValid();
         }
 
         /** Reads one line. Returns null if it grants nothing. */
         private Grant nextGrant(Duration limit) throws IOException, InterruptedException {
             var line = lines.next(limit);
+            lastLine = line;
             var event = Json.text(line, "event");
             if (event == null || event.equals("ended")) {
-                throw refusal(lines.status(), line);
+                throw server.refusal(lines.status(), line);
             } else if (event.equals("stopping")) {
                 askToStop();
             } else if (!event.equals("leading")) {
@@ -205,9 +259,18 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Waits until this process leads the stream. An interrupt ends the wait, and so does {@link #shutdown}, with a CancellationException. */
     public Leadership lead(String stream, Duration ttl) throws IOException, InterruptedException {
+        return lead(stream, ttl, null);
+    }
+
+    /** The same, but the leadership is lost if the work has not called {@link Leadership#progress} for {@code watchdog}. Null means never. */
+    public Leadership lead(String stream, Duration ttl, Duration watchdog) throws IOException, InterruptedException {
+        if (watchdog != null && watchdog.toMillis() < 100) {
+            throw new IllegalArgumentException("the watchdog must be at least 100 ms, or null, but is " + watchdog.toMillis() + " ms");
+        }
+        var options = (watchdog == null ? "{" : "{\"watchdog_ms\":" + watchdog.toMillis() + ",") + "\"ttl_ms\":" + ttl.toMillis() + "}";
         var reported = "";
         while (!isShutDown()) {
-            var leadership = new Leadership(server.request(stream, "/lead", "{\"ttl_ms\":" + ttl.toMillis() + "}").build());
+            var leadership = new Leadership(stream, server.request(stream, "/lead", options).header(Reports.HEADER, "outcome").build());
             open.add(leadership);
             var leads = false;
             try {
@@ -234,22 +297,34 @@ public final class Leasewarden implements AutoCloseable {
         throw new CancellationException("the client was shut down before it could lead");
     }
 
+    /** Waits until this process leads, runs {@code work}, and releases the lock. An exception is reported as a failure, with its type only. */
+    public <E extends Exception> void leadOnce(String stream, Duration ttl, Work<E> work) throws E, IOException, InterruptedException {
+        leadOnce(stream, ttl, null, work);
+    }
+
+    /** The same, with a watchdog as for {@link #lead(String, Duration, Duration)}. */
+    public <E extends Exception> void leadOnce(String stream, Duration ttl, Duration watchdog, Work<E> work)
+            throws E, IOException, InterruptedException {
+        lead(stream, ttl, watchdog).perform(work);
+    }
+
     /** Runs {@code work} each time this process leads, until {@link #shutdown}, an interrupt, or an exception of {@code work}. */
     public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Work<E> work)
+            throws E, IOException, InterruptedException {
+        leadUntilShutdown(stream, ttl, null, work);
+    }
+
+    /** The same, with a watchdog as for {@link #lead(String, Duration, Duration)}. */
+    public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Duration watchdog, Work<E> work)
             throws E, IOException, InterruptedException {
         while (true) {
             Leadership leadership;
             try {
-                leadership = lead(stream, ttl);
+                leadership = lead(stream, ttl, watchdog);
             } catch (CancellationException e) {
                 return;
             }
-            boolean isEarly;
-            try (leadership) {
-                work.run(leadership);
-                isEarly = leadership.isValid();
-            }
-            if (isEarly) {
+            if (leadership.perform(work)) {
                 pause(); // work that returns at once must not flood the store
             }
         }
@@ -284,12 +359,12 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Frees the lock, if the instance holds it. */
     public void release(String stream, String instance) throws IOException, InterruptedException {
-        send(stream, "/release", "{\"instance\":" + Json.quote(instance) + "}", TIMEOUT);
+        server.send(stream, "/release", "{\"instance\":" + Json.quote(instance) + "}", TIMEOUT);
     }
 
     /** Reads the lock, as JSON. Get its fields with {@link #text}. */
     public String read(String stream) throws IOException, InterruptedException {
-        return send(stream, "", null, Duration.ofSeconds(15));
+        return server.send(stream, "", null, Duration.ofSeconds(15));
     }
 
     /** A field of a JSON object, or null. */
@@ -297,33 +372,37 @@ public final class Leasewarden implements AutoCloseable {
         return Json.text(json, field);
     }
 
-    private Grant hold(String stream, String action, String instance, Duration ttl, Duration limit)
+    /** Takes the lock for a job that ends within {@code ttl}, with {@link #endJob}. */
+    void beginJob(String stream, String instance, Duration ttl) throws IOException, InterruptedException {
+        hold(stream, "/acquire", instance, ttl, TIMEOUT, Reports.HEADER, "outcome, never-renews");
+    }
+
+    /** Reports the job as finished, and frees its lock after {@code holdMillis}. */
+    void endJob(String stream, String instance, long holdMillis) throws IOException, InterruptedException {
+        try {
+            server.send(stream, "/end", "{\"instance\":" + Json.quote(instance) + ",\"outcome\":\"finished\",\"hold_ms\":" + holdMillis + "}", TIMEOUT);
+        } catch (LockException e) {
+            if (e.status != 404) {
+                throw e;
+            }
+            // The server is older.
+            if (holdMillis > 0) {
+                renew(stream, instance, Duration.ofMillis(holdMillis), TIMEOUT);
+            } else {
+                release(stream, instance);
+            }
+        }
+    }
+
+    private Grant hold(String stream, String action, String instance, Duration ttl, Duration limit, String... header)
             throws IOException, InterruptedException {
         var sent = System.nanoTime(); // count the time from before the request
         var claim = "{\"instance\":" + Json.quote(instance) + ",\"ttl_ms\":" + ttl.toMillis() + "}";
-        var reply = send(stream, action, claim, limit);
+        var reply = server.send(stream, action, claim, limit, header);
         if (!reply.contains("\"valid_ms\":")) {
-            throw refusal(200, reply);
+            throw server.refusal(200, reply);
         }
         return Grant.parse(reply, sent);
-    }
-
-    private String send(String stream, String action, String json, Duration limit) throws IOException, InterruptedException {
-        var reply = server.http.send(server.request(stream, action, json).timeout(limit).build(), BodyHandlers.ofString());
-        if (reply.statusCode() >= 300) {
-            throw refusal(reply.statusCode(), reply.body());
-        }
-        return reply.body();
-    }
-
-    private LockException refusal(int status, String body) {
-        var code = Json.text(body, "code");
-        var detail = Json.text(body, "detail");
-        if (code == null || detail == null) {
-            return new LockException(status, "unknown",
-                    server.url + " does not answer like `leasewarden serve` (status " + status + "). Check LEASEWARDEN_URL");
-        }
-        return new LockException((int) Json.number(body, "status"), code, detail);
     }
 
     private boolean isShutDown() {
@@ -334,7 +413,7 @@ public final class Leasewarden implements AutoCloseable {
         shutdown.await(1, TimeUnit.SECONDS);
     }
 
-    private static void startDaemon(Runnable task) {
+    static void startDaemon(Runnable task) {
         var thread = new Thread(task, "leasewarden");
         thread.setDaemon(true);
         thread.start();

@@ -1,13 +1,16 @@
 package dev.leasewarden;
 
+import dev.leasewarden.Leasewarden.LockException;
 import java.io.IOException;
 import java.net.URI;
 import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
+import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.regex.Pattern;
 
 /** Requests to the server. They use no proxy and follow no redirect, so only the server sees the bearer token. */
@@ -43,5 +46,29 @@ final class Server {
             request.header("Authorization", "Bearer " + token);
         }
         return request;
+    }
+
+    /** {@code header} is a name and a value, or nothing. */
+    String send(String stream, String action, String json, Duration limit, String... header)
+            throws IOException, InterruptedException {
+        var request = request(stream, action, json).timeout(limit);
+        var reply = http.send((header.length == 0 ? request : request.headers(header)).build(), BodyHandlers.ofString());
+        if (reply.statusCode() >= 300) {
+            throw refusal(reply.statusCode(), reply.body());
+        }
+        return reply.body();
+    }
+
+    LockException refusal(int status, String body) {
+        var code = Json.text(body, "code");
+        var detail = Json.text(body, "detail");
+        if (code == null || detail == null) {
+            return new LockException(status, "unknown",
+                    url + " does not answer like `leasewarden serve` (status " + status + "). Check LEASEWARDEN_URL");
+        }
+        if (detail.contains("unknown field `watchdog_ms`")) {
+            detail = url + " is too old for a watchdog. Update `leasewarden serve`";
+        }
+        return new LockException((int) Json.number(body, "status"), code, detail);
     }
 }

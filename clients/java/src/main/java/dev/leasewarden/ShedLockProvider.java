@@ -13,7 +13,8 @@ import net.javacrumbs.shedlock.support.LockException;
 import net.javacrumbs.shedlock.support.Utils;
 
 /**
- * ShedLock's locks, through {@code leasewarden serve}. A lock's name is the stream, and {@code lockAtMostFor} is the TTL.
+ * ShedLock's locks, through {@code leasewarden serve}. A lock's name is the stream, and {@code lockAtMostFor} is the TTL. ShedLock
+ * does not say whether a task has failed, so each task that ends in time is reported as finished.
  *
  * <pre>
  * &#64;Bean LockProvider lockProvider() { return new ShedLockProvider(new Leasewarden()); }
@@ -34,10 +35,10 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
         // A name for each attempt, so that the threads of one process exclude each other too.
         var lock = new Lock(task, Utils.getHostname() + "_" + UUID.randomUUID());
         try {
-            return lock.hold(() -> locks.acquire(task.getName(), lock.instance, task.getLockAtMostFor()));
+            return lock.hold(() -> locks.beginJob(task.getName(), lock.instance, task.getLockAtMostFor()));
         } catch (LockException e) {
             // Perhaps only the answer was lost. Then the task would run nowhere until the lock expires.
-            lock.releaseAfter(Duration.ZERO);
+            lock.free(() -> locks.release(task.getName(), lock.instance));
             throw e;
         }
     }
@@ -56,7 +57,8 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
 
         @Override
         protected void doUnlock() {
-            releaseAfter(Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil()));
+            var hold = Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil());
+            free(() -> locks.endJob(lockConfiguration.getName(), instance, Math.max(0, hold.toMillis())));
         }
 
         @Override
@@ -79,16 +81,12 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
             }
         }
 
-        void releaseAfter(Duration delay) {
+        void free(Request request) {
             var name = lockConfiguration.getName();
             // A task that was interrupted must release its lock too.
             var isInterrupted = Thread.interrupted();
             try {
-                if (delay.toMillis() > 0) {
-                    locks.renew(name, instance, delay, Leasewarden.TIMEOUT);
-                } else {
-                    locks.release(name, instance);
-                }
+                request.send();
             } catch (IOException e) {
                 LOG.log(System.Logger.Level.WARNING, "cannot release " + name + ". It will expire: " + e);
             } catch (InterruptedException e) {
