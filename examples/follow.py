@@ -21,6 +21,7 @@ STREAM = "audit"
 IGNORED = ["audit", "_leasewarden_checkpoints", "_leasewarden_tokens", "_fw_locks"]
 PIPELINE = [{"$match": {"operationType": "insert", "ns.coll": {"$nin": IGNORED}}}]
 IDLE_SAVE_SECONDS = 10
+WATCHDOG_SECONDS = 300  # `with_transaction` tries again for two minutes
 HISTORY_LOST = 286
 
 client: MongoClient[Document] = MongoClient(os.environ["MONGODB_URL"], w="majority", readPreference="primary")
@@ -76,6 +77,7 @@ def follow(leadership: Leadership, checkpoint: Checkpoint) -> None:
             event = events.try_next()  # waits for a second at most
             if not leadership.is_valid():  # after the wait, because it may have been lost meanwhile
                 return
+            leadership.progress()  # also on a quiet stream
             if event and event["operationType"] != "invalidate":
                 checkpoint.session.with_transaction(partial(transaction, event))
             elif event or not events.alive:
@@ -92,9 +94,10 @@ def work(leadership: Leadership) -> None:
         if isinstance(error, OperationFailure) and error.code == HISTORY_LOST:
             sys.exit("the checkpoint has left the oplog, so events are lost. To go on from now, unset `resumeToken`")
         logging.error("%s", error)  # the next leader continues at the checkpoint
+        leadership.fail(type(error).__name__)  # its text may have your data
 
 
 if __name__ == "__main__":
     shutdown = Event()
     signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
-    lead_until_shutdown(STREAM, work, shutdown=shutdown)
+    lead_until_shutdown(STREAM, work, watchdog=WATCHDOG_SECONDS, shutdown=shutdown)
