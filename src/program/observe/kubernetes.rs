@@ -164,11 +164,15 @@ impl LeaseReader {
     /// `None` if the Lease is not for users, or has another name prefix than the chosen one.
     pub(crate) fn stream(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<ObservedStream> {
         let name = lease.name_any();
-        let is_chosen = self.prefix.is_none()
-            || StreamName::new(lease.stream()).is_ok_and(|stream| self.lease_name(&stream) == name);
         let (stream, namespace) = (lease.stream().to_owned(), lease.namespace()?);
-        (is_chosen && !lease.is_hidden)
+        (self.is_chosen(&stream, &name) && !lease.is_hidden)
             .then(|| ObservedStream::of_lease(&stream, &namespace, &name, Some(lease), now))
+    }
+
+    /// Whether this Lease of a stream has the chosen name prefix.
+    fn is_chosen(&self, stream: &str, lease_name: &str) -> bool {
+        self.prefix.is_none()
+            || StreamName::new(stream).is_ok_and(|stream| self.lease_name(&stream) == lease_name)
     }
 
     /// Adds the past leaders that the operator has recorded. After an error, the rows are still right.
@@ -211,6 +215,17 @@ impl LeaseReader {
             }
             error => format!("earlier leaders are not shown: {}", explain(error)),
         })
+    }
+
+    /// The streams that people have declared, as their objects show them.
+    pub(crate) async fn declared(&self, everywhere: bool) -> kube::Result<Vec<ObservedStream>> {
+        let (label, value) = resource::DISCOVERED;
+        let params = ListParams::default().labels(&format!("{label}!={value}"));
+        let mut rows = Vec::new();
+        let add = |object| rows.push(resource::recorded(&object));
+        for_each(self.api(everywhere), params, add).await?;
+        rows.retain(|row| row.is_declared && self.is_chosen(&row.name, row.lease_name().unwrap_or_default()));
+        Ok(rows)
     }
 
     pub(super) async fn standbys(&self, everywhere: bool) -> Option<Standbys> {

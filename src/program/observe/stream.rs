@@ -79,7 +79,7 @@ impl ObservedStream {
     }
 
     /// A stream on Kubernetes.
-    pub(super) fn of_lease(
+    pub(crate) fn of_lease(
         name: &str,
         namespace: &str,
         lease_name: &str,

@@ -167,6 +167,7 @@ fn vacant(vacancy: Vacancy, outcome: Option<Outcome>, is_declared: bool) -> (Sta
         Vacancy::Unused if !is_declared => return (State::Idle, "The lock is free."),
         Vacancy::Released => "The stream is declared, but its last leader stopped, and no other has started.",
         Vacancy::Unused => "The stream is declared, but no instance leads it.",
+        Vacancy::NoRecord if is_declared => "The stream is declared, but no instance has asked for its lock.",
         Vacancy::NoRecord => "Nobody leads, and the store has no record of the stream.",
         Vacancy::Expired => "The last leader did not renew the lock in time, and no other has taken over.",
         Vacancy::Crashed => "The last leader crashed, and no other has taken over.",
