@@ -5,29 +5,29 @@ use serde_json::{Value, json};
 
 use crate::support::{Dashboard, Streams};
 
-async fn open(dashboard: &Dashboard) -> Chromium {
+pub(crate) async fn open(dashboard: &Dashboard) -> Chromium {
     let mut browser = Chromium::start().await;
     browser.open(&dashboard.url).await;
     browser
 }
 
 /// An expression for the texts of all elements that match, and are not hidden.
-fn texts(selector: &str) -> String {
+pub(crate) fn texts(selector: &str) -> String {
     format!(
         "[...document.querySelectorAll({selector:?})].filter((node) => node.checkVisibility()).map((node) => node.textContent)"
     )
 }
 
 /// The same for a column of the list, counted from 1.
-fn column(number: usize) -> String {
+pub(crate) fn column(number: usize) -> String {
     texts(&format!("#streams tr > :nth-child({number})"))
 }
 
-fn says(id: &str, text: &str) -> String {
+pub(crate) fn says(id: &str, text: &str) -> String {
     format!("document.getElementById({id:?}).textContent.includes({text:?})")
 }
 
-fn has_no_errors(browser: &Chromium) {
+pub(crate) fn has_no_errors(browser: &Chromium) {
     assert_eq!(browser.errors, Vec::<Value>::new());
 }
 
@@ -47,7 +47,7 @@ async fn a_first_stream_and_a_takeover_appear_without_a_reload() {
     browser.until(&column(3), json!(["shop-a_1"])).await;
     streams.release("orders", "shop-a_1").await;
     browser.until(&column(3), json!(["Released: shop-a"])).await;
-    browser.until(&column(2), json!(["✕No leader"])).await;
+    browser.until(&column(2), json!(["✓Idle"])).await;
     let token = streams.lead("orders", "shop-b_2").await;
     browser.until(&column(3), json!(["shop-b_2"])).await;
     browser.until(&column(6), json!([token])).await;
@@ -128,16 +128,20 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
     let mut browser = open(&dashboard).await;
     let top = |number| format!("{}.slice(0, 4)", column(number));
     browser
-        .until(&top(1), json!(["released", "paused", "flapping", "calm-00"]))
+        .until(&top(1), json!(["paused", "flapping", "calm-00", "calm-01"]))
         .await;
     browser
-        .until(&top(2), json!(["✕No leader", "‖Paused", "▲Flapping", "✓Steady"]))
+        .until(&top(2), json!(["‖Paused", "●Leading", "●Leading", "●Leading"]))
+        .await;
+    browser
+        .until(&texts("#streams .Flapping"), json!(["▲Flapping"]))
         .await;
     browser.until(&texts("#loads li"), json!(["a60", "c1"])).await;
 
     browser.value("document.getElementById('next').focus()").await;
     browser.press("Enter").await;
     browser.until(&texts("#found"), json!(["51–63 of 63"])).await;
+    browser.until(&format!("{}.at(-1)", column(1)), "released").await;
     for key in ["/", "P", "a", "u"] {
         browser.press(key).await;
     }

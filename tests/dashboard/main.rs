@@ -6,3 +6,4 @@
 mod guards;
 mod reading;
 mod support;
+mod work;

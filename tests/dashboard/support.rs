@@ -5,7 +5,7 @@ use std::{process::Command, sync::Arc, time::Duration};
 use leasewarden::{InstanceId, LockService, StreamName, Ttl};
 use leasewarden_faultproxy::FaultProxy;
 use leasewarden_harness::{Namespace, Process, Store, eventually_within, http, leasewarden};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// A dashboard notices a silent store, and its return, only after time-outs and pauses of its own.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -59,6 +59,17 @@ impl Streams {
             self.locks.release(&stream, &holder).await
         })
         .await;
+    }
+
+    /// Changes what the holder of a Lease has reported about its work. This reaches states that take real work minutes.
+    pub(crate) async fn report(&self, stream: &str, work: Value) {
+        const TERM: &str = "leasewarden.dev/term";
+        let lease = self.namespace().lease(stream).await;
+        let mut term: Value =
+            serde_json::from_str(lease["metadata"]["annotations"][TERM].as_str().unwrap()).unwrap();
+        term["work"] = work;
+        let patch = json!({"metadata": {"annotations": {TERM: term.to_string()}}});
+        self.namespace().patch(stream, patch).await;
     }
 
     /// Options choose the store, because the commands that the page offers repeat them.

@@ -1,7 +1,7 @@
 //! All streams that the dashboard knows, and how old that knowledge is.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     time::Instant,
 };
 
@@ -19,6 +19,8 @@ pub(super) struct Board {
     pub(super) streams: BTreeMap<String, Entry>,
     /// When the store last answered: on its clock, and on ours.
     pub(super) read: Option<(Timestamp, Instant)>,
+    /// When it first did.
+    pub(super) first_read: Option<Timestamp>,
     /// Why the store cannot be read.
     pub(super) problem: Option<String>,
     /// Why the operator's history is missing.
@@ -31,19 +33,39 @@ impl Board {
     /// Takes the streams that have changed.
     pub(super) fn update(&mut self, rows: &[ObservedStream], now: Timestamp) {
         for row in rows {
-            let stream = self.streams.entry(id(row)).or_insert_with(|| Entry::new(row));
-            stream.update(row, now);
+            self.streams.entry(id(row)).or_default().update(row, now);
         }
         let is_recent = |gone| now.duration_since(gone) < KEEP_GONE;
         self.streams
-            .retain(|_, stream| stream.gone_at.is_none_or(is_recent));
+            .retain(|_, entry| entry.stream.is_declared || entry.gone_at.is_none_or(is_recent));
         self.read = Some((now, Instant::now()));
+        self.first_read.get_or_insert(now);
     }
 
     pub(super) fn set_standbys(&mut self, standbys: &Standbys) {
-        for stream in self.streams.values_mut() {
-            let lease = stream.lease.as_ref().map_or("", |(_, name)| name);
-            stream.standbys = standbys.of(stream.namespace().unwrap_or_default(), lease, &stream.name);
+        for Entry { stream, .. } in self.streams.values_mut() {
+            let (namespace, lease) = (stream.namespace(), stream.lease_name());
+            stream.standbys = standbys.of(
+                namespace.unwrap_or_default(),
+                lease.unwrap_or_default(),
+                &stream.name,
+            );
+        }
+    }
+
+    /// Takes all declared streams, as their objects show them. With `adds`, those without a Lease are listed too.
+    pub(super) fn declare(&mut self, declared: Vec<ObservedStream>, adds: bool) {
+        let mut declared: HashMap<_, _> = declared.into_iter().map(|row| (id(&row), row)).collect();
+        for (id, Entry { stream, .. }) in &mut self.streams {
+            stream.is_declared = declared.remove(id).is_some_and(|row| row.name == stream.name);
+        }
+        // If the operator has found a Lease that the watch has not, it lacks our labels, and somebody may well lead.
+        let has_no_lease =
+            |(_, row): &(String, ObservedStream)| adds && row.timeline.record.is_none() && !row.exists();
+        for (id, stream) in declared.into_iter().filter(has_no_lease) {
+            // It leaves the board together with its declaration.
+            let gone_at = Some(Timestamp::UNIX_EPOCH);
+            self.streams.insert(id, Entry { stream, gone_at });
         }
     }
 

@@ -4,10 +4,9 @@ use std::fmt::Write;
 
 use serde::Serialize;
 
-use super::entry::Entry;
 use crate::{
     lease::lease_name,
-    program::{observe::observation::Term, text::needs_escape},
+    program::{observe::ObservedStream, text::needs_escape},
 };
 
 /// The parts that all commands share.
@@ -34,12 +33,12 @@ impl Commands {
     }
 
     /// Empty if no command can address the stream's Lease, because another tool has named it.
-    pub(super) fn of(&self, stream: &Entry) -> Vec<Command> {
+    pub(super) fn of(&self, stream: &ObservedStream) -> Vec<Command> {
         // Without --name-prefix, the page shows the Leases of all prefixes.
-        let prefix = match &stream.lease {
+        let prefix = match stream.lease_name() {
             None => self.name_prefix.as_deref(),
-            Some((_, name)) => match (name.split_once('.'), lease_name(&stream.name)) {
-                (None, plain) if *name == plain => None,
+            Some(name) => match (name.split_once('.'), lease_name(&stream.name)) {
+                (None, plain) if name == plain => None,
                 (Some((prefix, rest)), plain) if rest == plain => Some(prefix),
                 _ => return Vec::new(),
             },
@@ -55,10 +54,10 @@ impl Commands {
             },
         };
         let mut commands = vec![command("Show it in a terminal", "status", "")];
-        if stream.lease.is_some() {
+        if stream.lease_name().is_some() {
             commands.push(command("List its leaders", "history", ""));
         }
-        if stream.leader().and_then(Term::pause).is_some() {
+        if stream.pause().is_some() {
             commands.push(command("End the pause", "resume", ""));
             return commands;
         }
@@ -148,11 +147,7 @@ mod tests {
             name_prefix: None,
         };
         let status = |lease: &str| {
-            let stream = Entry {
-                name: "orders".to_owned(),
-                lease: Some(("shop".to_owned(), lease.to_owned())),
-                ..Entry::default()
-            };
+            let stream = ObservedStream::of_lease("orders", "shop", lease, None, jiff::Timestamp::UNIX_EPOCH);
             commands.of(&stream).first().map(|command| command.line.clone())
         };
         let plain = "kubectl leasewarden status orders --context='my cluster' --namespace=shop";

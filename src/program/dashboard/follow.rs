@@ -6,7 +6,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::ListParams;
 use tokio::{sync::watch::Sender, time::sleep};
 
-use super::board::Board;
+use super::{board::Board, declared};
 use crate::{
     LockError,
     program::{
@@ -91,7 +91,14 @@ async fn list_and_watch(
         }
         Ok(())
     };
-    streams.watch(selection, rows, report).await
+    let watch = streams.watch(selection, rows, report);
+    let Some(leases) = streams.leases() else {
+        return watch.await;
+    };
+    tokio::select! {
+        result = watch => result,
+        never = declared::follow(leases, selection, board) => match never {},
+    }
 }
 
 /// If the API server or etcd hangs, a watch just falls silent, and all locks would seem to expire. The other stores are polled anyway.

@@ -7,15 +7,19 @@
 //! |---|---|
 //! | `start` | starts the server, and names the store |
 //! | `follow` | reads the store, and starts again after a failure |
+//! | `declared` | reads which streams are declared |
 //! | `board` | remembers all streams, and how old that knowledge is |
-//! | `entry` | **decides whether a stream needs attention** |
-//! | `view` | searches, sorts and counts the streams for a page |
+//! | `entry` | one stream, with all leaders that were seen |
+//! | `attention` | **decides which streams come first**. Their states come from `observe` |
+//! | `view` | filters, sorts and counts the streams for a page |
 //! | `commands` | the commands to copy, quoted for a shell |
 //! | `routes` | the files, and the guard against other web pages |
 //! | `page/` | what the browser runs. It has no build step |
 
+mod attention;
 mod board;
 mod commands;
+mod declared;
 mod entry;
 mod follow;
 mod routes;

@@ -27,7 +27,7 @@ const FIRST_READ: Duration = Duration::from_secs(2);
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 /// The path, the type and the content of each file.
-const FILES: [(&str, &str, &str); 7] = [
+const FILES: [(&str, &str, &str); 10] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     (
         "/style.css",
@@ -36,6 +36,9 @@ const FILES: [(&str, &str, &str); 7] = [
     ),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/address.js", SCRIPT, include_str!("page/address.js")),
+    ("/details.js", SCRIPT, include_str!("page/details.js")),
+    ("/words.js", SCRIPT, include_str!("page/words.js")),
     ("/parts.js", SCRIPT, include_str!("page/parts.js")),
     ("/timeline.js", SCRIPT, include_str!("page/timeline.js")),
     ("/dom.js", SCRIPT, include_str!("page/dom.js")),

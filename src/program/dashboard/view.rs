@@ -2,17 +2,28 @@
 //!
 //! Times are milliseconds on the store's clock. Tokens are texts, because JavaScript would round them.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
+use serde::{
+    Deserialize,
+    de::value::{Error, StrDeserializer},
+};
 use serde_json::{Value, json};
 
 use super::{
+    attention::{Ending, Filter, LockState, tags},
     board::Board,
     commands::Commands,
-    entry::{Entry, State},
+    entry::Entry,
 };
-use crate::program::{observe::observation::Term, text::printable};
+use crate::{
+    lock::{Message, WorkRecord},
+    program::{
+        observe::{ObservedStream, observation::Term},
+        text::printable,
+    },
+};
 
 /// How many streams a page has.
 const PAGE: usize = 50;
@@ -25,6 +36,9 @@ pub(super) struct Query {
     /// In lower case.
     search: String,
     namespace: String,
+    filter: Option<Filter>,
+    /// Otherwise the order is that of [`LockState`].
+    is_by_urgency: bool,
     page: usize,
     /// The id of the stream whose details are open.
     open: String,
@@ -37,15 +51,25 @@ impl Query {
             match &*name {
                 "search" => query.search = value.trim().to_lowercase(),
                 "namespace" => query.namespace = value.into(),
+                "filter" => {
+                    let filter = Filter::deserialize(StrDeserializer::<Error>::new(&value));
+                    query.filter = Some(filter.map_err(|error| format!("filter: {error}"))?);
+                }
+                "order" if value == "urgency" => query.is_by_urgency = true,
+                "order" => return Err("order must be urgency, or be left out".to_owned()),
                 "page" => query.page = value.parse().map_err(|_| "page must be a number, from 0")?,
                 "open" => query.open = value.into(),
-                _ => return Err("the parameters are search, namespace, page and open".to_owned()),
+                _ => {
+                    return Err(
+                        "the parameters are search, namespace, filter, order, page and open".to_owned(),
+                    );
+                }
             }
         }
         Ok(query)
     }
 
-    fn finds(&self, stream: &Entry) -> bool {
+    fn finds(&self, stream: &ObservedStream) -> bool {
         let has = |name: &str| name.to_lowercase().contains(&self.search);
         self.search.is_empty()
             || has(&stream.name)
@@ -58,39 +82,52 @@ impl Query {
 pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Commands) -> Value {
     let now = board.read.map_or(Timestamp::UNIX_EPOCH, |(now, _)| now);
     let (mut namespaces, mut counts) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
+    let mut filters = BTreeMap::<_, usize>::new();
     let (mut chosen, mut found) = (Vec::new(), Vec::new());
-    for (id, stream) in &board.streams {
+    for (id, Entry { stream, .. }) in &board.streams {
         if let Some(namespace) = stream.namespace() {
             *namespaces.entry(namespace).or_default() += 1;
         }
-        if query.namespace.is_empty() || stream.namespace() == Some(&query.namespace) {
-            let state = stream.state(now);
-            *counts.entry(state).or_default() += 1;
-            chosen.push(stream);
-            found.extend(query.finds(stream).then_some((state, id, stream)));
+        if !query.namespace.is_empty() && stream.namespace() != Some(&query.namespace) {
+            continue;
+        }
+        chosen.push(stream);
+        let (lock, state) = (LockState::of(&stream.timeline, now), stream.state(now).0);
+        *counts.entry(lock).or_default() += 1;
+        let mut matches = tags(stream, state, now);
+        matches.push(state.into());
+        for filter in &matches {
+            *filters.entry(*filter).or_default() += 1;
+        }
+        if query.finds(stream) && query.filter.is_none_or(|filter| matches.contains(&filter)) {
+            found.push((matches.into_iter().min(), lock, id, stream));
         }
     }
-    // The latest changes come first. Steady streams stay in the order of their names.
-    found.sort_by_key(|(state, _, stream)| {
-        (
-            *state,
-            Reverse(stream.timeline.since().filter(|_| *state != State::Steady)),
-        )
-    });
+    // Both sorts keep the order of the names, so that a stream which fails again and again stays in its row.
+    if query.is_by_urgency {
+        found.sort_by_key(|(urgency, ..)| *urgency);
+    } else {
+        found.sort_by_key(|(_, lock, _, stream)| {
+            let changed = stream.timeline.since().filter(|_| *lock != LockState::Steady);
+            (*lock, Reverse(changed))
+        });
+    }
     let page = query.page.min(found.len().saturating_sub(1) / PAGE);
     let rows = found.iter().skip(page * PAGE).take(PAGE);
-    let open = board.streams.get(&query.open);
+    let open = board.streams.get(&query.open).map(|entry| &entry.stream);
     let loads = loads(&chosen);
     json!({
         "title": printable(title),
         "now": now.as_millisecond(),
         "age": board.read.map(|(_, at)| at.elapsed().as_secs_f64() * 1000.0),
+        "firstRead": board.first_read.unwrap_or(now).as_millisecond(),
         "problem": board.problem.as_deref().map(printable),
         "notice": board.notice.as_deref().map(printable),
         "whyEmpty": board.why_empty.as_deref().map(printable),
         "total": board.streams.len(),
         "namespaces": namespaces.into_iter().collect::<Vec<_>>(),
         "counts": counts,
+        "filters": filters,
         "replicas": loads.len(),
         "loads": loads.iter().take(REPLICAS).map(|((name, namespace), streams)| {
             json!({"name": printable(name), "namespace": namespace, "streams": streams})
@@ -98,7 +135,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
         "found": found.len(),
         "page": page,
         "pageSize": PAGE,
-        "streams": rows.map(|(_, id, stream)| row(id, stream, now)).collect::<Vec<_>>(),
+        "streams": rows.map(|(.., id, stream)| row(id, stream, now)).collect::<Vec<_>>(),
         "open": open.map(|stream| json!({"stream": row(&query.open, stream, now), "commands": commands.of(stream)})),
         "firstStream": commands.first_stream(),
     })
@@ -108,7 +145,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
 type Replica<'a> = (&'a str, Option<&'a str>);
 
 /// How many streams each replica leads, the busiest first.
-fn loads<'a>(streams: &[&'a Entry]) -> Vec<(Replica<'a>, usize)> {
+fn loads<'a>(streams: &[&'a ObservedStream]) -> Vec<(Replica<'a>, usize)> {
     let mut loads = BTreeMap::new();
     for stream in streams {
         if let Some(name) = stream.leader().and_then(Term::replica) {
@@ -123,8 +160,9 @@ fn loads<'a>(streams: &[&'a Entry]) -> Vec<(Replica<'a>, usize)> {
     loads
 }
 
-fn row(id: &str, stream: &Entry, now: Timestamp) -> Value {
+fn row(id: &str, stream: &ObservedStream, now: Timestamp) -> Value {
     let term = |term: &Term| {
+        let (ending, failure) = ending(term, stream.work.as_deref());
         json!({
             "holder": printable(&term.holder),
             "replica": term.replica().map(printable),
@@ -133,6 +171,8 @@ fn row(id: &str, stream: &Entry, now: Timestamp) -> Value {
             "from": term.from.map(Timestamp::as_millisecond),
             "to": term.to().map(Timestamp::as_millisecond),
             "ended": term.end.as_ref().map(|end| printable(&end.to_string())),
+            "ending": ending,
+            "failure": failure,
         })
     };
     let standbys = stream.standbys.as_ref();
@@ -140,10 +180,39 @@ fn row(id: &str, stream: &Entry, now: Timestamp) -> Value {
         "id": id,
         "name": printable(&stream.name),
         "namespace": stream.namespace(),
-        "state": stream.state(now),
+        "state": LockState::of(&stream.timeline, now),
+        "work": work(stream, now),
         "since": stream.timeline.since().map(Timestamp::as_millisecond),
         "expiresAt": stream.expires_at.map(Timestamp::as_millisecond),
         "standbys": standbys.map(|names| names.iter().map(|name| printable(name)).collect::<Vec<_>>()),
         "terms": stream.timeline.terms().map(term).collect::<Vec<_>>(),
+    })
+}
+
+/// How the work of a term ended, and why it failed. During a minimum hold or after a stall, the present term has that too.
+fn ending<'a>(term: &'a Term, work: Option<&'a WorkRecord>) -> (Option<Ending>, Option<&'a Message>) {
+    if let Some(end) = &term.end {
+        return (Ending::of_past(term), end.failure.as_ref());
+    }
+    let work = work.filter(|_| term.pause().is_none());
+    work.and_then(|work| {
+        let outcome = work.outcome?;
+        let failure = work.failure.as_ref().filter(|_| outcome.is_failure());
+        Some((Ending::of_work(outcome), failure))
+    })
+    .unwrap_or_default()
+}
+
+fn work(stream: &ObservedStream, now: Timestamp) -> Value {
+    let (state, why) = stream.state(now);
+    let record = stream.work.as_deref().cloned().unwrap_or_default();
+    json!({
+        "state": state,
+        "why": why,
+        "tags": tags(stream, state, now),
+        "failures": record.failures,
+        "finishedRuns": record.finished,
+        "lagSeconds": record.lag_s,
+        "watchdogSeconds": record.watchdog_ms.map(|ms| Duration::from_millis(ms).as_secs_f64()),
     })
 }

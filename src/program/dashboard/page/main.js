@@ -2,11 +2,14 @@
 //
 // All times are as of the store's last answer. The page has no clock of its own, so nothing seems to go on while its data is stale.
 
+import { SPANS, parameters, read, write } from "./address.js";
+import { copied, details, empty, missing } from "./details.js";
 import { element, show } from "./dom.js";
-import { copied, counts, details, empty, loads, number, row, sentence } from "./parts.js";
-import { LEGEND, short } from "./timeline.js";
+import { counts, loads, row } from "./parts.js";
+import { axis, fitList, legend } from "./timeline.js";
+import { LABELS, STATES, TAGS, number, sentence, short } from "./words.js";
 
-/** @import { View } from "./types" */
+/** @import { State, Tag, View } from "./types" */
 
 const INTERVAL = 1000;
 /** Older data is stale, even if nothing has failed yet. */
@@ -20,22 +23,47 @@ const namespace = /** @type {HTMLSelectElement} */ (part("namespace"));
 const span = /** @type {HTMLSelectElement} */ (part("span"));
 const dialog = /** @type {HTMLDialogElement} */ (part("dialog"));
 
-const query = { search: "", namespace: "", page: "0", open: "" };
+let query = read().choices;
 /** @type {View | null} */
 let view = null;
+/** The stream that the request for `view` asked for. */
+let asked = "";
 let receivedAt = 0;
 let isCutOff = false;
 let request = new AbortController();
 let timer = 0;
 
-/** @param {Partial<typeof query>} choices */
-async function refresh(choices = {}) {
+/**
+ * @param {Partial<typeof query>} choices
+ * @param {boolean} isStep whether the back button undoes it
+ */
+function choose(choices, isStep = true) {
     Object.assign(query, choices);
+    write(query, isStep);
+    show(part("mistakes"));
+    refresh();
+}
+
+function followAddress() {
+    const { choices, mistakes } = read();
+    const wasOpen = query.open;
+    query = choices;
+    search.value = query.search;
+    span.value = query.span;
+    show(part("mistakes"), ...mistakes.map((text) => element("p", {}, text)));
+    if (query.open === "" && dialog.open) {
+        dialog.close();
+        focus(wasOpen);
+    }
+    refresh();
+}
+
+async function refresh() {
     clearTimeout(timer);
     request.abort();
     const own = (request = new AbortController());
     timer = setTimeout(refresh, REQUEST_LIMIT);
-    const received = await fetch(`view.json?${new URLSearchParams(query)}`, { signal: own.signal })
+    const received = await fetch(`view.json?order=urgency&${parameters({ ...query, span: "" })}`, { signal: own.signal })
         .then((reply) => (reply.ok ? reply.json() : null))
         .catch(() => null);
     if (own.signal.aborted) return;
@@ -44,7 +72,7 @@ async function refresh(choices = {}) {
     timer = setTimeout(refresh, received?.age === null && received.problem === null ? 0 : INTERVAL);
     isCutOff = received === null;
     if (received !== null) {
-        [view, receivedAt] = [received, Date.now()];
+        [view, asked, receivedAt] = [received, query.open, Date.now()];
     }
     render();
 }
@@ -63,9 +91,11 @@ function staleness() {
 function renderFreshness() {
     const stale = staleness();
     const hasData = view !== null && view.age !== null;
-    const leaderless = view?.counts["no-leader"];
+    const { Failing = 0, Overdue = 0, NoLeader = 0 } = view?.filters ?? {};
+    const urgent = Failing + Overdue + NoLeader;
+    const summary = urgent > 0 ? `${number(urgent)} ${urgent === 1 ? "needs" : "need"} attention · ` : "";
     document.body.classList.toggle("is-stale", stale !== null);
-    document.title = `${stale ? "Stale · " : leaderless ? `${number(leaderless)} without a leader · ` : ""}Leasewarden`;
+    document.title = `${stale ? "Stale · " : summary}Leasewarden`;
     // The age is not in the alert, because a screen reader would repeat that each second.
     const age = stale && stale.age !== null ? `, read ${short(stale.age)} ago` : "";
     show(part("freshness"), stale ? `▲ Stale${age}` : hasData ? "● Live" : "Reading the streams…");
@@ -82,16 +112,19 @@ function render() {
     const shown = view;
     const { found, page, pageSize, streams } = shown;
     const focused = document.activeElement?.getAttribute("data-open");
-    const reach = Number(span.value);
+    const reach = SPANS.get(query.span) ?? fitList(shown);
 
     show(part("title"), shown.title);
     part("board").hidden = shown.total === 0;
     part("empty").hidden = shown.total > 0 || shown.age === null;
     show(part("empty"), ...(part("empty").hidden ? [] : empty(shown)));
-    show(part("counts"), ...counts(shown));
+    show(part("counts"), ...counts(STATES, shown, query.filter));
+    show(part("tags"), ...counts(TAGS, shown, query.filter));
     show(part("loads"), ...loads(shown));
     renderNamespaces(shown);
-    show(part("axis"), element("span", {}, `${span.selectedOptions[0].text} ago`), element("span", {}, "now"));
+    part("unfilter").hidden = query.filter === "";
+    show(part("unfilter"), query.filter !== "" && `Only: ${LABELS[/** @type {State | Tag} */ (query.filter)][1]} ✕`);
+    show(part("axis"), ...axis(reach));
     show(part("streams"), ...streams.map((stream) => row(stream, shown, reach)));
     const first = page * pageSize;
     show(part("found"), found === 0 ? "No stream matches." : `${number(first + 1)}–${number(first + streams.length)} of ${number(found)}`);
@@ -100,13 +133,11 @@ function render() {
         // A button with `disabled` would lose the focus.
         part(button).ariaDisabled = String(isAtEnd);
     }
-    show(part("notice"), shown.notice !== null && `The time lines begin with the start of the dashboard. ${sentence(shown.notice)}`);
+    show(part("notice"), shown.notice !== null && `The timelines begin with the start of the dashboard. ${sentence(shown.notice)}`);
 
-    if (shown.open?.stream.id === query.open) {
-        show(part("details"), ...details(shown.open, shown.now, reach));
+    if (query.open !== "" && asked === query.open && shown.age !== null) {
+        show(part("details"), ...(shown.open ? details(shown.open, shown) : missing(query.open)));
         if (!dialog.open) dialog.showModal();
-    } else if (shown.open === null && !isCutOff) {
-        dialog.close();
     }
     // The rows change their order, and the focus stays with its stream.
     if (focused && !dialog.open) focus(focused);
@@ -140,24 +171,35 @@ async function copy(button) {
 }
 
 /** @param {number} pages */
-const turn = (pages) => refresh({ page: String(Math.max(0, (view?.page ?? 0) + pages)) });
+function turn(pages) {
+    const page = (view?.page ?? 0) + pages;
+    if (view && page >= 0 && page * view.pageSize < view.found) choose({ page: page === 0 ? "" : String(page) });
+}
 
-search.addEventListener("input", () => refresh({ search: search.value, page: "0" }));
-namespace.addEventListener("change", () => refresh({ namespace: namespace.value, page: "0" }));
-span.addEventListener("change", render);
+// A search is one step for the back button, and not one for each letter.
+search.addEventListener("input", () => choose({ search: search.value, page: "" }, query.search === ""));
+namespace.addEventListener("change", () => choose({ namespace: namespace.value, page: "" }));
+span.addEventListener("change", () => choose({ span: span.value }, false));
+part("unfilter").addEventListener("click", () => {
+    // This button is about to disappear.
+    search.focus({ preventScroll: true });
+    choose({ filter: "", page: "" });
+});
 part("previous").addEventListener("click", () => turn(-1));
 part("next").addEventListener("click", () => turn(1));
 part("close").addEventListener("click", () => dialog.close());
 // The event `close` comes later than the closing. An update in between would open the dialog again.
 new MutationObserver(() => {
     if (dialog.open) return;
-    focus(query.open);
-    query.open = "";
     copied.line = "";
+    if (query.open === "") return;
+    focus(query.open);
+    choose({ open: "" });
 }).observe(dialog, { attributeFilter: ["open"] });
 document.addEventListener("click", ({ target }) => {
     const button = target instanceof Element ? target.closest("button") : null;
-    if (button?.dataset.open) refresh({ open: button.dataset.open });
+    if (button?.dataset.open) choose({ open: button.dataset.open });
+    if (button?.dataset.filter) choose({ filter: button.dataset.filter === query.filter ? "" : button.dataset.filter, page: "" });
     if (button?.dataset.copy) copy(button);
 });
 document.addEventListener("keydown", (event) => {
@@ -167,9 +209,10 @@ document.addEventListener("keydown", (event) => {
     }
 });
 // A browser slows down the timers of a hidden page.
-document.addEventListener("visibilitychange", () => refresh());
+document.addEventListener("visibilitychange", refresh);
+window.addEventListener("popstate", followAddress);
 
-show(part("legend"), LEGEND);
+show(part("legend"), ...legend());
 // This also runs while a request hangs.
 setInterval(renderFreshness, INTERVAL);
-refresh({ search: search.value });
+followAddress();

@@ -1,47 +1,36 @@
-// The parts of the page, each as a function of what the server sent.
+// The overview and the list, each part as a function of what the server sent.
 
 import { element } from "./dom.js";
-import { colour, short, sign, timeline } from "./timeline.js";
+import { colour, timeline } from "./timeline.js";
+import { ENDINGS, LABELS, NONE, STATES, ending, number, short } from "./words.js";
 
-/** @import { Command, State, Stream, Term, View } from "./types" */
+/** @import { State, Stream, Tag, Term, View } from "./types" */
 
-/** @type {Record<State, [sign: string, name: string, meaning: string]>} */
-const STATES = {
-    "no-leader": ["✕", "No leader", "Nobody holds the lock"],
-    paused: ["‖", "Paused", "Nobody can lead until the pause ends"],
-    flapping: ["▲", "Flapping", "More than 5 leaders in 10 minutes"],
-    moved: ["→", "Moved", "A new leader in the last 10 minutes"],
-    steady: ["✓", "Steady", "No known change in the last 10 minutes"],
-};
-const NONE = "–";
 /** Ten years. A pause without a limit has a longer TTL. */
 const NEVER = 10 * 365 * 86400 * 1000;
 
-/** @param {number} count */
-export function number(count) {
-    // toLocaleString would delay the first paint, because it loads the data of a locale.
-    return String(count).replace(/\B(?=(\d{3})+$)/g, ",");
+/**
+ * @param {State | Tag} kind
+ * @param {string} [text] instead of its name
+ */
+export function badge(kind, text) {
+    const [symbol, name, title] = LABELS[kind];
+    return element("span", { class: `badge ${kind}`, title }, element("span", { "aria-hidden": "true" }, symbol), text ?? name);
 }
 
 /**
- * A message of the command line as a sentence.
- * @param {string} text
+ * A button for each state, or for each tag that some stream has.
+ * @param {Partial<typeof LABELS>} labels
+ * @param {View} view
+ * @param {string} filter
  */
-export function sentence(text) {
-    return text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
-}
-
-/** @param {State} state */
-function badge(state) {
-    const [symbol, name, title] = STATES[state];
-    return element("span", { class: `badge ${state}`, title }, element("span", { "aria-hidden": "true" }, symbol), name);
-}
-
-/** @param {View} view */
-export function counts(view) {
-    return /** @type {State[]} */ (Object.keys(STATES)).map((state) => {
-        const count = view.counts[state] ?? 0;
-        return element("li", { class: count ? state : "zero" }, element("strong", {}, number(count)), badge(state));
+export function counts(labels, view, filter) {
+    return /** @type {(State | Tag)[]} */ (Object.keys(labels)).map((kind) => {
+        const count = view.filters[kind] ?? 0;
+        const attributes = { type: "button", class: count ? kind : "zero", "data-filter": kind, "aria-pressed": String(kind === filter) };
+        const button = element("button", attributes, element("strong", {}, number(count)), badge(kind));
+        // Hidden and not left out, so that the focus stays on its button when another one appears.
+        return element("li", labels !== STATES && count === 0 && kind !== filter ? { hidden: "" } : {}, button);
     });
 }
 
@@ -49,12 +38,11 @@ export function counts(view) {
 export function loads(view) {
     const most = view.loads[0]?.streams || 1;
     const bars = view.loads.map(({ name, namespace, streams }) => {
-        const label = view.namespaces.length > 1 ? `${namespace}/${name}` : name;
         const bar = element("span", { style: `width: ${(100 * streams) / most}%; ${colour(name)}` });
         return element(
             "li",
             {},
-            element("span", { class: "name", title: label }, label),
+            element("span", { class: "name" }, prefix(namespace, view), name),
             element("span", { class: "load" }, bar),
             element("span", { class: "number" }, number(streams)),
         );
@@ -65,97 +53,85 @@ export function loads(view) {
 }
 
 /**
+ * @param {string | null} namespace
+ * @param {View} view
+ */
+function prefix(namespace, view) {
+    return view.namespaces.length > 1 && element("span", { class: "quiet" }, `${namespace}/`, element("wbr", {}));
+}
+
+/**
+ * How long the lock lasts without a renewal.
+ * @param {Stream} stream
+ * @param {View} view
+ */
+export function expiresIn({ expiresAt }, view) {
+    return expiresAt === null || expiresAt - view.now > NEVER ? NONE : short(expiresAt - view.now);
+}
+
+/**
  * @param {Stream} stream
  * @param {View} view
  * @param {number} span
  */
 export function row(stream, view, span) {
-    const { id, name, namespace, since, expiresAt, standbys } = stream;
-    const term = stream.state === "no-leader" ? null : stream.terms[0];
-    const left = expiresAt === null || expiresAt - view.now > NEVER ? null : expiresAt - view.now;
-    const prefix = view.namespaces.length > 1 && element("span", { class: "quiet" }, `${namespace}/`);
-    const button = element("button", { type: "button", "data-open": id, title: name, "aria-haspopup": "dialog" }, prefix, name);
+    const { id, name, namespace, since, standbys, work } = stream;
+    const held = stream.terms[0]?.ended === null ? stream.terms[0] : null;
+    const button = element("button", { type: "button", "data-open": id, "aria-haspopup": "dialog" }, prefix(namespace, view), name);
     const standbysTitle = standbys?.join(", ") ?? "Unknown, because the replicas do not use --spread";
+    const isCalm = work.state === "Leading" || work.state === "Idle";
     return element(
         "tr",
-        {},
-        element("th", { scope: "row", class: "name" }, button),
-        element("td", {}, badge(stream.state)),
-        leader(term, stream.terms[0]),
-        element("td", { class: "number" }, since === null ? NONE : short(view.now - since)),
-        element("td", { class: "number" }, left === null ? NONE : short(left)),
-        element("td", { class: "number" }, term?.token ?? NONE),
-        element("td", { class: "number", title: standbysTitle }, standbys ? number(standbys.length) : NONE),
-        element("td", {}, timeline(stream, view.now, span)),
+        { class: isCalm ? "" : `marked ${work.state}` },
+        element("th", { scope: "row", class: "stream name" }, button),
+        element("td", { class: "state", title: work.why }, badge(work.state)),
+        leader(stream),
+        element("td", { class: "since number" }, since === null ? NONE : short(view.now - since)),
+        element("td", { class: "extra number" }, expiresIn(stream, view)),
+        element("td", { class: "extra number" }, held?.token ?? NONE),
+        element("td", { class: "extra number", title: standbysTitle }, standbys ? number(standbys.length) : NONE),
+        element("td", { class: "history" }, timeline(stream, view, span)),
+        element("td", { class: "cause" }, !isCalm && element("p", {}, work.why), ...tags(stream)),
     );
 }
 
-/**
- * @param {Term | null} term
- * @param {Term | undefined} last
- */
-function leader(term, last) {
-    if (term?.replica) {
-        const random = element("span", { class: "quiet" }, term.holder.slice(term.replica.length));
-        return element("td", { class: "name", title: term.holder }, term.replica, random);
+/** @param {Stream} stream */
+function leader({ terms: [term] }) {
+    if (term?.replica && term.ending === null) {
+        const random = element("span", { class: "random quiet" }, term.holder.slice(term.replica.length));
+        return element("td", { class: "leader name", title: term.holder }, term.replica, random);
     }
-    const text = term ? (term.pause ?? term.holder) : last ? `${last.ended}: ${last.replica ?? last.holder}` : NONE;
-    return element("td", { class: "name quiet", title: text }, text);
+    if (!term?.replica) return element("td", { class: "leader quiet" }, NONE);
+    return element("td", { class: "leader name quiet", title: term.holder }, `${ending(term)}: `, pod(term.replica));
 }
 
 /**
- * @param {NonNullable<View["open"]>} open
- * @param {number} now
- * @param {number} span
+ * A line for each tag, with its cause.
+ * @param {Stream} stream
  */
-export function details({ stream, commands }, now, span) {
-    const terms = stream.terms.map(({ holder, from, to, ended, token }) => {
-        const end = ended === null ? now : to;
-        return element(
-            "tr",
-            {},
-            element("td", { class: "holder" }, holder),
-            element("td", {}, from === null ? NONE : new Date(from).toISOString().replace(/\.\d+/, "")),
-            element("td", { class: "number" }, from === null || end === null ? NONE : short(end - from)),
-            element("td", {}, ended === null ? NONE : `${sign(ended)} ${ended}`),
-            element("td", { class: "number" }, token ?? NONE),
-        );
+export function tags({ work, terms: [, before] }) {
+    return work.tags.map((tag) => {
+        if (tag === "Behind") return element("p", {}, badge(tag, `${short((work.lagSeconds ?? 0) * 1000)} behind`));
+        return element("p", { class: tag === "PlannedMove" ? "quiet" : "" }, badge(tag), " ", ...explain(tag, before));
     });
-    const columns = ["Leader", "From", "Led for", "Ended", "Token"].map((name) =>
-        element("th", { class: name === "Led for" || name === "Token" ? "number" : "" }, name),
-    );
-    const table = element("table", {}, element("thead", {}, element("tr", {}, ...columns)), element("tbody", { id: "terms" }, ...terms));
-    const standbys = stream.standbys && (stream.standbys.join(", ") || "None.");
-    return [
-        element("h2", { id: "name" }, stream.name),
-        element("p", { class: "quiet" }, badge(stream.state), stream.namespace && ` in namespace ${stream.namespace}`),
-        element("h3", {}, "Leaders"),
-        timeline(stream, now, span),
-        element("div", { class: "scroll" }, table),
-        element("h3", {}, "Standbys"),
-        element("p", { id: "standbys" }, standbys ?? "Unknown. Only replicas with --spread say that they stand by."),
-        element("h3", {}, "Commands"),
-        ...commands.map(command),
-        commands.length === 0 && element("p", {}, "None, because another tool has named this Lease."),
-    ];
 }
 
-/** @param {Command} command */
-function command({ purpose, line }) {
-    const copy = element("button", { type: "button", "data-copy": line, title: `Copy: ${purpose}` }, line === copied.line ? "Copied" : "Copy");
-    return element("div", { class: "command" }, element("span", { class: "quiet" }, purpose), element("code", {}, line), copy);
+/**
+ * @param {Tag} tag
+ * @param {Term | undefined} before the term before the present one
+ */
+function explain(tag, before) {
+    if (tag === "UnknownMove") return ["How the leadership before this one ended is not known"];
+    if (tag === "Flapping" || !before?.ending) return [LABELS[tag][2]];
+    if (before.replica === null) return ["The pause has ended"];
+    const detail = before.ending === "Expired" ? null : ending(before) === before.ending ? before.failure : before.ended;
+    return ["from ", pod(before.replica), detail === null ? `, which ${ENDINGS[before.ending][2]}` : ` (${detail})`];
 }
 
-/** The command that the user has just copied. */
-export const copied = { line: "" };
-
-/** @param {View} view */
-export function empty(view) {
-    return [
-        element("h2", {}, "No streams yet"),
-        element("p", {}, "A stream appears here when a program first asks for its lock."),
-        command({ purpose: "To lead your first stream, run this in another terminal:", line: view.firstStream }),
-        element("p", { class: "quiet" }, "If your programs already run, check that they use the same store and namespace as this page."),
-        view.whyEmpty !== null && element("strong", {}, sentence(view.whyEmpty)),
-    ];
+/**
+ * A name that moves to the next line as a whole.
+ * @param {string} replica
+ */
+function pod(replica) {
+    return element("span", { class: "pod" }, replica);
 }

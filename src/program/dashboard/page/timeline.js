@@ -1,12 +1,12 @@
-// The time line of a stream: a bar for each leader, and a sign for how it ended.
+// The timeline of a stream: a bar for each leader, and a sign for how it ended.
 
 import { element } from "./dom.js";
+import { ENDINGS, ending, short } from "./words.js";
 
-/** @import { Stream, Term } from "./types" */
+/** @import { Ending, Stream, Term, View } from "./types" */
 
-/** The other endings mean that somebody changed the lock by hand. */
-const SIGNS = new Map([["Released", "○"], ["Expired", "✕"], ["Crashed", "✕"], ["Unknown", "?"]]);
-export const LEGEND = "○ released  ✕ expired or crashed  ! changed by others  ? unknown";
+const SHORTEST = 10000;
+const RECENT = 600000;
 
 /** The hues of the replicas. Red is left to problems. */
 const HUES = [210, 160, 275, 45, 320, 95, 185, 240];
@@ -25,52 +25,90 @@ export function colour(replica) {
 }
 
 /**
- * A duration in one unit, as in `leasewarden status`.
- * @param {number} milliseconds
+ * The first moment about which something is known.
+ * @param {Stream} stream
+ * @param {View} view
  */
-export function short(milliseconds) {
-    const seconds = Math.max(0, Math.floor(milliseconds / 1000));
-    if (seconds < 120) return `${seconds}s`;
-    if (seconds < 7200) return `${Math.floor(seconds / 60)}m`;
-    if (seconds < 172800) return `${Math.floor(seconds / 3600)}h`;
-    return `${Math.floor(seconds / 86400)}d`;
+function knownSince(stream, view) {
+    const oldest = stream.terms.at(-1);
+    return oldest?.from ?? Math.min(oldest?.to ?? Infinity, view.firstRead);
 }
 
-/** @param {string} ended such as `Crashed(OOMKilled)` */
-export function sign(ended) {
-    return SIGNS.get(ended.split("(")[0]) ?? "!";
+/**
+ * How far a timeline must reach back to show all that is known about these streams.
+ * @param {Stream[]} streams
+ * @param {View} view
+ */
+export function fit(streams, view) {
+    return Math.max(SHORTEST, ...streams.map((stream) => view.now - knownSince(stream, view)));
+}
+
+/**
+ * The same for the list, whose rows share one scale. There, one leader of a month would hide what has just happened to the others.
+ * @param {View} view
+ */
+export function fitList(view) {
+    const isRecent = view.streams.some(({ terms }) => terms.some(({ to }) => to !== null && view.now - to < RECENT));
+    return Math.min(fit(view.streams, view), isRecent ? RECENT : Infinity);
+}
+
+/** @param {number} span */
+export function axis(span) {
+    return [element("span", {}, `${short(span)} ago`), element("span", {}, "now")];
+}
+
+/**
+ * @param {Ending} how
+ * @param {Record<string, string>} attributes
+ */
+export function sign(how, attributes = {}) {
+    const [text, tone] = ENDINGS[how];
+    return element("span", { class: `sign ${tone}`, "aria-hidden": "true", ...attributes }, text);
+}
+
+export function legend() {
+    /** @type {[Ending, string][]} */
+    const entries = [
+        ["Finished", "finished"],
+        ["Released", "released"],
+        ["Failed", "failed, crashed or expired"],
+        ["Stalled", "stalled"],
+        ["Changed", "changed by others"],
+        ["Unknown", "unknown"],
+    ];
+    return entries.map(([how, text]) => element("li", {}, sign(how), text));
 }
 
 /**
  * @param {Stream} stream
- * @param {number} now
+ * @param {View} view
  * @param {number} span how far it reaches back
  */
-export function timeline(stream, now, span) {
+export function timeline(stream, view, span) {
     /** @param {number} time */
-    const percent = (time) => Math.min(100, Math.max(0, 100 - (100 * (now - time)) / span));
+    const percent = (time) => Math.min(100, Math.max(0, 100 - (100 * (view.now - time)) / span));
     const [bars, signs] = /** @type {HTMLElement[][]} */ ([[], []]);
+    const known = knownSince(stream, view);
     // A term whose end nobody saw is drawn until the next one begins.
-    let next = now;
-    for (const term of stream.terms) {
+    let next = view.now;
+    for (const [index, term] of stream.terms.entries()) {
         const to = Math.min(term.to ?? next, next);
-        next = term.from ?? stream.terms[stream.terms.indexOf(term) + 1]?.to ?? now - span;
+        next = term.from ?? stream.terms[index + 1]?.to ?? known;
         const [left, right] = [percent(next), percent(to)];
-        if (right === 0) break;
+        if (view.now - to > span) break;
         const title = describe(term);
         const style = `right: ${100 - right}%; width: ${right - left}%; ${term.replica === null ? "" : colour(term.replica)}`;
         const name = element("span", {}, element("bdi", {}, term.replica ?? "paused"));
         bars.push(element("span", { class: term.replica === null ? "bar pause" : "bar", style, title }, name));
-        if (term.ended !== null) {
-            const text = sign(term.ended);
-            signs.push(element("span", { class: "sign", "data-sign": text, style: `left: ${right}%`, title }, text));
-        }
+        if (term.ending !== null) signs.push(sign(term.ending, { style: `left: ${right}%`, title }));
     }
+    // Without the track, a time about which nothing is known would look like one without a leader.
+    const track = element("span", { class: "track", style: `left: ${percent(known)}%` });
     const label = stream.terms.map(describe).join("; ") || "No known leader";
-    return element("div", { class: "timeline", role: "img", "aria-label": label }, ...bars, ...signs.reverse());
+    return element("div", { class: "timeline", role: "img", "aria-label": label }, track, ...bars, ...signs.reverse());
 }
 
 /** @param {Term} term */
 function describe(term) {
-    return `${term.holder}, ${term.ended ?? "now"}`;
+    return `${term.holder}, ${ending(term) ?? "now"}${term.failure === null ? "" : ` (${term.failure})`}`;
 }

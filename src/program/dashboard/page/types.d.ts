@@ -1,6 +1,12 @@
 // The reply to /view.json, which view.rs writes. Times are milliseconds on the store's clock.
 
-export type State = "no-leader" | "paused" | "flapping" | "moved" | "steady";
+/** The one state of a stream, as in `leasewarden status`. */
+export type State = "Failing" | "Overdue" | "NoLeader" | "Paused" | "Leading" | "Idle";
+/** What else is worth a look at a stream that has a leader. */
+export type Tag = "Flapping" | "Behind" | "UnplannedMove" | "UnknownMove" | "PlannedMove";
+export type Ending = "Finished" | "Released" | "Failed" | "Stalled" | "Crashed" | "Expired" | "Changed" | "Unknown";
+/** What the lock alone says. The page does not use it, but scripts may. */
+export type LockState = "no-leader" | "paused" | "flapping" | "moved" | "steady";
 
 /** A leadership, or a pause. */
 export interface Term {
@@ -10,15 +16,30 @@ export interface Term {
     token: string | null;
     from: number | null;
     to: number | null;
-    /** null while it lasts. */
+    /** As in `leasewarden history`. null while it holds the lock. */
     ended: string | null;
+    /** null while its work runs. During a minimum hold, it is set before `ended`. */
+    ending: Ending | null;
+    failure: string | null;
+}
+
+export interface Work {
+    state: State;
+    /** A sentence. */
+    why: string;
+    tags: Tag[];
+    failures: number;
+    finishedRuns: number;
+    lagSeconds: number | null;
+    watchdogSeconds: number | null;
 }
 
 export interface Stream {
     id: string;
     name: string;
     namespace: string | null;
-    state: State;
+    state: LockState;
+    work: Work;
     since: number | null;
     expiresAt: number | null;
     /** null if the replicas do not say so. */
@@ -38,14 +59,17 @@ export interface View {
     now: number;
     /** How long ago that was. null if it never has. */
     age: number | null;
+    /** When it first answered. */
+    firstRead: number;
     problem: string | null;
     /** Why the operator's history is missing. */
     notice: string | null;
     whyEmpty: string | null;
     total: number;
     namespaces: [name: string, streams: number][];
-    /** Counts and loads are those of the chosen namespace. The search does not change them. */
-    counts: Partial<Record<State, number>>;
+    /** Counts and loads are those of the chosen namespace. The search and the filter do not change them. */
+    counts: Partial<Record<LockState, number>>;
+    filters: Partial<Record<State | Tag, number>>;
     replicas: number;
     loads: { name: string; namespace: string | null; streams: number }[];
     found: number;

@@ -1,0 +1,275 @@
+//! Puts the streams in the order in which a person should look at them. Their states and ends come from `observe`. All of it is pure.
+
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    crd::Ended,
+    lock::Outcome,
+    program::observe::{
+        ObservedStream,
+        observation::{End, Term},
+        timeline::Timeline,
+        work::State,
+    },
+};
+
+/// A stream flaps if it had more than this many new leaders within [`RECENT`], as for the alert `LeasewardenLeaderFlapping`.
+const FLAPS: usize = 5;
+const RECENT: SignedDuration = SignedDuration::from_mins(10);
+/// A standby takes over sooner than this after a release.
+const REST: SignedDuration = SignedDuration::from_secs(10);
+/// From this lag on, a stream comes before the others with a leader.
+const BEHIND_SECONDS: u64 = 60;
+
+/// The name of a count on the page: a [`State`], or a tag that a stream has besides. The most urgent comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Filter {
+    Failing,
+    Overdue,
+    NoLeader,
+    Paused,
+    Flapping,
+    Behind,
+    UnplannedMove,
+    UnknownMove,
+    PlannedMove,
+    Leading,
+    Idle,
+}
+
+impl From<State> for Filter {
+    fn from(state: State) -> Self {
+        match state {
+            State::Failing => Self::Failing,
+            State::Overdue => Self::Overdue,
+            State::NoLeader => Self::NoLeader,
+            State::Paused => Self::Paused,
+            State::Leading => Self::Leading,
+            State::Idle => Self::Idle,
+        }
+    }
+}
+
+/// The tags of a stream in this state. Only `Leading` gets those about its past, because the other states say more by themselves.
+pub(super) fn tags(stream: &ObservedStream, state: State, now: Timestamp) -> Vec<Filter> {
+    let lag = stream.work.as_ref().and_then(|work| work.lag_s);
+    let is_behind = lag >= Some(BEHIND_SECONDS);
+    let past = (state == State::Leading).then_some(&stream.timeline);
+    let tags = [
+        past.filter(|past| is_flapping(past, now))
+            .map(|_| Filter::Flapping),
+        is_behind.then_some(Filter::Behind),
+        past.and_then(|past| last_move(past, now)),
+    ];
+    tags.into_iter().flatten().collect()
+}
+
+fn last_move(timeline: &Timeline, now: Timestamp) -> Option<Filter> {
+    let (before, leader) = timeline.past.first().zip(timeline.leader.as_ref())?;
+    if !is_new(leader, now) || was_a_run(before, leader) {
+        return None;
+    }
+    match (Ending::of_past(before)?, timeline.previous()) {
+        (Ending::Unknown, _) | (_, None) => Some(Filter::UnknownMove),
+        (Ending::Released, _) => Some(Filter::PlannedMove),
+        _ => Some(Filter::UnplannedMove),
+    }
+}
+
+fn is_new(term: &Term, now: Timestamp) -> bool {
+    term.from.is_some_and(|from| now.duration_since(from) < RECENT)
+}
+
+fn has_moved(timeline: &Timeline, now: Timestamp) -> bool {
+    timeline.leader.as_ref().is_some_and(|leader| is_new(leader, now)) && !timeline.past.is_empty()
+}
+
+/// Whether `term` was the run of a job, so that `next` is no move. Other stores than Kubernetes forget the outcome with the release.
+/// There, it counts that nobody was waiting for the lock.
+fn was_a_run(term: &Term, next: &Term) -> bool {
+    let rest = next.from.zip(term.to()).map(|(from, to)| from.duration_since(to));
+    match Ending::of_past(term) {
+        Some(Ending::Finished) => true,
+        Some(Ending::Released) => term.transitions.is_none() && rest > Some(REST),
+        _ => false,
+    }
+}
+
+fn is_flapping(timeline: &Timeline, now: Timestamp) -> bool {
+    let pairs = timeline.terms().skip(1).zip(timeline.terms());
+    let changes = pairs.filter(|(term, next)| is_new(term, now) && !was_a_run(term, next));
+    // The present leader is one more.
+    changes.count() + 1 > FLAPS
+}
+
+/// The end of a lock and the outcome of its work in one word, which chooses the sign on a timeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(super) enum Ending {
+    Finished,
+    Released,
+    Failed,
+    Stalled,
+    Crashed,
+    Expired,
+    /// Somebody else changed or deleted the lock.
+    Changed,
+    Unknown,
+}
+
+impl Ending {
+    pub(super) fn of_past(term: &Term) -> Option<Self> {
+        let End {
+            how,
+            outcome,
+            crash_reason,
+            ..
+        } = term.end.as_ref()?;
+        let of_lock = match how {
+            Ended::Released | Ended::Reacquired => Self::Released,
+            Ended::Expired => Self::Expired,
+            Ended::TakenOver | Ended::Wiped | Ended::Deleted => Self::Changed,
+            Ended::Unknown => Self::Unknown,
+        };
+        Some(match outcome.and_then(Self::of_work) {
+            // These are failures too, but they say more.
+            None | Some(Self::Failed) if crash_reason.is_some() => Self::Crashed,
+            Some(Self::Failed) if of_lock == Self::Expired => Self::Expired,
+            of_work => of_work.unwrap_or(of_lock),
+        })
+    }
+
+    pub(super) fn of_work(outcome: Outcome) -> Option<Self> {
+        match outcome {
+            Outcome::Finished => Some(Self::Finished),
+            Outcome::Stopped => Some(Self::Released),
+            Outcome::Failed => Some(Self::Failed),
+            Outcome::Stalled => Some(Self::Stalled),
+            Outcome::Unknown => None,
+        }
+    }
+}
+
+/// What the lock alone says, in the order of `/view.json`. The page does not use it, but it is released, and scripts may.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum LockState {
+    NoLeader,
+    Paused,
+    Flapping,
+    /// It has changed its leader recently.
+    Moved,
+    Steady,
+}
+
+impl LockState {
+    pub(super) fn of(timeline: &Timeline, now: Timestamp) -> Self {
+        match &timeline.leader {
+            None => Self::NoLeader,
+            Some(leader) if leader.pause().is_some() => Self::Paused,
+            Some(_) if is_flapping(timeline, now) => Self::Flapping,
+            Some(_) if has_moved(timeline, now) => Self::Moved,
+            Some(_) => Self::Steady,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::program::{
+        dashboard::entry::Entry,
+        observe::{lease::tests::second, timeline::tests::led_by},
+    };
+
+    #[test]
+    fn a_stream_flaps_from_its_sixth_leader_in_ten_minutes() {
+        let mut entry = Entry::default();
+        let states = [1, 2, 3, 4, 5, 6].map(|now| {
+            let row = ObservedStream {
+                timeline: led_by("a", now),
+                ..ObservedStream::default()
+            };
+            entry.update(&row, second(now));
+            // A renewal changes nothing.
+            entry.update(&row, second(now));
+            LockState::of(&entry.stream.timeline, second(now))
+        });
+        assert_eq!(states[0], LockState::Steady);
+        assert_eq!(states[4..], [LockState::Moved, LockState::Flapping]);
+        let later = [601, 606].map(|now| LockState::of(&entry.stream.timeline, second(now)));
+        assert_eq!(later, [LockState::Moved, LockState::Steady]);
+    }
+
+    /// A stream with a leader, after `count` leaderships that all ended alike.
+    fn after(count: i32, how: Ended, outcome: Option<Outcome>) -> ObservedStream {
+        let term = |number: i32, end| Term {
+            holder: "a".to_owned(),
+            transitions: Some(number),
+            token: None,
+            from: Some(second(number.into())),
+            end,
+        };
+        let end = End {
+            outcome,
+            ..End::new(how, None)
+        };
+        let mut stream = ObservedStream::default();
+        stream.timeline.leader = Some(term(count, None));
+        stream.timeline.past = (0..count)
+            .rev()
+            .map(|number| term(number, Some(end.clone())))
+            .collect();
+        stream
+    }
+
+    #[test]
+    fn the_end_of_the_leadership_before_names_a_move() {
+        for (how, outcome, tag) in [
+            (Ended::Released, None, Filter::PlannedMove),
+            (Ended::Released, Some(Outcome::Stopped), Filter::PlannedMove),
+            (Ended::Released, Some(Outcome::Failed), Filter::UnplannedMove),
+            (Ended::Released, Some(Outcome::Stalled), Filter::UnplannedMove),
+            (Ended::Expired, None, Filter::UnplannedMove),
+            (Ended::TakenOver, None, Filter::UnplannedMove),
+            (Ended::Unknown, None, Filter::UnknownMove),
+        ] {
+            let stream = after(1, how, outcome);
+            assert_eq!(
+                tags(&stream, State::Leading, second(10)),
+                [tag],
+                "{how:?} {outcome:?}"
+            );
+            assert_eq!(tags(&stream, State::Leading, second(700)), []);
+        }
+    }
+
+    #[test]
+    fn a_move_after_leaders_that_nobody_saw_is_unknown() {
+        let mut stream = after(2, Ended::Expired, None);
+        stream.timeline.past.remove(0);
+        assert_eq!(tags(&stream, State::Leading, second(10)), [Filter::UnknownMove]);
+    }
+
+    #[test]
+    fn w4_the_runs_of_a_job_are_neither_moves_nor_flapping() {
+        let job = after(9, Ended::Released, Some(Outcome::Finished));
+        assert_eq!(tags(&job, State::Leading, second(10)), []);
+        let worker = after(9, Ended::Released, Some(Outcome::Stopped));
+        assert_eq!(tags(&worker, State::Leading, second(10))[0], Filter::Flapping);
+    }
+
+    #[test]
+    fn w4_nor_are_they_in_a_store_that_forgets_their_outcomes() {
+        let mut job = after(9, Ended::Released, None);
+        let Timeline { leader, past, .. } = &mut job.timeline;
+        for term in leader.iter_mut().chain(past) {
+            let from = 60 * i64::from(term.transitions.take().unwrap());
+            term.from = Some(second(from));
+            if let Some(end) = &mut term.end {
+                end.at = Some(second(from + 5));
+            }
+        }
+        assert_eq!(tags(&job, State::Leading, second(541)), []);
+    }
+}

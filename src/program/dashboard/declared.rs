@@ -1,0 +1,32 @@
+//! Reads which streams are declared. Such a stream should have a leader, so the page lists it even before it has a Lease.
+
+use std::{
+    convert::Infallible,
+    time::{Duration, Instant},
+};
+
+use tokio::{sync::watch::Sender, time::sleep};
+
+use super::board::Board;
+use crate::program::observe::{LeaseReader, Selection};
+
+const INTERVAL: Duration = Duration::from_secs(3);
+/// The CRD may not be installed, or the user may not read it. The notice about the history says so.
+const INTERVAL_AFTER_FAILURE: Duration = Duration::from_secs(30);
+/// The pause is at least this many times as long as the list took, so that thousands of objects are not listed all the time.
+const REST: u32 = 20;
+
+pub(super) async fn follow(leases: &LeaseReader, selection: &Selection, board: &Sender<Board>) -> Infallible {
+    loop {
+        let begun = Instant::now();
+        let pause = match leases.declared(selection.all_namespaces).await {
+            Ok(declared) => {
+                // A selector is for the labels of Leases, so it never chooses a stream without one.
+                board.send_modify(|board| board.declare(declared, selection.labels.is_none()));
+                INTERVAL.max(begun.elapsed() * REST)
+            }
+            Err(_) => INTERVAL_AFTER_FAILURE,
+        };
+        sleep(pause).await;
+    }
+}
