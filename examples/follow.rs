@@ -36,7 +36,6 @@ async fn follow(shop: Database, leadership: Leadership) {
         })
         .await;
     if let Err(error) = result {
-        tracing::error!("{error}");
-        leadership.fail("the follower failed"); // the coordinator releases the lock, and competes again
+        tracing::error!("{error}"); // the coordinator releases the lock, and competes again
     }
 }

@@ -141,7 +141,6 @@ impl<T: DeserializeOwned> Cursor<T> {
             match next {
                 Ok(Some(event)) if event.operation_type != OperationType::Invalidate => {
                     self.reached = Some(event.id.clone());
-                    leadership.progress();
                     leadership.set_lag(age(&event));
                     return Ok(Some(event));
                 }

@@ -79,6 +79,19 @@ impl FollowError {
         aborted.cloned().map_or(Self::Handler(error), Self::Mongo)
     }
 
+    /// What has failed, without any text of the error, which may have users' data. `None` for a lost leadership.
+    pub(super) fn kind(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Lost(_) => return None,
+            Self::NoToken => "the leadership has no fencing token",
+            Self::StaleToken | Self::Fenced => "the checkpoint belongs to another follower",
+            Self::Handler(_) => "the handler failed",
+            Self::HistoryLost(_) => "the checkpoint has left the oplog",
+            Self::Invalidated { .. } => "the followed collection or database was dropped or renamed",
+            Self::Mongo(_) => "cannot follow the change stream",
+        })
+    }
+
     /// False if the driver finds no server in time: then the leader should make way for a replica that may reach one.
     pub(super) fn is_transient(&self) -> bool {
         let Self::Mongo(error) = self else { return false };

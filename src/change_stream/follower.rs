@@ -115,6 +115,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
                         return Err(cursor.fail(FollowError::Handler(error)).await);
                     }
                     cursor.mark_handled(position);
+                    leadership.progress();
                     failures = 0;
                 }
                 Ok(())
@@ -150,6 +151,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
                         .await
                         .map_err(FollowError::in_transaction)?;
                     session.commit_transaction().await?;
+                    leadership.progress();
                     failures = 0;
                 }
                 Ok(())
@@ -169,6 +171,9 @@ async fn wait_to_retry(
     leadership: &Leadership,
 ) -> Result<(), FollowError> {
     if !error.is_transient() || leadership.is_stop_requested() {
+        if let Some(kind) = error.kind().filter(|_| !error.is_transient()) {
+            leadership.suspect_failure(kind);
+        }
         return Err(error);
     }
     let stream = leadership.stream();

@@ -1,7 +1,7 @@
 //! [`LeaderElector`]: waits for its turn to lead.
 
 use std::{
-    collections::HashSet,
+    collections::HashMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -15,7 +15,7 @@ use super::{
     leadership::Leadership,
 };
 use crate::{
-    lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
+    lock::{InstanceId, InvalidInput, LockError, LockService, Moment, StreamName, Ttl},
     placement::Replica,
     support::{log::emit, telemetry::ELECTION},
 };
@@ -50,8 +50,8 @@ pub struct LeaderElector {
     crash_takeover: bool,
     pub(super) watchdog: Option<Duration>,
     reports: bool,
-    /// The streams whose last work in this process has stalled.
-    stalled: Arc<Mutex<HashSet<StreamName>>>,
+    /// For each stream whose work has just stalled in this process, until when the standbys go first.
+    stalled: Arc<Mutex<HashMap<StreamName, Moment>>>,
     listener: Listener,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,

@@ -4,7 +4,7 @@
 //! learns of a release writes at once.
 
 use std::{
-    collections::HashSet,
+    collections::HashMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -69,8 +69,8 @@ pub(super) struct Instance {
     pub(super) watchdog: Option<Duration>,
     /// Whether requests tell the store how the work is doing.
     pub(super) reports: bool,
-    /// The streams whose last work in this process has stalled.
-    pub(super) stalled: Arc<Mutex<HashSet<StreamName>>>,
+    /// For each stream whose work has just stalled in this process, until when the standbys go first.
+    pub(super) stalled: Arc<Mutex<HashMap<StreamName, Moment>>>,
     pub(super) listener: Listener,
     pub(super) replica: Option<Arc<Replica>>,
     pub(super) releases: TaskTracker,
@@ -199,9 +199,9 @@ impl Instance {
         let mut last_logged = LastLogged::default();
         let mut action_required_since = None;
         let mut failures = 0;
-        let has_stalled = lock(&self.stalled).remove(&self.stream);
+        let yields_until = lock(&self.stalled).get(&self.stream).copied();
         loop {
-            if has_stalled && self.waits && failures == 0 {
+            if yields_until > Some(self.locks.clock().now()) && self.waits && failures == 0 {
                 *was_refused = true;
                 // The work may hang here again, so a standby elsewhere gets a head start.
                 sleep(bounded(self.ttl.as_duration() / 3)).await;

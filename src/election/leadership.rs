@@ -250,7 +250,17 @@ impl Leadership {
 
     /// Reports how far the work is behind its input, with the next renewal.
     pub(crate) fn set_lag(&self, lag: Duration) {
-        self.0.work.set_lag(lag);
+        self.0.work.set_lag(self.0.locks.clock().now(), lag);
+    }
+
+    /// Like [`fail`](Self::fail), but the work may go on. It has failed only if the leadership ends soon, without further progress.
+    pub(crate) fn suspect_failure(&self, why: &'static str) {
+        self.0.work.suspect(self.0.locks.clock().now(), why);
+    }
+
+    /// Renews the lock now, for an outcome that must reach the store although the release has to wait.
+    pub(crate) fn report_now(&self) {
+        self.0.work.urgent.notify_one();
     }
 
     pub(super) fn work(&self) -> &Arc<Work> {
@@ -392,7 +402,7 @@ impl Leadership {
 impl Drop for Leadership {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.work.panicked(self.0.locks.clock().now());
+            self.suspect_failure("panicked");
         }
     }
 }

@@ -44,7 +44,7 @@ impl Instance {
                     return Box::pin(self.end_stalled(state, work, watchdog)).await;
                 }
                 answer = async {
-                    self.wait_for_next_renewal(&last, failures, is_last_try).await;
+                    self.wait_for_next_renewal(&last, failures, is_last_try, work).await;
                     is_last_try = now() >= last_try(&last, self.ttl, self.grace_period);
                     // Boxed, so that the task keeps no room for it between renewals.
                     Box::pin(self.renew(&last, is_last_try, self.report(work, &mut has_warned))).await
@@ -121,7 +121,7 @@ impl Instance {
         let clock = self.locks.clock();
         work.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
         work.end(Outcome::Stalled);
-        lock(&self.stalled).insert(self.stream.clone());
+        self.let_standbys_go_first();
         state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
         self.report_lost(&state);
         let last = state.borrow().grant.clone();
@@ -146,6 +146,13 @@ impl Instance {
             .await;
         state.closed().await;
         valid_until.filter(|end| clock.now() < *end)
+    }
+
+    /// For long enough that a lock which is left to expire is covered. Later takeovers must be as quick as ever.
+    fn let_standbys_go_first(&self) {
+        let (mut stalled, now) = (lock(&self.stalled), self.locks.clock().now());
+        stalled.retain(|_, until| now < *until);
+        stalled.insert(self.stream.clone(), now + self.ttl.as_duration() * 2);
     }
 
     /// The report for the next renewal. `has_warned` says whether the log already has a move that waits.
@@ -182,7 +189,7 @@ impl Instance {
 
     /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since,
     /// and `is_last_try` is about the latest of them.
-    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool) {
+    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool, work: &Work) {
         let clock = self.locks.clock();
         if failures > 0 {
             let due = clock.now() + retry_after(self.ttl, failures);
@@ -193,6 +200,7 @@ impl Instance {
         let due = first_try(last, self.ttl, self.grace_period);
         tokio::select! {
             () = clock.sleep_until(due.min(last.valid_until)) => {}
+            () = work.urgent.notified() => {}
             // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
             () = async {
                 self.locks.changed(&self.stream, &self.id, true).await;

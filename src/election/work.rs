@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::sync::Notify;
+
 use crate::{
     lock::{Message, Moment, Outcome, WorkReport},
     support::mutex::lock,
@@ -24,6 +26,8 @@ pub(super) struct Work {
     /// When it last showed progress, in nanoseconds since `began`. It is no part of `facts`, because it may change with each event.
     progress: AtomicU64,
     facts: Mutex<Facts>,
+    /// Asks for a renewal now, because its report must not wait.
+    pub(super) urgent: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -32,11 +36,12 @@ struct Facts {
     outcome: Option<Outcome>,
     /// The first failure. The work may still run.
     failure: Option<Message>,
-    /// When a panic last dropped a clone of the leadership.
-    panicked: Option<Moment>,
+    /// The last panic or error that the program may survive, and its time.
+    suspected: Option<(Moment, &'static str)>,
     /// When the work was asked to stop for a move or a pause.
     moved: Option<Moment>,
-    lag: Option<Duration>,
+    /// The lag when it was last known, and that time. It grows while the work does not get on.
+    lag: Option<(Moment, Duration)>,
 }
 
 impl Work {
@@ -45,6 +50,7 @@ impl Work {
             began,
             progress: AtomicU64::new(0),
             facts: Mutex::default(),
+            urgent: Notify::new(),
         }
     }
 
@@ -81,24 +87,25 @@ impl Work {
             .get_or_insert(if has_failed { Outcome::Failed } else { outcome });
     }
 
-    pub(super) fn panicked(&self, now: Moment) {
-        lock(&self.facts).panicked = Some(now);
+    pub(super) fn suspect(&self, now: Moment, why: &'static str) {
+        lock(&self.facts).suspected = Some((now, why));
     }
 
     pub(super) fn moved(&self, now: Moment) {
         lock(&self.facts).moved.get_or_insert(now);
     }
 
-    pub(super) fn set_lag(&self, lag: Duration) {
-        lock(&self.facts).lag = Some(lag);
+    pub(super) fn set_lag(&self, now: Moment, lag: Duration) {
+        lock(&self.facts).lag = Some((now, lag));
     }
 
     /// The last clone of the leadership is gone. `otherwise` is the outcome unless another one is known.
     pub(super) fn close(&self, now: Moment, otherwise: Option<Outcome>) {
-        // A program may catch a panic and go on. Then it has shown progress since, or has led for a while longer.
+        // A program may catch a panic or an error, and go on. Then it has shown progress since, or has led for a while longer.
         let is_fatal = |at: Moment| at >= self.last_progress() && now.since(at) < RECOVERY;
-        if lock(&self.facts).panicked.is_some_and(is_fatal) {
-            self.fail(Message::new("panicked"));
+        let suspected = lock(&self.facts).suspected;
+        if let Some((_, why)) = suspected.filter(|(at, _)| is_fatal(*at)) {
+            self.fail(Message::new(why));
         }
         let failed = lock(&self.facts).failure.as_ref().map(|_| Outcome::Failed);
         if let Some(outcome) = failed.or(otherwise) {
@@ -129,7 +136,7 @@ impl Work {
             problem: facts.failure.clone(),
             has_recovered: is_well && well_until.since(self.began) >= RECOVERY,
             watchdog,
-            lag: facts.lag,
+            lag: facts.lag.map(|(at, lag)| lag + now.since(at)),
             never_renews: false,
         }
     }

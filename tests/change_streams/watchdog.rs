@@ -1,9 +1,9 @@
-//! A follower shows progress by itself.
+//! A follower reports its progress and its errors by itself.
 
 use std::{future::pending, time::Duration};
 
-use leasewarden::{LeaderElector, change_stream::FollowError};
-use leasewarden_harness::within;
+use leasewarden::{LeaderElector, Ttl, change_stream::FollowError};
+use leasewarden_harness::{Namespace, within};
 use mongodb::bson::doc;
 use tokio::{select, time::sleep};
 
@@ -33,5 +33,27 @@ async fn w7_a_watchdog_spares_a_quiet_stream_of_mongodb_and_ends_a_handler_that_
     assert!(
         matches!(&ended, Err(FollowError::Lost(lost)) if lost.is_stall()),
         "{ended:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_error_of_a_follower_of_mongodb_is_a_failure_without_its_text() {
+    let (mongo, ns) = (replica_set(&[]).await, Namespace::new("follower-fails").await);
+    let shop = Shop::new(&mongo, "fails").await;
+    shop.backlog([0]).await;
+    shop.edit_checkpoint(doc! { "$set": { "token": 0_i64 } }).await;
+    let leadership = LeaderElector::new(ns.locks()).ttl(Ttl::from_secs(3600).unwrap());
+    let leadership = leadership.lead(STREAM).await.unwrap();
+    let follower = shop.orders();
+    let failed = follower.run(&leadership, |_| async { Err("the card of kim".into()) });
+    assert!(matches!(
+        within("it fails", failed).await,
+        Err(FollowError::Handler(_))
+    ));
+    leadership.release().await;
+    let lease = ns.lease(STREAM).await.to_string();
+    assert!(
+        lease.contains("the handler failed") && !lease.contains("kim"),
+        "{lease}"
     );
 }

@@ -142,6 +142,33 @@ async fn w6_the_lock_of_a_blocked_thread_expires_a_ttl_after_the_stall_is_report
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_after_a_stall_its_replica_takes_over_as_quickly_as_any() {
+    let locks = Reported::new();
+    let elector = locks.watching(1.0);
+    let stalled = elector.lead("orders").await.unwrap();
+    stalled.lost().await;
+    stalled.release().await;
+    let leader = locks.elector().lead("orders").await.unwrap();
+    let again = tokio::spawn(async move { elector.lead("orders").await.unwrap() });
+    sleep(secs(40.0)).await;
+    let released = Instant::now();
+    leader.release().await;
+    let _again = again.await.unwrap();
+    assert_took(released, 0.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lag_grows_while_the_work_does_not_get_on() {
+    let locks = Reported::new();
+    let leadership = locks.elector().lead("orders").await.unwrap();
+    leadership.set_lag(secs(30.0));
+    sleep(secs(600.0)).await;
+    leadership.report_now();
+    sleep(secs(0.01)).await;
+    assert_eq!(locks.last(Operation::Renew).lag.unwrap().as_secs(), 630);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stall_during_an_outage_ends_the_work_and_its_retries() {
     for outage in Outage::ALL {
         let locks = Reported::new();
