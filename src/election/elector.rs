@@ -42,7 +42,7 @@ const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct LeaderElector {
     pub(super) locks: Arc<dyn LockService>,
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(super) ttl: Ttl,
     min_hold: Duration,
     grace_period: Duration,

@@ -234,6 +234,7 @@ async fn an_exit_inside_the_work_is_a_failure_only_if_its_code_says_so() {
     ] {
         let work = after(&server, script(&server, language, code), exit).await;
         assert_eq!(work["failure"].as_str(), failure, "{code}");
+        assert_ne!(work["outcome"], "finished", "{code} may be a shutdown");
     }
 }
 

@@ -32,6 +32,9 @@ use crate::{
 /// Half of the 5 seconds that [`Line`] promises, so that a line that is late still keeps the promise.
 const LONGEST_PAUSE: Duration = Duration::from_millis(2500);
 
+/// A release that waits for longer may never be sent, because the server exits 20 s after SIGTERM. Then a renewal carries the outcome.
+const EXIT_MARGIN: Duration = Duration::from_secs(15);
+
 /// Options for leading a stream.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -176,6 +179,12 @@ impl App {
         }
         // A remote caller may still work when its connection has closed. So may one that does not read its lines.
         if !self.is_local || matches!(parting, Parting::Overdue | Parting::Stalled) {
+            if parting != Parting::Stalled
+                && options.has_reports()
+                && SystemClock.now() + EXIT_MARGIN < promised
+            {
+                leadership.report_now();
+            }
             SystemClock.sleep_until(promised).await;
         }
         if parting == Parting::Stalled {

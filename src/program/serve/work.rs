@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Leadership, StreamName,
-    lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport},
+    lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport, replica_name},
 };
 
 /// What a caller announces in its header.
@@ -201,6 +201,16 @@ impl App {
         instance: String,
         update: impl FnOnce(&mut ClientWork),
     ) -> Result<NoContent, Problem> {
+        // Clients take a conflict for the end of their leadership. This one they must log, and try again.
+        let server = replica_name(&instance);
+        if server != instance && server != self.elector.name {
+            let text = "this instance belongs to another server. Send all requests of a client to the same one. In a Service, set sessionAffinity: ClientIP";
+            return Err(Problem::new(
+                StatusCode::MISDIRECTED_REQUEST,
+                Code::BadRequest,
+                text,
+            ));
+        }
         let key = (stream, instance);
         let mut led = self.led();
         let Some(Some(work)) = led.get_mut(&key) else {

@@ -71,6 +71,46 @@ async fn a_close_is_a_failure_only_after_an_announcement_and_under_work_that_sho
 }
 
 #[tokio::test]
+async fn a_report_to_the_wrong_one_of_two_servers_is_refused_with_advice() {
+    let ns = Namespace::new("http-misdirected").await;
+    let start = async |name| Server::run(Server::command(&ns, &[]).env("POD_NAME", name)).await;
+    let (right, wrong) = (start("serve_a").await, start("serve_b").await);
+    let (_caller, instance) = right.lead_with_reports(json!({"ttl_ms": LONG})).await;
+    let refused = wrong.post("progress", json!({"instance": instance})).await;
+    assert!(
+        refused.status == 421 && refused.body.contains("sessionAffinity"),
+        "{refused:?}"
+    );
+    right.report("progress", json!({"instance": instance})).await;
+}
+
+#[tokio::test]
+async fn the_outcome_of_a_caller_on_another_machine_does_not_wait_for_the_release() {
+    let ns = Namespace::new("http-remote-outcome").await;
+    let token = ns.folder().join("token");
+    std::fs::write(&token, "s3cret").unwrap();
+    let option = format!("--token-file={}", token.display());
+    let server = Server::start(&ns, &["--listen=0.0.0.0:0", &option]).await;
+    let post = |action, body| {
+        server
+            .announce(action, &body)
+            .header("Authorization", "Bearer s3cret")
+    };
+    let mut caller = Caller(post("lead", json!({"ttl_ms": 3_600_000})).open().await.unwrap());
+    let instance = caller.hears("leading").await["instance"].take();
+    let reply = post("outcome", json!({"instance": instance, "outcome": "finished"}))
+        .send()
+        .await;
+    assert_eq!(reply.status, 204, "{reply:?}");
+    drop(caller);
+    eventually("the Lease has the outcome", async || {
+        work(&ns).await["outcome"] == "finished"
+    })
+    .await;
+    assert!(ns.is_held("orders").await);
+}
+
+#[tokio::test]
 async fn w4_a_minimum_hold_that_runs_out_is_a_finished_run() {
     let ns = Namespace::new("http-hold").await;
     let server = Server::start(&ns, &[]).await;

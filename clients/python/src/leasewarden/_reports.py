@@ -59,8 +59,11 @@ class Reports:
 
     def settle(self, error: BaseException | None, *, is_valid: bool, is_lost: bool) -> None:
         """Notes how the work has ended. The text of `error` may have the user's data, so only its type is sent."""
-        if error is None or isinstance(error, SystemExit) and not error.code:
+        if error is None:
             self._outcome = "finished" if is_valid else "stopped"
+        elif isinstance(error, SystemExit) and not error.code:
+            # A job that is done calls `sys.exit(0)`, and so does a handler of SIGTERM.
+            self._outcome = "unknown" if is_valid else "stopped"
         elif not _is_stop(error):
             self.fail(type(error).__name__)
         if is_lost:
