@@ -40,6 +40,7 @@ const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
+#[cfg_attr(test, allow(clippy::struct_excessive_bools, reason = "one is only for tests"))]
 pub struct LeaderElector {
     pub(super) locks: Arc<dyn LockService>,
     pub(crate) name: String,

@@ -52,6 +52,7 @@ struct Elected {
 }
 
 /// One call of `lead`, from its first request until the lock is released. Its id is unique.
+#[cfg_attr(test, allow(clippy::struct_excessive_bools, reason = "one is only for tests"))]
 pub(super) struct Instance {
     pub(super) locks: Arc<dyn LockService>,
     pub(super) stream: StreamName,

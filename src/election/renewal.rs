@@ -172,7 +172,7 @@ impl Instance {
                 tracing::warn!(
                     target: ELECTION, %stream,
                     "{stream} should move or pause, but its work has neither ended nor shown progress for {ttl}. It keeps the lock until the work ends. A watchdog would end it"
-                )
+                );
             });
         }
         report

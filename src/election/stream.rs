@@ -241,7 +241,7 @@ impl RegisteredStream {
                 .send_modify(|status| status.last_end = Some(WorkEnd::Lost(lost)));
             self.set_role(Role::Standby, None);
         }
-        pending().await
+        pending::<()>().await;
     }
 
     fn panicked(&self, error: tokio::task::JoinError) -> WorkEnd {

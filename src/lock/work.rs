@@ -83,7 +83,7 @@ pub(crate) struct WorkReport {
     pub(crate) watchdog: Option<Duration>,
     /// How far the work is behind its input.
     pub(crate) lag: Option<Duration>,
-    /// Whether the holder takes the lock for the whole length of its job, as ShedLock does. Then no renewal is ever overdue.
+    /// Whether the holder takes the lock for the whole length of its job, as `ShedLock` does. Then no renewal is ever overdue.
     pub(crate) never_renews: bool,
 }
 

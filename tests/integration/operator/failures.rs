@@ -87,10 +87,10 @@ async fn w5_a_job_is_failing_until_a_run_succeeds() {
     let status = stage.status("orders", |status| !status.history.is_empty()).await;
     assert_eq!(status.history[0].ended, Ended::Released);
     assert_eq!(status.history[0].outcome.as_deref(), Some("Failed"));
-    stage.shows("Failing", "Failed once").await;
+    _ = stage.shows("Failing", "Failed once").await;
 
     assert_eq!(stage.run(&[], "true").code().await, Some(0));
-    stage.shows("Idle", "The last run finished.").await;
+    _ = stage.shows("Idle", "The last run finished.").await;
     stage.event("orders", "WorkRecovered", "").await;
 }
 
@@ -104,7 +104,7 @@ async fn w6_the_history_names_a_stall_whether_the_work_could_be_stopped_or_not()
     let leadership = watched("async").lead("orders").await.unwrap();
     assert!(leadership.run(pending::<()>()).await.unwrap_err().is_stall());
     leadership.release().await;
-    stage
+    _ = stage
         .shows("Failing", "Failed once (stalled: no progress for 1s)")
         .await;
     stage.event("orders", "WorkStalled", "Failed once").await;

@@ -62,7 +62,7 @@ async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() 
     let stage = Stage::new("w1").await;
     let start = |ttl| stage.run(&["--ttl", ttl], "echo working >&2; exec sleep 600");
     let mut old = start("10m");
-    stage.shows("Leading", "The work runs").await;
+    _ = stage.shows("Leading", "The work runs").await;
     let mut new = start("9s");
     new.logs("standing by").await;
     old.ends_after(Signal::TERM).await;
@@ -75,7 +75,7 @@ async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() 
     let mut next = start("10m");
     next.logs("standing by").await;
     new.kill();
-    stage
+    _ = stage
         .shows(
             "Failing",
             "did not renew the lock in time). The work has started again.",
@@ -96,7 +96,7 @@ async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() 
     next.ends_after(Signal::TERM).await;
     assert_eq!(stage.run(&[], "true").code().await, Some(0));
     let _last = start("10m");
-    stage.shows("Leading", "The work runs").await;
+    _ = stage.shows("Leading", "The work runs").await;
 }
 
 #[tokio::test]
@@ -107,7 +107,7 @@ async fn w4_a_job_is_idle_between_its_runs_and_during_its_minimum_hold() {
     for _ in 0..3 {
         assert_eq!(stage.run(&["--no-wait"], "true").code().await, Some(0));
     }
-    stage.shows("Idle", "The last run finished.").await;
+    _ = stage.shows("Idle", "The last run finished.").await;
 
     assert_eq!(
         stage.run(&["--no-wait", "--min-hold=3s"], "true").code().await,
@@ -147,7 +147,7 @@ async fn a_stream_that_was_stopped_is_idle_until_somebody_declares_it() {
         .await
         .release()
         .await;
-    stage.shows("Idle", "The last leader stopped").await;
+    _ = stage.shows("Idle", "The last leader stopped").await;
     stage.write_object("declared", spec("orders")).await;
     stage.says("declared", WORKING, "NoLeader").await;
     stage
@@ -163,7 +163,7 @@ async fn w8_doctor_says_whether_anything_watches_the_work() {
     let stage = Stage::new("w8").await;
     let replica = Replica::new(stage.ns.locks(), "a", 600);
     let leadership = replica.leads().await;
-    stage.shows("Leading", "without a watchdog").await;
+    _ = stage.shows("Leading", "without a watchdog").await;
     let findings = stage.program("doctor orders").await.stdout;
     assert!(
         findings.contains("hint  nothing watches the work of orders"),
@@ -178,7 +178,7 @@ async fn w8_doctor_says_whether_anything_watches_the_work() {
         .watchdog(Duration::from_secs(600))
         .unwrap();
     let _leadership = elector.lead("orders").await.unwrap();
-    stage.shows("Leading", "with a watchdog of 600s").await;
+    _ = stage.shows("Leading", "with a watchdog of 600s").await;
     let findings = stage.program("doctor orders").await.stdout;
     assert!(findings.contains("ok    orders: Leading."), "{findings}");
 }

@@ -90,7 +90,7 @@ async fn the_outcome_of_a_caller_on_another_machine_does_not_wait_for_the_releas
     let token = ns.folder().join("token");
     std::fs::write(&token, "s3cret").unwrap();
     let option = format!("--token-file={}", token.display());
-    let server = Server::start(&ns, &["--listen=0.0.0.0:0", &option]).await;
+    let server = Server::start(&ns, &["--listen=:0", &option]).await;
     let post = |action, body| {
         server
             .announce(action, &body)

@@ -162,13 +162,13 @@ async fn w4_a_job_that_succeeds_is_not_flapping_however_often_it_runs() {
     for period in [3, 60, 600] {
         let plain = [Lead(RUNNING_JOB, period / 3), Finish(IDLE, period * 2 / 3)];
         stories.add(&format!("each {period} s"), &plain, None).await;
-        let held = [
+        let with_hold = [
             Lead(RUNNING_JOB, period / 3),
             Finish(hold, period / 3),
             Then(after_hold, period / 3),
         ];
         stories
-            .add(&format!("each {period} s, with a minimum hold"), &held, None)
+            .add(&format!("each {period} s, with a minimum hold"), &with_hold, None)
             .await;
     }
     stories.replay.check();
