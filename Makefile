@@ -227,11 +227,12 @@ spelling: $(TOOLS)/typos ## Check the spelling
 
 lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap '$(REPOSITORY)/(blob|tree)/main/ file://$(CURDIR)/'
 
-# The excluded sources have URLs with placeholders, which lychee takes for mistakes. The chart's tests have the URLs of the alerts.
+# The excluded sources have URLs with placeholders or for tests, which lychee takes for mistakes. The chart's tests have the URLs of the alerts.
 .PHONY: links
 links: $(TOOLS)/lychee ## Check the links between pages, to files of this repository, and those that the releases print
 	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
-	  --exclude-path src/program/cli/print.rs --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
+	  --exclude-path src/program/cli/print.rs --exclude-path src/program/run/probe.rs \
+	  --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
 	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' \
 	  $$(for version in $$(hack/released.sh versions); do echo "$$(hack/released.sh source $$version)"/{src,charts,tests/chart}; done) | \
