@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Wait until a stream works, has a leader, or has none.
 ///
-/// After a deployment, wait until an instance leads, and its work does not fail:
+/// Wait until the state is Leading. After a failure, that takes a minute of work:
 ///
 ///   leasewarden wait orders --for working --timeout 2m
 ///

@@ -2,9 +2,12 @@
 
 use jiff::Timestamp;
 
-use crate::program::{
-    admin::Finding::{self, Fine, Fix, Hint},
-    observe::{ObservedStream, work::State},
+use crate::{
+    lock::Outcome,
+    program::{
+        admin::Finding::{self, Fine, Fix, Hint},
+        observe::{ObservedStream, work::State},
+    },
 };
 
 /// Work that is in trouble is always reported. Healthy work is only reported if the user has named its stream.
@@ -30,15 +33,23 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         State::Failing if work.is_some_and(|work| work.problem.is_some()) => Fix(format!(
             "{text} Read the log of {replica}. If its work hangs, restart it"
         )),
+        State::Failing
+            if stream.leader().is_none()
+                && work.is_some_and(|work| work.outcome == Some(Outcome::Stalled)) =>
+        {
+            Fix(format!(
+                "{text} Read the log of {replica}, its last leader. A replica whose work still hangs does not compete, so restart it"
+            ))
+        }
         State::Failing => Fix(format!(
-            "{text} Read the logs of its replicas, such as {replica}. This state ends with a finished run, or a minute of work"
+            "{text} Read the logs of its replicas. The last leader was {replica}"
         )),
         State::Leading if is_named && work.is_none_or(|work| work.watchdog_ms.is_none()) => Hint(format!(
             "nothing watches the work of {}. If it hangs, its leader keeps the lock. Set a watchdog, for example with \
              `leasewarden run --watchdog` or `LeaderElector::watchdog`",
             stream.name
         )),
-        State::Leading if is_named => Fine(text),
+        State::Leading | State::Idle if is_named => Fine(text),
         State::NoLeader if is_named && stream.exists() => {
             Hint(format!("{text} Check whether its replicas run"))
         }

@@ -93,7 +93,7 @@ impl ObservedStream {
         }
         if self.leader().is_none() {
             return match trouble {
-                Some(trouble) => (State::Failing, trouble),
+                Some(trouble) => (State::Failing, format!("{trouble} Nobody leads now.")),
                 None => {
                     let (state, why) = vacant(self.vacancy, outcome, self.is_declared);
                     (state, why.to_owned())
@@ -110,10 +110,17 @@ impl ObservedStream {
                 State::Failing,
                 format!("{trouble} The work may still run, so a standby waits until the lock expires."),
             ),
-            (Some(trouble), None) if work.is_some_and(|work| work.problem.is_none()) => {
-                (State::Failing, format!("{trouble} The work has started again."))
-            }
-            (Some(trouble), _) => (State::Failing, trouble),
+            (Some(trouble), None) if work.is_some_and(|work| work.problem.is_none()) => (
+                State::Failing,
+                format!(
+                    "{trouble} The work has started again. A finished run or a minute of work ends this state."
+                ),
+            ),
+            (Some(trouble), Some(_)) => (
+                State::Failing,
+                format!("{trouble} The work has ended, but the lock is still held."),
+            ),
+            (Some(trouble), None) => (State::Failing, trouble),
             (None, Some(Outcome::Finished)) => (
                 State::Idle,
                 "The last run finished. The lock stays held for its minimum hold.".to_owned(),
