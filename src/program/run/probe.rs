@@ -6,9 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use http::{
-    HeaderValue, Request, Uri,
+    HeaderValue, Request, StatusCode, Uri,
     header::{AUTHORIZATION, USER_AGENT},
 };
+use http_body_util::BodyExt;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
     client::{
@@ -29,6 +30,9 @@ use crate::{cluster::choose_tls_provider, lock::chain};
 
 /// With a long watchdog, this still shows soon that the command has recovered.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// How many bytes of an answer are enough.
+const BODY_MAX: usize = 1 << 20;
 
 pub(super) struct Probe {
     client: Client<HttpsConnector<HttpConnector>, String>,
@@ -80,9 +84,8 @@ impl Probe {
         let request = request.body(String::new()).map_err(|error| chain(&error))?;
         // One request that hangs must leave time for another.
         let patience = self.watchdog / 2;
-        let reply = timeout(patience, self.client.request(request)).await;
-        let reply = reply.map_err(|_| format!("no answer within {patience:?}"))?;
-        match reply.map_err(|error| chain(&error))?.status() {
+        let status = timeout(patience, self.send(request)).await;
+        match status.map_err(|_| format!("no answer within {patience:?}"))?? {
             status if status.is_success() => Ok(()),
             // It may lead to a login page, which answers whatever the command does.
             status if status.is_redirection() => Err(format!(
@@ -90,6 +93,23 @@ impl Probe {
             )),
             status => Err(status.to_string()),
         }
+    }
+
+    /// Reads the body too, because a server may hang after its headers, and logs an error if we close while it writes.
+    async fn send(&self, request: Request<String>) -> Result<StatusCode, String> {
+        let mut reply = self
+            .client
+            .request(request)
+            .await
+            .map_err(|error| chain(&error))?;
+        let mut length = 0;
+        while length < BODY_MAX
+            && let Some(frame) = reply.body_mut().frame().await
+        {
+            let frame = frame.map_err(|error| chain(&error))?;
+            length += frame.into_data().map_or(0, |data| data.len());
+        }
+        Ok(reply.status())
     }
 }
 

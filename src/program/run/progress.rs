@@ -129,9 +129,11 @@ impl<'a> Progress<'a> {
             }
             // Somebody has cleaned /tmp. Without its folder, the command could never touch the file again.
             if version.is_none()
-                && self
-                    .folder()
-                    .is_some_and(|folder| create(folder, &self.file).is_ok())
+                && !self.file.parent().is_some_and(Path::exists)
+                && self.folder().is_some_and(|folder| {
+                    let _ = fs::remove_dir(folder);
+                    create(folder, &self.file).is_ok()
+                })
             {
                 version = version_of(&self.file);
             }

@@ -187,7 +187,11 @@ async fn take_turns(
                 Ending::Failed("could not start the command".to_owned()),
             ),
         };
-        ending.report(&leadership);
+        // With --restart, the command is meant to go on. If its exits counted as finished runs, it would never seem to flap. With
+        // --min-hold it is a job, which the election knows.
+        if !(args.restart && ending == Ending::Finished) {
+            ending.report(&leadership);
+        }
         metrics.end(&ending);
         let code = code?;
         let has_moved = stop.reason() == Some(StopReason::Moved);

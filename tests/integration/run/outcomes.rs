@@ -37,6 +37,17 @@ async fn w2_with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
 }
 
 #[tokio::test]
+async fn a_worker_that_exits_with_0_at_each_start_finishes_no_run_unless_it_has_a_minimum_hold() {
+    for (hold, finished) in [("--min-hold=0s", None), ("--min-hold=1s", Some(1))] {
+        let place = Place::new("run-outcome-exits").await;
+        let script = "echo >> starts; [ $(wc -l < starts) = 1 ] || exec sleep 600";
+        let _run = place.script(&["--restart", hold], script);
+        place.written("starts", 2).await;
+        assert_eq!(place.work().await["finished"].as_u64(), finished);
+    }
+}
+
+#[tokio::test]
 async fn w3_a_kill_is_told_from_an_exit_code_and_from_a_command_that_does_not_start() {
     let place = Place::new("run-outcome-causes").await;
     place.write("no-program", "");

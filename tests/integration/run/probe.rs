@@ -20,6 +20,9 @@ use super::{watchdog::WATCHDOG, *};
 /// The heads of the requests so far.
 type Requests = Arc<Mutex<Vec<String>>>;
 
+/// A status after which the server hangs, as in kubernetes/kubernetes#122948.
+const WITHOUT_ITS_BODY: &str = "200 Just a moment";
+
 /// A port that is ours, and refuses connections until it listens.
 fn port() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
@@ -41,8 +44,11 @@ fn serve(listener: TcpListener, answer: fn(usize) -> Option<&'static str>) -> Re
             seen.lock().unwrap().push(head);
             match answer(nth) {
                 Some(status) => {
-                    let reply = format!("HTTP/1.1 {status}\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n");
+                    let length = usize::from(status == WITHOUT_ITS_BODY);
+                    let reply =
+                        format!("HTTP/1.1 {status}\r\nLocation: /login\r\nContent-Length: {length}\r\n\r\n");
                     let _ = connection.write_all(reply.as_bytes()).await;
+                    unanswered.extend((length > 0).then_some(connection));
                 }
                 None => unanswered.push(connection),
             }
@@ -111,6 +117,7 @@ async fn w6_at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password()
     tokio::join!(
         check(None, "Connection refused"),
         check(Some(|_| None), "no answer within 1.5s"),
+        check(Some(|_| Some(WITHOUT_ITS_BODY)), "no answer within 1.5s"),
         check(Some(|_| Some("500 Oops")), "500 Internal Server Error"),
         check(Some(|_| Some("302 Found")), "Redirects are not followed"),
     );
