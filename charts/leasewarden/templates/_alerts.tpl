@@ -31,6 +31,13 @@ one stall counts for at most a TTL, a minute and a renewal. The state is of no u
 {{- $failing := printf "max by %s (max_over_time(%s[2m]) unless %s)" $stream $failures $paused -}}
 {{- $failing = printf "%s\nand count_over_time(max by %s (%s unless %s)[15m:30s]) > 10" $failing $stream $failures $paused -}}
 
+{{- /* Work that lasts for some minutes before it fails has recovered each time, so this counts how often failures begin. 2 minutes without
+the metric separate two failures, because a shorter gap may be a missed scrape. The state ends the alert of a stream that is paused or gone.
+The value is 0, because these are no failures in a row. */ -}}
+{{- $begins := printf "max by %s (max_over_time(%s[2m]))\nunless on %s max_over_time(%s[2m] offset 30s)" $stream $failures $stream $failures -}}
+{{- $isActive := printf "max_over_time(leasewarden_stream_state{%s,state!=\"Paused\"}[2m])" $job -}}
+{{- $failing = printf "%s\nor 0 * (count_over_time((%s)[1h:30s]) >= 3)\nand on %s %s" $failing $begins $stream $isActive -}}
+
 {{- /* Other alerts leave it to LeasewardenWorkFailing to report what failures cause. */ -}}
 {{- $unlessFailing := printf "unless on %s (%s)" $stream $failing -}}
 {{- $unlessFailed := printf "unless on %s max_over_time(%s[10m])" $stream $failures -}}
@@ -63,10 +70,10 @@ one stall counts for at most a TTL, a minute and a renewal. The state is of no u
     {{- /* The message is no label of the alert, because each new message would be a new alert. */}}
     description: >-
       The work of the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}) has been failing
-      for more than 5 of the last 15 minutes.
+      for more than 5 of the last 15 minutes, or has begun to fail at least 3 times in the last hour.
       {{ `{{ if $value }}Failures in a row: {{ $value | printf "%.0f" }}. {{ end -}}` }}
       {{ printf `{{ $info := printf "leasewarden_stream_failure_info{%%s,namespace=%%q,name=%%q}" %q $labels.namespace $labels.name -}}` $job }}
-      {{ `{{ with printf "%s or max_over_time(%s[2m])" $info $info | query }}Cause: {{ . | first | label "message" }}{{ end }}` }}
+      {{ `{{ with printf "%s or topk(1, max_over_time(timestamp(%s)[1h:30s]))" $info $info | query }}Cause: {{ . | first | label "message" }}{{ end }}` }}
 - alert: LeasewardenLagging
   expr: {{ include "leasewarden.withStreamLabels" (list . $lagging "2m") | quote }}
   for: 10m

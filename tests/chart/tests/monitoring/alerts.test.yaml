@@ -24,7 +24,7 @@ tests:
           - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
             exp_annotations:
               summary: The work of the stream orders fails
-              description: 'The work of the stream orders (ChangeStreamLeader shop/orders) has been failing for more than 5 of the last 15 minutes. Failures in a row: 7. Cause: exit code 3'
+              description: 'The work of the stream orders (ChangeStreamLeader shop/orders) has been failing for more than 5 of the last 15 minutes, or has begun to fail at least 3 times in the last hour. Failures in a row: 7. Cause: exit code 3'
               runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenWorkFailing.md
       - eval_time: 18m
         alertname: LeasewardenNoStandby

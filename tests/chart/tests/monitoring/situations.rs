@@ -1,4 +1,4 @@
-//! Plays half an hour in the life of a stream within seconds.
+//! Plays half an hour or more in the life of a stream within seconds.
 //!
 //! A story is a list of steps. For each [`Lock`] in it, a real operator gets a Lease as a replica would leave it, and is scraped once. The
 //! story then repeats those scrapes, and only sets their counters.
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     operator::{Operator, Scrape},
-    replay::{Alert, INTERVAL, Replay, SCRAPES},
+    replay::{Alert, INTERVAL, Replay},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -89,10 +89,13 @@ impl Stories {
                 }
             }
             scrapes.resize(
-                seconds.saturating_sub(delay).div_ceil(INTERVAL).min(SCRAPES),
+                seconds
+                    .saturating_sub(delay)
+                    .div_ceil(INTERVAL)
+                    .min(self.replay.scrapes()),
                 scrape,
             );
-            if scrapes.len() == SCRAPES {
+            if scrapes.len() == self.replay.scrapes() {
                 break;
             }
         }

@@ -1,4 +1,4 @@
-//! Which alert each situation of a stream raises, and how soon. No other alert may fire in half an hour.
+//! Which alert each situation of a stream raises, and how soon. No other alert may fire meanwhile.
 
 use leasewarden_harness::{Release, command};
 use serde_json::json;
@@ -10,7 +10,7 @@ use crate::{
     situations::{
         Holding::{Expired, Held, Overdue, Paused, Released},
         Lock,
-        Step::{Finish, Lead, Then},
+        Step::{self, Finish, Lead, Then},
         Stories,
     },
 };
@@ -24,6 +24,7 @@ const LEADING: Lock = Lock(Held, "{}", "Leading");
 const OVERDUE: Lock = Lock(Overdue, "{}", "Overdue");
 const EXPIRED: Lock = Lock(Expired, "{}", "NoLeader");
 const LOST: &str = r#"{"failures": 1, "failure": "worker-0 did not renew the lock in time"}"#;
+const LOST_CAUSE: &str = "Cause: worker-0 did not renew the lock in time";
 const AFTER_LOSS: Lock = Lock(Held, LOST, "Failing");
 const FAILED: Lock = Lock(
     Released,
@@ -124,6 +125,90 @@ async fn w3_work_that_fails_again_and_again_raises_one_alert() {
     let changing = [Lead(RETRYING, 60), Lead(AFTER_LOSS, 60), Lead(other, 80)];
     let changing = [&changing[..], &changing, &changing, &[Lead(other, FOREVER)]].concat();
     stories.add("the message changes", &changing, Some(&alert)).await;
+    stories.replay.check();
+}
+
+/// A worker that dies at the end of so many minutes. The next one has recovered after 80 seconds.
+fn dies_after(minutes: usize) -> [Step; 3] {
+    [
+        Then(LEADING, minutes * 60 - 90),
+        Then(OVERDUE, 10),
+        Lead(AFTER_LOSS, 80),
+    ]
+}
+
+#[tokio::test]
+async fn w3_work_that_recovers_before_each_failure_raises_one_steady_alert() {
+    let mut stories = Stories::new().await;
+    let labels = json!({"team": "shop"});
+    stories.declared = Some(labels.clone());
+    stories.replay.minutes = 80;
+    let job = [Then(LEADING, 220), Then(FAILED, 20), Lead(RETRYING, 60)];
+    let alert = Alert::failing(15, "Cause: panicked").labelled(&labels);
+    stories
+        .add("a job fails after 280 s of each 300", &job, Some(&alert))
+        .await;
+    for (minutes, alert) in [
+        // This is about 5 of 15 minutes too, so the text may count the failures in a row.
+        (4, Alert::new(FAILING, 12)),
+        (10, Alert::failing(30, LOST_CAUSE)),
+        (15, Alert::failing(45, LOST_CAUSE)),
+    ] {
+        let alert = alert.labelled(&labels);
+        let name = format!("a worker dies every {minutes} minutes");
+        stories.add(&name, &dies_after(minutes), Some(&alert)).await;
+    }
+    stories.replay.check();
+}
+
+#[tokio::test]
+async fn w3_w11_the_alert_for_three_failures_names_the_last_and_ends_with_the_hour_or_a_pause() {
+    let mut stories = Stories::new().await;
+    stories.replay.minutes = 75;
+    let three = [
+        &[Then(LEADING, 520), Lead(RETRYING, 80)][..],
+        &dies_after(10),
+        &[Then(LEADING, 520), Lead(AFTER_STALL, 80), Then(LEADING, 600)],
+    ]
+    .concat();
+    let alert = Alert::failing(30, "Cause: stalled: no progress for 15s");
+    let paused = Lock(Paused, r#"{"outcome": "stopped"}"#, "Paused");
+    // The operator's leader changes in the 50th minute.
+    let writers = |scrape| match scrape {
+        0..100 => &["a"][..],
+        100..102 => &[],
+        _ => &["b"],
+    };
+    for (name, then, last) in [("repaired", LEADING, 68), ("paused", paused, 40)] {
+        let steps = [&three[..], &[Then(then, FOREVER)]].concat();
+        let scrapes = stories.scrapes(&steps, 0).await;
+        let alert = alert.clone().ending_between(last, last + 2);
+        stories
+            .replay
+            .case_of_replicas(name, &scrapes, writers, Some(&alert));
+    }
+    stories.replay.check();
+}
+
+#[tokio::test]
+async fn w1_w6_two_lost_nodes_or_stalls_in_an_hour_raise_no_alert_even_with_gaps_in_the_metrics() {
+    let mut stories = Stories::new().await;
+    stories.replay.minutes = 80;
+    stories
+        .add("a lost node every 35 minutes", &dies_after(35), None)
+        .await;
+    // Each stall is in the metrics for 4 minutes. The first has two missed scrapes, and the second 90 seconds without an operator.
+    let stall = [Then(LEADING, 960), Then(STALLED, 140), Lead(AFTER_STALL, 100)];
+    let steps = [&stall[..], &stall, &[Then(LEADING, FOREVER)]].concat();
+    let writers = |scrape| match scrape {
+        0..34 | 35..37 | 38..74 => &["a"][..],
+        34 | 37 | 74..77 => &[],
+        _ => &["b"],
+    };
+    let scrapes = stories.scrapes(&steps, 0).await;
+    stories
+        .replay
+        .case_of_replicas("two stalls", &scrapes, writers, None);
     stories.replay.check();
 }
 
