@@ -317,7 +317,7 @@ spec:
                 type: integer
               work:
                 description: >-
-                  What the present or the last leader has reported about its work. Absent for
+                  The report of the present or the last leader about its work. Absent for
                   older versions and other tools, which report nothing.
                 nullable: true
                 properties:
@@ -345,7 +345,7 @@ spec:
                     nullable: true
                     type: string
                   problem:
-                    description: What is wrong while the work runs.
+                    description: The problem of work that still runs.
                     nullable: true
                     type: string
                   watchdogSeconds:

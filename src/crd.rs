@@ -272,7 +272,7 @@ pub struct ChangeStreamLeaderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_resource_version: Option<String>,
 
-    /// What the present or the last leader has reported about its work. Absent for older versions and other tools, which report nothing.
+    /// The report of the present or the last leader about its work. Absent for older versions and other tools, which report nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<WorkStatus>,
 
@@ -299,7 +299,7 @@ impl ChangeStreamLeaderStatus {
     }
 }
 
-/// What the leaders of a stream have reported about their work.
+/// The reports of a stream's leaders about their work.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -312,7 +312,7 @@ pub struct WorkStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,
 
-    /// What is wrong while the work runs.
+    /// The problem of work that still runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 

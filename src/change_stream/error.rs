@@ -79,7 +79,7 @@ impl FollowError {
         aborted.cloned().map_or(Self::Handler(error), Self::Mongo)
     }
 
-    /// What has failed, without any text of the error, which may have users' data. `None` for a lost leadership.
+    /// The kind of failure, without any text of the error, which may have users' data. `None` for a lost leadership.
     pub(super) fn kind(&self) -> Option<&'static str> {
         Some(match self {
             Self::Lost(_) => return None,

@@ -1,4 +1,4 @@
-//! What is known about the work of one leadership: its progress, and how it ended. The work writes that through its
+//! The work of one leadership: its progress, and how it ended. The work writes that through its
 //! [`Leadership`](super::Leadership), and the instance reads it for the watchdog and for each [`WorkReport`].
 
 use std::{

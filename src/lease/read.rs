@@ -96,7 +96,7 @@ impl Lease {
         self.term().filter(|term| !term.released)?.container.as_deref()
     }
 
-    /// What the present or the last holder has reported about its work.
+    /// The report of the present or the last holder about its work.
     pub(crate) fn work(&self) -> Option<&WorkRecord> {
         self.term()?.work.as_deref()
     }

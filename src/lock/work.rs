@@ -1,4 +1,4 @@
-//! What a leader tells the store about its work, and what the store keeps of that. All of it is pure.
+//! The reports of a leader about its work, and the record that a store keeps of them. All of it is pure.
 //!
 //! A [`WorkReport`] rides on the requests that a leader sends anyway. A store folds it into the [`WorkRecord`] that it keeps with the
 //! lock. The record outlives a leadership, because observers miss short ones. It never decides who leads.
@@ -71,7 +71,7 @@ impl Outcome {
     }
 }
 
-/// What a leader knows about its own work. With a report, it announces that it will tell how the work ends.
+/// A leader's account of its own work. With a report, it announces that it will tell how the work ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WorkReport {
     /// Set once the work has ended. A release has none if the program did not say why it gave up the lock.
@@ -87,7 +87,7 @@ pub(crate) struct WorkReport {
     pub(crate) never_renews: bool,
 }
 
-/// What a store keeps about the work, as JSON. Later versions may add fields, which this one drops.
+/// A store's record of the work, as JSON. Later versions may add fields, which this one drops.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct WorkRecord {
@@ -104,7 +104,7 @@ pub(crate) struct WorkRecord {
     /// How many leaderships have finished their work. It tells a job from a leader that flaps.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) finished: u32,
-    /// What is wrong while the work runs.
+    /// The problem of work that still runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Message>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -43,7 +43,7 @@ pub(super) fn from_json(json: &str) -> Option<WorkRecord> {
         .map(|work| *work)
 }
 
-/// What a request says about its own leadership.
+/// The part of a request's report that is about its own leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Entry {

@@ -42,7 +42,7 @@ impl Server {
         process
     }
 
-    /// What the Lease of this stream says about the work. Null if it says nothing.
+    /// The record of the work in this stream's Lease. Null if it has none.
     pub(crate) async fn work(&self, stream: &str) -> Value {
         let lease = self.namespace().lease(stream).await;
         let term = lease["metadata"]["annotations"]["leasewarden.dev/term"].as_str();

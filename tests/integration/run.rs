@@ -77,7 +77,7 @@ impl Place {
         std::fs::read_to_string(self.ns.folder().join(file)).unwrap_or_default()
     }
 
-    /// What the Lease says about the work. Null if there is no Lease.
+    /// The record of the work in the Lease. Null if there is no Lease.
     async fn work(&self) -> Value {
         let lease = self.ns.lease_if_any("orders").await.unwrap_or_default();
         let term = lease["metadata"]["annotations"]["leasewarden.dev/term"].as_str();

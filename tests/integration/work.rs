@@ -1,4 +1,4 @@
-//! What a Rust leader reports about its work reaches the Lease, and the watchdog replaces one whose work hangs.
+//! The reports of a Rust leader reach the Lease, and the watchdog replaces one whose work hangs.
 
 use std::{
     future::pending,

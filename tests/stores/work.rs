@@ -1,4 +1,4 @@
-//! What Redis, MongoDB and a file keep about the work, as `status` and `doctor` show it. The cases of a store share its server.
+//! The record of the work in Redis, MongoDB and a file, as `status` and `doctor` show it. The cases of a store share its server.
 
 use std::{
     sync::{

@@ -150,7 +150,7 @@ impl Ending {
     }
 }
 
-/// What the lock alone says, in the order of `/view.json`. The page does not use it, but it is released, and scripts may.
+/// The state of the lock alone, in the order of `/view.json`. The page does not use it, but it is released, and scripts may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum LockState {

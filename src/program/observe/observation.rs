@@ -34,7 +34,7 @@ pub(crate) struct Observation {
     pub(crate) written: Option<Timestamp>,
     /// Why the last leader's container ended, if the operator released the lock for it.
     pub(crate) crash_reason: Option<String>,
-    /// What the holder of [`term`](Self::term) has reported. `None` for older replicas and other tools.
+    /// The report of the holder of [`term`](Self::term). `None` for older replicas and other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
     /// The leadership before [`term`](Self::term), if an earlier version has shown how it ended.
     pub(crate) previous: Option<Box<Term>>,

@@ -38,7 +38,7 @@ pub(crate) struct ObservedStream {
     pub(crate) expires_at: Option<Timestamp>,
     /// From when on the present leader has missed its renewals. `None` if none is expected.
     pub(crate) overdue_at: Option<Timestamp>,
-    /// What the present or the last holder has reported. `None` for older replicas and other tools.
+    /// The report of the present or the last holder. `None` for older replicas and other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
     /// It only counts while there is no leader.
     pub(crate) vacancy: Vacancy,

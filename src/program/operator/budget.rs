@@ -25,7 +25,7 @@ pub(crate) struct Budget {
     /// The sum of `costs`.
     used: u64,
     costs: HashMap<Key, u64>,
-    /// What was left over for lags, as of the last request to write one.
+    /// The budget that was left for lags, as of the last request to write one.
     spare: Option<(u64, Instant)>,
 }
 

@@ -81,7 +81,7 @@ impl<'a> Progress<'a> {
         &self.file
     }
 
-    /// What to remove when the command has ended.
+    /// The folder to remove when the command has ended.
     pub(super) fn folder(&self) -> Option<&Path> {
         match &self.place {
             Place::Folder(folder) => Some(folder),

@@ -46,7 +46,7 @@ pub(super) struct Lead {
     watchdog_ms: Option<Value>,
 }
 
-/// What a caller has asked for.
+/// The options of a caller.
 #[derive(Debug, Clone, Copy, Default)]
 struct Options {
     ttl: Ttl,

@@ -1,4 +1,4 @@
-//! What callers say about their work: that they will report on it, that it shows progress, and how it has ended.
+//! The reports of callers about their work: the announcement, progress, and the outcome.
 //!
 //! Released servers refuse unknown fields in a body. So the announcement is a header, and the reports have routes of their own.
 
@@ -22,7 +22,7 @@ use crate::{
     lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport, replica_name},
 };
 
-/// What a caller announces in its header.
+/// The announcement in a caller's header.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reports {
     #[default]

@@ -1,4 +1,4 @@
-//! What `kubectl get csleaders`, the Events and the command line show while the work fails or hangs.
+//! The output of `kubectl get csleaders`, the Events and the command line while the work fails or hangs.
 
 use std::future::pending;
 

@@ -1,4 +1,4 @@
-//! What `kubectl get csleaders` and the command line show while the work goes well, or while nobody should work.
+//! The output of `kubectl get csleaders` and the command line while the work goes well, or while nobody should work.
 
 use leasewarden::crd::{Ended, HELD, WORKING};
 use leasewarden_faultproxy::{Fault, Match};

@@ -1,4 +1,4 @@
-//! What the lock says about the end of the command.
+//! The outcome of the command, as the lock records it.
 
 use super::*;
 

@@ -37,7 +37,7 @@ pub(crate) enum Stall {
     Thread,
 }
 
-/// What the work does after a step.
+/// The next action of the work after a step.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Next {
     Step,
