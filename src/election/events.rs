@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::leadership::LeadershipLost;
+use super::validity::LeadershipLost;
 use crate::{
     lock::{FencingToken, LockError, Operation, StreamName},
     support::log::emit,

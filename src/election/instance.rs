@@ -17,9 +17,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     events::{ElectionEvent, Listener},
-    leadership::{Leadership, LeadershipState},
+    leadership::Leadership,
     schedule::bounded,
     stop::{Stop, StopReason},
+    validity::LeadershipState,
     work::Work,
 };
 use crate::{

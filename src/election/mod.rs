@@ -22,6 +22,7 @@ mod shutdown;
 pub(crate) mod simulation;
 mod stop;
 mod stream;
+mod validity;
 mod work;
 
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
@@ -29,6 +30,7 @@ pub use elector::LeaderElector;
 pub(crate) use elector::check_watchdog;
 pub use events::ElectionEvent;
 pub use fencing::{StaleToken, TokenChecker};
-pub use leadership::{Leadership, LeadershipLost};
+pub use leadership::Leadership;
 pub(crate) use stop::StopReason;
 pub use stream::{DeploymentMode, Role, StreamStatus, WorkEnd};
+pub use validity::LeadershipLost;

@@ -10,8 +10,8 @@ use tokio::{
 use super::{
     events::ElectionEvent,
     instance::Instance,
-    leadership::LeadershipState,
     schedule::{first_try, last_try, retry_after},
+    validity::LeadershipState,
     work::Work,
 };
 use crate::{

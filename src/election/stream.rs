@@ -14,10 +14,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    elector::LeaderElector,
-    leadership::{Leadership, LeadershipLost},
-    shutdown::Shutdown,
-    stop::StopReason,
+    elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
+    validity::LeadershipLost,
 };
 use crate::{
     lock::{FencingToken, LockError, StreamName},

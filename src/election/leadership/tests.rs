@@ -6,7 +6,7 @@ use std::{
 use futures_util::FutureExt;
 
 use super::*;
-use crate::lock::{InMemoryLockService, Ttl};
+use crate::lock::{InMemoryLockService, LockError, NotHeld, Ttl};
 
 #[tokio::test]
 async fn a_loss_during_the_check_of_a_waiter_is_noticed() {

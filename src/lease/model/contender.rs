@@ -1,7 +1,7 @@
 //! One call of `lead`, from its first request to its release.
 //!
 //! The request loop does the same as `LeaseLockService::ask`, one step at a time, and calls the same production code for each step.
-//! After an answer, the contender does the same as `election/instance.rs`.
+//! After an answer, the contender does the same as `election/instance.rs` and `renewal.rs`.
 
 use super::{
     rules::Rule,
