@@ -317,8 +317,8 @@ spec:
                 type: integer
               work:
                 description: >-
-                  The report of the present or the last leader about its work. Absent for
-                  older versions and other tools, which report nothing.
+                  The report of the present or the last leader about its work. Absent for older
+                  versions and other tools, which report nothing.
                 nullable: true
                 properties:
                   failures:
