@@ -114,12 +114,12 @@ bench-programs:
 
 # It has more pipes to other processes than the usual limit of 1,024 open files allows.
 .PHONY: bench-election
-bench-election: bench-programs ## Measure leader election, also that of other libraries (30 minutes; ARGS=--help)
+bench-election: bench-programs ## Measure leader election, also that of other libraries (35 minutes; ARGS=--help)
 	cargo build --locked --release $(RIVALS) --target-dir $(dir $(BIN))
 	@ulimit -Sn hard; $(dir $(BIN))release/leasewarden-bench $(ARGS)
 
 .PHONY: bench-rivals
-bench-rivals: ## Only compare leader election with other libraries, and draw the plot of the README (6 minutes)
+bench-rivals: ## Only compare leader election with other libraries, and draw the plot of the README (8 minutes)
 	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg $(ARGS)'
 
 .PHONY: bench-spread
