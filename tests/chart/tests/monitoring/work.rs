@@ -351,22 +351,22 @@ async fn w12_a_lag_above_the_limit_of_the_chart_alerts() {
     stories.replay.check_with(&values);
 }
 
+/// The alerts that need no report of the work.
+async fn add_alerts_of_the_lock(stories: &mut Stories, leading: Lock, expired: Lock) {
+    let (crashes, flaps) = (Alert::new(NO_LEADER, 6), Alert::new(FLAPPING, 7));
+    stories
+        .add("crashes", &[Then(expired, FOREVER)], Some(&crashes))
+        .await;
+    stories.add("flaps", &[Lead(leading, 60)], Some(&flaps)).await;
+}
+
 #[tokio::test]
 async fn w13_leaders_that_report_nothing_alert_only_by_their_lock() {
     let mut stories = Stories::new().await;
     let (old, expired) = (Lock(Held, "null", "Leading"), Lock(Expired, "null", "NoLeader"));
     let turns = [Lead(old, 200), Then(expired, 30), Lead(LEADING, 200)];
     stories.add("takes turns with a new one", &turns, None).await;
-    stories
-        .add(
-            "crashes",
-            &[Then(expired, FOREVER)],
-            Some(&Alert::new(NO_LEADER, 6)),
-        )
-        .await;
-    stories
-        .add("flaps", &[Lead(old, 60)], Some(&Alert::new(FLAPPING, 7)))
-        .await;
+    add_alerts_of_the_lock(&mut stories, old, expired).await;
     stories.replay.check();
 }
 
@@ -375,16 +375,7 @@ async fn w13_the_rules_work_with_the_released_operator() {
     let mut stories = Stories::of(Operator::of(command(Release::latest().program())).await);
     let (leading, expired) = (Lock(Held, "{}", ""), Lock(Expired, "{}", ""));
     stories.add("leads", &[Lead(leading, FOREVER)], None).await;
-    stories
-        .add(
-            "crashes",
-            &[Then(expired, FOREVER)],
-            Some(&Alert::new(NO_LEADER, 6)),
-        )
-        .await;
-    stories
-        .add("flaps", &[Lead(leading, 60)], Some(&Alert::new(FLAPPING, 7)))
-        .await;
+    add_alerts_of_the_lock(&mut stories, leading, expired).await;
     stories.replay.check();
 }
 
