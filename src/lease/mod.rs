@@ -11,6 +11,7 @@
 // | file | what it does |
 // |---|---|
 // | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
+// | `learn` | passes on what replies and the watch say about each Lease, and forgets unused streams |
 // | `known` | remembers what it has seen of a Lease and what was granted, and decides what to do next |
 // | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
 // | `evidence` | decides whether clocks prove an expiry |
@@ -30,6 +31,7 @@ mod by_name;
 mod error;
 mod evidence;
 mod known;
+mod learn;
 pub(crate) mod mark;
 #[cfg(test)]
 mod model;

@@ -1,4 +1,4 @@
-//! [`LeaseLockService`]: carries out what [`Known::decide`] says, one call at a time for each instance id.
+//! [`LeaseLockService`]: carries out what [`Known::decide`](super::known::Known::decide) says, one call at a time for each instance id.
 
 use std::{
     collections::HashMap,
@@ -22,13 +22,12 @@ use super::{
     admission::{Admission, Call, wait_out},
     api::Api,
     by_name::NamedWatches,
-    known::{InstanceState, Known, Step},
+    known::{InstanceState, Step},
     mark::{self, MarkHash},
     name::{Prefix, prefixed_lease_name},
     notes::NoteLeases,
     slow::warn_if_slow,
     stream::StreamState,
-    watch::Update,
     window::{Slot, return_after},
     wire::Lease,
     write,
@@ -38,7 +37,7 @@ use crate::{
         Clock, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment, Notes, Operation,
         StreamName, Ttl, WorkReport, granted, random_below,
     },
-    support::{mutex::lock, runtime::runtime},
+    support::runtime::runtime,
 };
 
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.
@@ -254,26 +253,6 @@ impl LockService for LeaseLockService {
 }
 
 impl LeaseLockService {
-    pub(super) fn stream(&self, name: &StreamName) -> Arc<StreamState> {
-        let lease = self.lease_name(name);
-        let mut streams = lock(&self.streams);
-        if let Some(stream) = streams.get(&*lease) {
-            return Arc::clone(stream);
-        }
-        // Before the map grows, forget the streams that somebody only asked about.
-        if streams.len() == streams.capacity() {
-            let now = self.clock.now();
-            streams.retain(|_, stream| !is_forgettable(stream, now));
-            // Otherwise a sweep that frees little is repeated at once.
-            let kept = streams.len();
-            streams.reserve(kept);
-        }
-        let lease = Arc::<str>::from(lease);
-        let stream = Arc::new(StreamState::new(Arc::clone(&lease), Known::new(name.clone())));
-        streams.insert(lease, Arc::clone(&stream));
-        stream
-    }
-
     /// Makes one call, as soon as it is admitted.
     async fn ask(
         &self,
@@ -320,7 +299,7 @@ impl LeaseLockService {
         answer
     }
 
-    /// Sends requests until [`Known::decide`] has an answer, a request fails, or the time is up.
+    /// Sends requests until `Known::decide` has an answer, a request fails, or the time is up.
     async fn run_steps(
         &self,
         stream: &StreamState,
@@ -405,80 +384,6 @@ impl LeaseLockService {
         self.learn(stream, *lease, Some(version))?;
         Ok(stream.known().state(self.clock.now(), self.clock.wall(), date))
     }
-
-    /// Learns a version of the Lease. `known_before` is the version that was known when the request was sent. The watch has none.
-    fn learn(&self, stream: &StreamState, lease: Lease, known_before: Option<u64>) -> Result<(), LockError> {
-        let (now, wall) = (self.clock.now(), self.clock.wall());
-        let mut known = stream.known();
-        if let Some(known_before) = known_before {
-            known.notice_restore(now, &lease, known_before);
-        }
-        if known.learn(now, wall, lease)? {
-            stream.changes.notify_waiters();
-        }
-        Ok(())
-    }
-
-    /// Learns that there is no Lease. Returns false if the reply is out of date.
-    fn learn_missing(&self, stream: &StreamState, known_before: u64) -> bool {
-        let is_new = stream.known().learn_missing(self.clock.now(), known_before);
-        if is_new {
-            stream.changes.notify_waiters();
-        }
-        is_new
-    }
-
-    /// Call this when `id` is no longer used.
-    fn forget(&self, stream: Arc<StreamState>, id: &InstanceId) {
-        stream.forget(id);
-        let lease = Arc::clone(&stream.lease);
-        drop(stream);
-        let mut streams = lock(&self.streams);
-        if streams
-            .get(&lease)
-            .is_some_and(|stream| is_forgettable(stream, self.clock.now()))
-        {
-            streams.remove(&lease);
-        }
-    }
-
-    /// Handles a change that the watch reports.
-    pub(super) fn apply(&self, update: Update) {
-        let find = |name: &str| lock(&self.streams).get(name).cloned();
-        let learn = |lease: Lease, is_new| match find(&lease.metadata.name) {
-            // If the Lease cannot be used, the next call that wants to lock it returns the error.
-            Some(stream) => drop(self.learn(&stream, lease, None)),
-            None => self.notes.learn(&lease, is_new),
-        };
-        match update {
-            Update::Lease(lease) => learn(*lease, true),
-            Update::Gone(name) => {
-                if let Some(stream) = find(&name) {
-                    stream.mark_stale();
-                }
-            }
-            Update::List(leases) => {
-                self.is_watch_forbidden.store(false, Relaxed);
-                let mut unlisted = lock(&self.streams).clone();
-                for lease in leases {
-                    unlisted.remove(lease.metadata.name.as_str());
-                    learn(lease, false);
-                }
-                self.notes.listed(Ok(()));
-                for stream in unlisted.values() {
-                    stream.mark_stale();
-                }
-            }
-            Update::Forbidden(message) => {
-                self.notes.listed(Err(message));
-                self.is_watch_forbidden.store(true, Relaxed);
-                // Wakes all standbys, because they must watch by name or poll from now on.
-                lock(&self.streams)
-                    .values()
-                    .for_each(|stream| stream.changes.notify_waiters());
-            }
-        }
-    }
 }
 
 /// Runs a call on our runtime, because code that blocks the caller's runtime must not delay a request. If the caller drops it, the call
@@ -491,12 +396,6 @@ pub(super) fn on_our_runtime<T: Send + 'static>(
     let task = AbortOnDropHandle::new(runtime().spawn(call));
     let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()));
     async move { task.await.unwrap_or_else(interrupted) }
-}
-
-/// Whether nothing is lost if the map forgets `stream`. Call this while the map is locked, because then nobody can get another
-/// reference.
-fn is_forgettable(stream: &Arc<StreamState>, now: Moment) -> bool {
-    Arc::strong_count(stream) == 1 && stream.is_forgettable(now)
 }
 
 impl fmt::Debug for LeaseLockService {

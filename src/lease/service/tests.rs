@@ -7,6 +7,7 @@ use tokio::{
 };
 
 use super::*;
+use crate::support::mutex::lock;
 
 /// Creates a service that uses a simulated API server. `answer` gets the number of the connection and the path of a request, and returns
 /// a status code and an object. If the code is 0, the server sends no reply.

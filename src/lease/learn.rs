@@ -1,0 +1,116 @@
+//! Keeps what a [`LeaseLockService`] knows about each stream: learns from replies and from the watch, and forgets unused streams.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use super::{known::Known, service::LeaseLockService, stream::StreamState, watch::Update, wire::Lease};
+use crate::{
+    lock::{InstanceId, LockError, Moment, StreamName},
+    support::mutex::lock,
+};
+
+impl LeaseLockService {
+    pub(super) fn stream(&self, name: &StreamName) -> Arc<StreamState> {
+        let lease = self.lease_name(name);
+        let mut streams = lock(&self.streams);
+        if let Some(stream) = streams.get(&*lease) {
+            return Arc::clone(stream);
+        }
+        // Before the map grows, forget the streams that somebody only asked about.
+        if streams.len() == streams.capacity() {
+            let now = self.clock.now();
+            streams.retain(|_, stream| !is_forgettable(stream, now));
+            // Otherwise a sweep that frees little is repeated at once.
+            let kept = streams.len();
+            streams.reserve(kept);
+        }
+        let lease = Arc::<str>::from(lease);
+        let stream = Arc::new(StreamState::new(Arc::clone(&lease), Known::new(name.clone())));
+        streams.insert(lease, Arc::clone(&stream));
+        stream
+    }
+
+    /// Learns a version of the Lease. `known_before` is the version that was known when the request was sent. The watch has none.
+    pub(super) fn learn(
+        &self,
+        stream: &StreamState,
+        lease: Lease,
+        known_before: Option<u64>,
+    ) -> Result<(), LockError> {
+        let (now, wall) = (self.clock.now(), self.clock.wall());
+        let mut known = stream.known();
+        if let Some(known_before) = known_before {
+            known.notice_restore(now, &lease, known_before);
+        }
+        if known.learn(now, wall, lease)? {
+            stream.changes.notify_waiters();
+        }
+        Ok(())
+    }
+
+    /// Learns that there is no Lease. Returns false if the reply is out of date.
+    pub(super) fn learn_missing(&self, stream: &StreamState, known_before: u64) -> bool {
+        let is_new = stream.known().learn_missing(self.clock.now(), known_before);
+        if is_new {
+            stream.changes.notify_waiters();
+        }
+        is_new
+    }
+
+    /// Call this when `id` is no longer used.
+    pub(super) fn forget(&self, stream: Arc<StreamState>, id: &InstanceId) {
+        stream.forget(id);
+        let lease = Arc::clone(&stream.lease);
+        drop(stream);
+        let mut streams = lock(&self.streams);
+        if streams
+            .get(&lease)
+            .is_some_and(|stream| is_forgettable(stream, self.clock.now()))
+        {
+            streams.remove(&lease);
+        }
+    }
+
+    /// Handles a change that the watch reports.
+    pub(super) fn apply(&self, update: Update) {
+        let find = |name: &str| lock(&self.streams).get(name).cloned();
+        let learn = |lease: Lease, is_new| match find(&lease.metadata.name) {
+            // If the Lease cannot be used, the next call that wants to lock it returns the error.
+            Some(stream) => drop(self.learn(&stream, lease, None)),
+            None => self.notes.learn(&lease, is_new),
+        };
+        match update {
+            Update::Lease(lease) => learn(*lease, true),
+            Update::Gone(name) => {
+                if let Some(stream) = find(&name) {
+                    stream.mark_stale();
+                }
+            }
+            Update::List(leases) => {
+                self.is_watch_forbidden.store(false, Relaxed);
+                let mut unlisted = lock(&self.streams).clone();
+                for lease in leases {
+                    unlisted.remove(lease.metadata.name.as_str());
+                    learn(lease, false);
+                }
+                self.notes.listed(Ok(()));
+                for stream in unlisted.values() {
+                    stream.mark_stale();
+                }
+            }
+            Update::Forbidden(message) => {
+                self.notes.listed(Err(message));
+                self.is_watch_forbidden.store(true, Relaxed);
+                // Wakes all standbys, because they must watch by name or poll from now on.
+                lock(&self.streams)
+                    .values()
+                    .for_each(|stream| stream.changes.notify_waiters());
+            }
+        }
+    }
+}
+
+/// Whether nothing is lost if the map forgets `stream`. Call this while the map is locked, because then nobody can get another
+/// reference.
+fn is_forgettable(stream: &Arc<StreamState>, now: Moment) -> bool {
+    Arc::strong_count(stream) == 1 && stream.is_forgettable(now)
+}
