@@ -12,7 +12,7 @@ use kube::{
 };
 use tokio::sync::Semaphore;
 
-use super::{budget::Budget, exits::Exits, metrics::Metrics, requests::Requests};
+use super::{budget::Budget, exits::Exits, metrics::Metrics, overdue::Turns, requests::Requests};
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const MANAGER: &str = "leasewarden-operator";
@@ -35,6 +35,7 @@ pub(crate) struct Operator {
     /// Has [`REFRESHES`] permits.
     pub(crate) refreshes: Semaphore,
     pub(crate) budget: Mutex<Budget>,
+    pub(crate) overdue: Mutex<Turns>,
     /// For each namespace with crash takeover.
     pub(crate) exits: HashMap<String, Mutex<Exits>>,
 }

@@ -71,8 +71,7 @@ impl Metrics {
             "How often reconciling an object or a Lease failed",
             self.reconcile_errors.clone(),
         );
-        let writes =
-            "Status writes. reason is change, or refresh if only the expirationTime was written again";
+        let writes = "Status writes. reason is change, or refresh if only the expirationTime or the lag was written again";
         registry.register("status_writes", writes, self.status_writes.clone());
         let crashes = "Locks that were released because the leader's container had ended";
         registry.register("crash_releases", crashes, self.crash_releases.clone());

@@ -1,29 +1,68 @@
-//! Notices when a leader becomes overdue. No event tells of that, because its Lease stays the same.
+//! Notices when a leader becomes overdue, and limits how many statuses begin to show that.
 //!
-//! One pass over the cached Leases each second is much cheaper than a timer for each stream, which would reconcile all healthy ones too.
+//! No event tells of it, because the Lease stays the same. One pass over the cached Leases each second is much cheaper than a timer for
+//! each stream, which would reconcile all healthy ones too.
+//!
+//! An overloaded API server makes thousands of leaders overdue at once. Each would cost a read, a write, and another write after its next
+//! renewal, and so keep the server overloaded.
 
 use std::{convert::Infallible, time::Duration};
 
 use kube::ResourceExt;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::scope::Scope;
+use crate::{
+    crd::ChangeStreamLeaderStatus,
+    program::observe::{resource, work::State},
+};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How many statuses may begin to show an overdue leader in each [`INTERVAL`].
+const TURNS: usize = 10;
+
+/// The turns that were taken in the present interval, in all namespaces.
+#[derive(Default)]
+pub(crate) struct Turns {
+    since: Option<Instant>,
+    taken: usize,
+}
+
+impl Turns {
+    /// Whether one more status may begin to show an overdue leader. If not, [`watch`] asks again.
+    pub(crate) fn take(&mut self, now: Instant) -> bool {
+        if self.since.is_none_or(|since| since + INTERVAL <= now) {
+            (self.since, self.taken) = (Some(now), 0);
+        }
+        self.taken += 1;
+        self.taken <= TURNS
+    }
+}
+
+pub(crate) fn is_shown(status: &ChangeStreamLeaderStatus) -> bool {
+    resource::state(status) == Some(State::Overdue)
+}
 
 /// Runs until dropped.
+///
+/// Each pass compares the Leases with their statuses anew. Waiting for the moment at which a leader becomes overdue would miss some,
+/// because a reply may set our idea of the server's time back by up to a second, and because a renewal may arrive late.
 pub(crate) async fn watch(scope: &Scope) -> Infallible {
-    let mut last = scope.operator.connection.now();
     loop {
         sleep(INTERVAL).await;
         let now = scope.operator.connection.now();
-        for lease in scope.leases.locks.state() {
-            if lease.lock.overdue_at().is_some_and(|at| last < at && at <= now) {
-                for object in scope.objects_of(&lease.namespace().unwrap_or_default(), &lease.name_any()) {
-                    scope.reconcile_object(&object);
-                }
-            }
+        let leases = scope.leases.locks.state();
+        let unshown = leases
+            .iter()
+            .filter(|lease| lease.lock.overdue_at().is_some_and(|at| at <= now))
+            .filter(|lease| !lease.lock.has_expired(now))
+            .flat_map(|lease| scope.objects_of(&lease.namespace().unwrap_or_default(), &lease.name_any()))
+            .filter(|object| {
+                let status = object.status.as_ref();
+                status.is_some_and(|status| status.holder_identity.is_some() && !is_shown(status))
+            });
+        for object in unshown.take(TURNS) {
+            scope.reconcile_object(&object);
         }
-        last = now;
     }
 }

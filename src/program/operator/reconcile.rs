@@ -9,6 +9,7 @@ use futures_util::{
     FutureExt, Stream, StreamExt,
     future::{BoxFuture, Shared},
 };
+use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Resource, ResourceExt,
@@ -167,9 +168,9 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     let lease_name = lease_name_of(&object);
     let policy = object.spec.status_policy.unwrap_or(operator.args.status_policy());
     let before = object.status.clone().unwrap_or_default();
-    let compare = |lease: &Option<Arc<ObservedLease>>| {
+    let compare = |lease: &Option<Arc<ObservedLease>>, as_of: Option<Timestamp>| {
         let now = operator.connection.now();
-        let mut wanted = wanted(&object, lease.clone(), policy, now);
+        let mut wanted = wanted(&object, lease.clone(), policy, as_of.unwrap_or(now));
         if let Some(condition) = lease
             .as_ref()
             .and_then(|lease| crash_takeover::condition(&scope, lease, now))
@@ -183,10 +184,19 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
 
     let key = ObjectRef::new(&lease_name).within(&object.namespace().unwrap_or_default());
     let mut lease = scope.leases.locks.get(&key);
-    let (mut wanted, mut reason) = compare(&lease);
-    if lease.is_none() || (reason.is_some() && may_be_outdated(lease.as_deref(), &before, operator)) {
+    let (mut wanted, mut reason) = compare(&lease, None);
+    let becomes_overdue = overdue::is_shown(&wanted) && !overdue::is_shown(&before);
+    if becomes_overdue && !lock(&operator.overdue).take(Instant::now()) {
+        // All other changes are still written at once.
+        let overdue_at = lease.as_ref().and_then(|lease| lease.lock.overdue_at());
+        let just_before = overdue_at.and_then(|at| at.checked_sub(Duration::from_nanos(1)).ok());
+        (wanted, reason) = compare(&lease, just_before);
+    }
+    let is_in_doubt =
+        |lease| reason.is_some() && may_be_outdated(lease, &before, &wanted, operator.connection.now());
+    if lease.as_deref().is_none_or(is_in_doubt) {
         lease = read(&scope, &object, &lease_name, lease).await?;
-        (wanted, reason) = compare(&lease);
+        (wanted, reason) = compare(&lease, None);
     }
 
     if discovery::delete_if_obsolete(&object, lease.is_some(), &scope).await? {
@@ -224,16 +234,12 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
 
 /// Whether to read the Lease again. If it seems to be overdue or expired, or if the status shows a newer version, the watch may be late.
 fn may_be_outdated(
-    lease: Option<&ObservedLease>,
+    lease: &ObservedLease,
     shown: &ChangeStreamLeaderStatus,
-    operator: &Operator,
+    wanted: &ChangeStreamLeaderStatus,
+    now: Timestamp,
 ) -> bool {
-    let version = resource::version(shown);
-    let now = operator.connection.now();
-    lease.is_some_and(|lease| {
-        let is_overdue = lease.lock.overdue_at().is_some_and(|at| at <= now);
-        version > Some(lease.version) || is_overdue || lease.lock.has_expired(now)
-    })
+    resource::version(shown) > Some(lease.version) || overdue::is_shown(wanted) || lease.lock.has_expired(now)
 }
 
 /// The Lease as it is now. `known` is the version from the watch.

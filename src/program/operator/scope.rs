@@ -26,6 +26,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::{
     context::{MANAGER, Operator},
     names::{SUFFIX, is_discovered},
+    overdue,
 };
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
@@ -33,9 +34,8 @@ use crate::{
     program::observe::{
         lease::ObservedLease,
         lease_cache::{LeaseCache, LeaseEvent},
-        resource::{self, lease_name_of},
+        resource::lease_name_of,
         watch::{Recovery, watch},
-        work::State,
     },
     support::mutex::lock,
 };
@@ -207,7 +207,7 @@ impl Scope {
             for object in self.objects_of(lease.namespace.as_deref().unwrap_or_default(), &lease.name) {
                 // An object that shows a leader has a timer for its expiry. If it shows none, or an overdue one, a renewal is news.
                 let is_late = |status: &ChangeStreamLeaderStatus| {
-                    status.holder_identity.is_none() || resource::state(status) == Some(State::Overdue)
+                    status.holder_identity.is_none() || overdue::is_shown(status)
                 };
                 if is_news || object.status.as_ref().is_none_or(is_late) {
                     self.reconcile_object(&object);

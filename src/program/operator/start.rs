@@ -61,6 +61,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         client,
         connection,
         budget: Mutex::new(Budget::new(args.status_writes_per_second)),
+        overdue: Mutex::default(),
         requests: Arc::clone(&requests),
         metrics: Arc::clone(&metrics),
         failures: Mutex::new(HashMap::new()),

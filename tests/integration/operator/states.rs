@@ -1,5 +1,7 @@
 //! The output of `kubectl get csleaders` and the command line while the work goes well, or while nobody should work.
 
+use futures_util::future::join_all;
+use kube::api::ListParams;
 use leasewarden::crd::{Ended, HELD, WORKING};
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::Output;
@@ -229,6 +231,35 @@ async fn a_renewal_ends_the_state_overdue_and_silence_brings_it_back() {
     .await;
     stage.says("orders", WORKING, "Overdue").await;
     eventually("the watch shows it", async || last_line_has("Overdue")).await;
+}
+
+#[tokio::test]
+async fn many_leaders_turn_overdue_ten_in_a_second_although_the_operator_has_missed_the_moment() {
+    let (stage, _proxy) = stage_in_the_future("late").await;
+    let a = stage.instance("a");
+    let streams = Vec::from_iter((0..60).map(|n| format!("s-{n}")));
+    for stream in &streams {
+        a.acquire(stream, Duration::from_secs(3600)).await;
+    }
+    for stream in &streams {
+        stage.says(stream, WORKING, "Leading").await;
+    }
+    let begun = std::time::Instant::now();
+    // With this TTL, each has been overdue for 12 s when the operator hears of it.
+    let ttl = Duration::from_secs(570);
+    join_all(streams.iter().map(|stream| a.renew(stream, ttl))).await;
+    eventually("all are overdue", async || {
+        let objects = stage.objects().list(&ListParams::default()).await.unwrap();
+        let statuses = objects.iter().filter_map(|object| object.status.as_ref());
+        let overdue = statuses.filter(|status| condition(status, WORKING).1 == "Overdue");
+        let (overdue, took) = (overdue.count(), begun.elapsed());
+        assert!(
+            overdue as u64 <= 10 * (took.as_secs() + 1),
+            "{overdue} in {took:?}"
+        );
+        overdue == streams.len()
+    })
+    .await;
 }
 
 #[tokio::test]
