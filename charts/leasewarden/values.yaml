@@ -60,12 +60,12 @@ operator:
   # -- Create a ChangeStreamLeader for each lock that has none.
   discovery: true
   # @schema {enum: [Full, TransitionsOnly]}
-  # -- When to write the status of objects without a `spec.statusPolicy`. `Full`: on every change of leadership, and in between to
-  # keep EXPIRES in the future. `TransitionsOnly`: only on changes of leadership.
+  # -- When to write the status of objects without a `spec.statusPolicy`. `Full`: on every change of leadership or state, and in
+  # between to keep EXPIRES and LAG up to date. `TransitionsOnly`: only on such changes, so there is no lag and no alert about it.
   statusPolicy: Full
   # @schema {minimum: 1}
-  # -- The most status writes per second that only keep EXPIRES in the future. If that is not enough for all streams, some show no
-  # EXPIRES. The operator always writes changes of leadership at once.
+  # -- The most status writes per second that only keep EXPIRES and LAG up to date. If that is not enough for all streams, some show
+  # no EXPIRES, and LAG is late. The operator always writes changes of leadership at once.
   statusWritesPerSecond: 20
   # @schema {pattern: "^([1-9][0-9]*(s|m|h))?$"}
   # -- Delete Leases, and their ChangeStreamLeaders, that have been free for this long, such as `24h`. This is for programs with many
