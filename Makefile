@@ -141,7 +141,7 @@ bench-dashboard: bench-programs ## Measure how soon the dashboard shows 10,000 s
 		$(dir $(BIN))release/leasewarden-bench-dashboard $(ARGS)
 
 .PHONY: bench-operator
-bench-operator: bench-programs ## Measure how quickly the operator updates statuses, and its memory and CPU (10 minutes; ARGS=--json)
+bench-operator: bench-programs ## Measure how quickly the operator updates statuses, and its memory and CPU (12 minutes; ARGS=--json)
 	@$(dir $(BIN))release/leasewarden-bench-operator $(ARGS)
 
 .PHONY: bench-stores

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::{
     Error, limit,
-    stage::{LIMIT, Stage, leads, seconds},
+    stage::{LIMIT, SHARED, Stage, leads, seconds},
 };
 
 /// The TTL of the many streams, in seconds.
@@ -35,9 +35,12 @@ pub(crate) fn many(stage: &Stage, streams: usize, is_watched: bool) -> Result<Ma
     } else {
         ("plain", &["--tick-ms=1000"][..])
     };
-    let one = stage.start_many("one", &format!("{name}-one"), 1, TTL, options);
+    // A process watches all Leases of its namespace, so those of another measurement would add to its cost.
+    let namespaces = [format!("{name}-one"), format!("{name}-many")];
+    stage.namespaces(&namespaces)?;
+    let one = stage.start_many(&namespaces[0], "one", "stream", 1, TTL, options);
     leads(&one, 1)?;
-    let many = stage.start_many("many", name, streams, TTL, options);
+    let many = stage.start_many(&namespaces[1], "many", "stream", streams, TTL, options);
     leads(&many, streams)?;
     let led_since = now();
     // Until renewals are spread, and idle connections of the start are closed.
@@ -91,7 +94,8 @@ pub(crate) struct Start {
 pub(crate) fn start(stage: &Stage, streams: usize) -> Result<Start, Error> {
     let writes_alone = limit::writes(stage, streams)?;
     let begun = now();
-    let instances = (0..3).map(|n| stage.start_many(&format!("start-{n}"), "start", streams, TTL, &[]));
+    let instances =
+        (0..3).map(|n| stage.start_many(SHARED, &format!("start-{n}"), "start", streams, TTL, &[]));
     let instances = instances.collect::<Vec<_>>();
     loop {
         let events: Vec<_> = instances.iter().flat_map(Elector::events).collect();

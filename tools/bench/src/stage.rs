@@ -75,6 +75,7 @@ impl Stage {
     /// Starts an instance of ours that competes for `count` Leases.
     pub(crate) fn start_many(
         &self,
+        namespace: &str,
         id: &str,
         prefix: &str,
         count: usize,
@@ -83,7 +84,7 @@ impl Stage {
     ) -> Elector {
         let mut arguments = vec![
             format!("--kubeconfig={}", self.plane.kubeconfig_path().display()),
-            format!("--namespace={SHARED}"),
+            format!("--namespace={namespace}"),
             format!("--lease={prefix}"),
             format!("--count={count}"),
             format!("--id={id}"),

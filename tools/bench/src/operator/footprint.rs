@@ -21,6 +21,7 @@ use leasewarden_bench::process::{Cpu, memory};
 use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use crate::{
     Error, Options, say,
@@ -112,7 +113,9 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
         .try_collect::<()>()
         .await?;
     let renewals = Arc::new(AtomicU64::new(0));
-    let renewing = tokio::spawn(renew(
+    // Unlike a handle, the set also ends the task if the measurement fails.
+    let mut renewing = JoinSet::new();
+    renewing.spawn(renew(
         stage.client.clone(),
         options.clone(),
         Arc::clone(&renewals),
@@ -120,11 +123,16 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
     let operator = stage.operator(NAMESPACE, &[]);
     let objects = Api::<ChangeStreamLeader>::namespaced(stage.client.clone(), NAMESPACE);
     say("waiting until the operator shows all of them");
+    let started = Instant::now();
     eventually_within(LIMIT, "every leader is shown", async || {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        statuses(&objects)
-            .await
-            .is_ok_and(|(shown, _)| shown == options.leases)
+        statuses(&objects).await.is_ok_and(|(shown, _)| {
+            let (seconds, renewed) = (started.elapsed().as_secs(), renewals.load(Ordering::SeqCst));
+            say(&format!(
+                "{shown} are shown after {seconds} s and {renewed} renewals"
+            ));
+            shown == options.leases
+        })
     })
     .await;
     // The operator found all Leases at once. After a TTL, its writes for them are spread evenly.
@@ -143,7 +151,6 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
     footprint.with_expiration = Some(statuses(&objects).await?.1);
     drop(operator);
     let takeover = takeover::measure(stage).await?;
-    renewing.abort();
     Ok((footprint, takeover))
 }
 
