@@ -4,7 +4,7 @@
 use http::Request;
 use http_body_util::BodyExt as _;
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::api::PostParams;
+use kube::api::{ListParams, PostParams};
 use kube::client::Body;
 use kube::{Api, Client};
 use leasewarden_controlplane::ControlPlane;
@@ -20,7 +20,13 @@ async fn a_write_is_applied_even_if_its_reply_is_lost() {
     let client = Client::try_from(proxy.kube_config(&base)).unwrap();
     let leases = Api::<Lease>::namespaced(client.clone(), namespace.name());
 
-    let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases?watch=true");
+    // Without a version, the server first waits until its cache has reached etcd's revision. With etcd 3.4.16, that fails
+    // unless somebody writes a Lease meanwhile.
+    let list = leases.list(&ListParams::default()).await.unwrap();
+    let version = list.metadata.resource_version.unwrap();
+    let path = format!(
+        "/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases?watch=true&resourceVersion={version}"
+    );
     let mut watch = client
         .send(Request::get(path).body(Body::empty()).unwrap())
         .await
@@ -50,7 +56,7 @@ async fn a_write_is_applied_even_if_its_reply_is_lost() {
         let frame = tokio::time::timeout(LIMIT, watch.frame())
             .await
             .unwrap()
-            .unwrap()
+            .unwrap_or_else(|| panic!("the watch has ended after: {events}"))
             .unwrap();
         events += std::str::from_utf8(&frame.into_data().unwrap()).unwrap();
     }
