@@ -212,6 +212,11 @@ impl Node {
             .ok_or_else(|| Error::Failed(format!("no task of {id:?} in\n{tasks}")))
     }
 
+    /// Waits for the process of a Pod. A container can lead before the kubelet has put it into the Pod's status.
+    pub fn wait_for_process(&self, namespace: &str, pod: &str) -> u32 {
+        eventually(format!("{pod} has a process"), || self.process_of(namespace, pod))
+    }
+
     /// A folder for the files of tests.
     pub fn folder(&self) -> &Path {
         &self.folder

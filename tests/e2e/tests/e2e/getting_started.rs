@@ -97,10 +97,7 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
         "{described}"
     );
 
-    let process = eventually("the leader's Pod runs", || {
-        node().process_of("default", &pod_of(&second)).ok()
-    });
-    exhaust_memory(process);
+    exhaust_memory(node().wait_for_process("default", &pod_of(&second)));
     // On a busy node, the restarted container may be quicker than the other Pod.
     leader(&second);
     eventually("the history and an Event say why", || {

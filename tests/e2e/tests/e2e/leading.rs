@@ -50,7 +50,7 @@ fn workers_lead_with_the_charts_role_and_replace_each_other() {
 
     // Kill the leader. Its container starts again, but its leadership is lost.
     let token = shop.status("orders")["fencingToken"].as_i64().unwrap();
-    let process = node().process_of(&shop.0, &pod_of(&second)).unwrap();
+    let process = node().wait_for_process(&shop.0, &pod_of(&second));
     signal("-KILL", process);
     let after = eventually("a later term", || {
         let status = shop.status("orders");

@@ -24,7 +24,7 @@ impl Peer {
             let running = !status["containerStatuses"][0]["state"]["running"].is_null();
             status["podIP"].as_str().filter(|_| running).map(str::to_owned)
         });
-        let process = node().process_of(&namespace.0, pod).unwrap();
+        let process = node().wait_for_process(&namespace.0, pod);
         Self { address, process }
     }
 
