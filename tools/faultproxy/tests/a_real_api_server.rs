@@ -22,8 +22,8 @@ async fn a_write_is_applied_even_if_its_reply_is_lost() {
 
     // Without a version, the server first waits until its cache has reached etcd's revision. With etcd 3.4.16, that fails
     // unless somebody writes a Lease meanwhile.
-    let list = leases.list(&ListParams::default()).await.unwrap();
-    let version = list.metadata.resource_version.unwrap();
+    let before = leases.list(&ListParams::default()).await.unwrap();
+    let version = before.metadata.resource_version.unwrap();
     let path = format!(
         "/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases?watch=true&resourceVersion={version}"
     );
