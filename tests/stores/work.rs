@@ -332,7 +332,7 @@ mod redis {
 }
 
 mod mongodb {
-    use ::mongodb::bson::{bson, doc};
+    use ::mongodb::bson::{Document, bson, doc};
 
     use super::*;
 
@@ -377,30 +377,18 @@ mod mongodb {
 
     #[tokio::test]
     async fn a_report_takes_no_request_of_its_own() {
-        let mongo = Mongo::start_with(&[]).await;
+        // The profiler sees only the store's database. `serverStatus` would also count the commands with which MongoDB stores its
+        // sessions. It does so when it has started, and here each second.
+        let arguments = ["--profile=2", "--setParameter=logicalSessionRefreshMillis=1000"];
+        let mongo = Mongo::start_with(&arguments).await;
         let renewals = leads_and_renews(&Store::at(&mongo.url, ())).await;
-        let status = mongo.members[0]
-            .run_command(doc! { "serverStatus": 1 })
-            .await
-            .unwrap();
-        let commands = status
-            .get_document("metrics")
-            .unwrap()
-            .get_document("commands")
-            .unwrap();
-        let count = |command| {
-            commands
-                .get_document(command)
-                .unwrap()
-                .get_i64("total")
-                .unwrap()
-                .unsigned_abs()
-        };
+        let profile = mongo.collection("system.profile").await;
+        let count = async |filter: Document| profile.count_documents(filter).await.unwrap();
         // An acquisition takes three writes.
-        assert!(
-            (3..=4).contains(&(count("findAndModify") - renewals)),
-            "{commands}"
-        );
-        assert_eq!(["delete", "update", "find"].map(count), [1, 0, 0]);
+        let writes = count(doc! { "command.findAndModify": { "$exists": true } }).await;
+        assert!((3..=4).contains(&(writes - renewals)), "{writes} for {renewals}");
+        for (operation, expected) in [("remove", 1), ("update", 0), ("query", 0)] {
+            assert_eq!(count(doc! { "op": operation }).await, expected, "{operation}");
+        }
     }
 }
