@@ -75,15 +75,21 @@ async fn w6_a_stall_is_named() {
 
 #[tokio::test]
 async fn w9_a_dead_leader_becomes_overdue_although_its_lease_does_not_change() {
-    let (streams, _proxy) = Streams::in_leases().await;
-    let dashboard = streams.dashboard(&[]).await;
-    dashboard.view("", |view| view["age"].is_number()).await;
-    streams.lead_for("orders", "a", 18).await;
-    for state in ["Leading", "Overdue"] {
-        dashboard
-            .view("", |view| view["filters"] == json!({state: 1}))
-            .await;
+    let (leading, expired) = (json!({"Leading": 1}), json!({"NoLeader": 1}));
+    // A busy machine may miss the 6 seconds in which the leader is overdue.
+    for _ in 0..3 {
+        let (streams, _proxy) = Streams::in_leases().await;
+        let dashboard = streams.dashboard(&[]).await;
+        dashboard.view("", |view| view["age"].is_number()).await;
+        streams.lead_for("orders", "a", 18).await;
+        dashboard.view("", |view| view["filters"] == leading).await;
+        let view = dashboard.view("", |view| view["filters"] != leading).await;
+        if view["filters"] != expired {
+            assert_eq!(view["filters"], json!({"Overdue": 1}));
+            return;
+        }
     }
+    panic!("each lock expired without its leader being overdue");
 }
 
 #[tokio::test]
