@@ -202,16 +202,19 @@ async fn w9_a_leader_that_was_killed_is_overdue_before_its_lock_expires() {
     leader.kill();
     let cell = stage.shows("Overdue", "has missed its renewals").await;
     assert_eq!(cell("HELD"), "True");
-    let table = stage.program("status").await;
-    assert!(
-        table.stdout.contains("Overdue") && table.stderr.contains("orders: The leader has missed"),
-        "{table}"
-    );
-    let findings = stage.program("doctor").await.stdout;
-    assert!(
-        findings.contains("orders: Overdue.") && findings.contains("still runs"),
-        "{findings}"
-    );
+    // Each program knows the server's time only to a second, so these may be behind the operator.
+    eventually("status shows it", async || {
+        let table = stage.program("status").await;
+        let fits = table.stdout.contains("Overdue") && table.stderr.contains("orders: The leader has missed");
+        fits.then_some(()).ok_or(table)
+    })
+    .await;
+    eventually("doctor shows it", async || {
+        let findings = stage.program("doctor").await.stdout;
+        let fits = findings.contains("orders: Overdue.") && findings.contains("still runs");
+        fits.then_some(()).ok_or(findings)
+    })
+    .await;
 }
 
 #[tokio::test]
