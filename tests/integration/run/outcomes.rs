@@ -79,7 +79,9 @@ async fn after_a_request_to_stop_no_exit_code_is_a_failure_or_a_finished_run() {
         (Signal::HUP, "true", 129),
     ] {
         let place = Place::new("run-outcome-stop").await;
-        let mut run = place.script(&[], &format!("{trap}; echo > ready; sleep 600 & wait"));
+        // The child says that it is ready, because it would lose a SIGTERM while it still has the shell's trap.
+        let script = format!("{trap}; (echo > ready; exec sleep 600) & wait");
+        let mut run = place.script(&[], &script);
         place.written("ready", 1).await;
         assert_eq!(run.ends_after(signal).await.code(), Some(code));
         assert_eq!(place.work().await, json!({"outcome": "stopped"}), "{trap}");
