@@ -15,7 +15,10 @@ use tokio::{
     net::{TcpListener, TcpSocket},
 };
 
-use super::{watchdog::WATCHDOG, *};
+use super::{
+    watchdog::{SHORT_WATCHDOG, WATCHDOG},
+    *,
+};
 
 /// The heads of the requests so far.
 type Requests = Arc<Mutex<Vec<String>>>;
@@ -94,7 +97,8 @@ async fn w7_a_server_with_a_certificate_of_its_own_is_probed_without_a_warning()
     let routes = Router::new().fallback(async || "well").into_make_service();
     tokio::spawn(server.acceptor(RustlsAcceptor::new(tls.unwrap())).serve(routes));
     let probe = format!("--probe=https://{address}/");
-    let said = output(&mut place.command(&[WATCHDOG, &probe, "--log=warn", "--", "sleep", "5"])).await;
+    let line = [SHORT_WATCHDOG, &probe, "--log=warn", "--", "sleep", "7"];
+    let said = output(&mut place.command(&line)).await;
     assert!(said.status.success() && said.stderr.is_empty(), "{said}");
 }
 
@@ -112,12 +116,12 @@ async fn w6_at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password()
         assert!(said.stderr.contains("The last probe failed: "), "{said}");
         assert!(!said.stderr.contains("secret"), "{said}");
         said.assert(124, error);
-        assert_eq!(place.work().await["failure"], "stalled: no progress for 3s");
+        assert_eq!(place.work().await["failure"], "stalled: no progress for 5s");
     };
     tokio::join!(
         check(None, "Connection refused"),
-        check(Some(|_| None), "no answer within 1.5s"),
-        check(Some(|_| Some(WITHOUT_ITS_BODY)), "no answer within 1.5s"),
+        check(Some(|_| None), "no answer within 2.5s"),
+        check(Some(|_| Some(WITHOUT_ITS_BODY)), "no answer within 2.5s"),
         check(Some(|_| Some("500 Oops")), "500 Internal Server Error"),
         check(Some(|_| Some("302 Found")), "Redirects are not followed"),
     );

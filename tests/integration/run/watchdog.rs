@@ -4,14 +4,17 @@ use std::path::Path;
 
 use super::*;
 
-/// Long enough for a shell on a busy machine to touch a file.
-pub(super) const WATCHDOG: &str = "--watchdog=3s";
+/// Long enough for a busy machine to start the supervisor and a shell.
+pub(super) const WATCHDOG: &str = "--watchdog=5s";
+
+/// For work that has to outlast its watchdog by far, which would otherwise take too long.
+pub(super) const SHORT_WATCHDOG: &str = "--watchdog=4s";
 
 const TOUCH: &str = r#"touch "$LEASEWARDEN_PROGRESS_FILE""#;
 
-/// A script that takes more than twice as long as the watchdog allows, and does `step` all the while.
+/// A script that takes more than twice as long as [`SHORT_WATCHDOG`] allows, and does `step` all the while.
 fn slow(step: &str) -> String {
-    format!("for _ in $(seq 35); do {step} || exit 9; sleep 0.2; done")
+    format!("for _ in $(seq 41); do {step} || exit 9; sleep 0.2; done")
 }
 
 /// The standby notes which processes of the leader are still alive when it starts.
@@ -62,14 +65,14 @@ async fn without_any_progress_it_limits_the_time_of_a_job_which_may_clean_up() {
     let script =
         "trap 'echo > cleaned; exit 0' TERM; echo $LEASEWARDEN_PROGRESS_FILE > file; sleep 600 & wait";
     let mut run = place.command(&["--ttl=1h", "--crash-takeover", "--", "sh", "-c", script]);
-    let said = output(run.env("LEASEWARDEN_WATCHDOG", "3s")).await;
+    let said = output(run.env("LEASEWARDEN_WATCHDOG", "5s")).await;
     assert_eq!(said.code(), Some(124), "{said}");
     assert!(!said.stderr.contains("could not renew"), "{said}");
     assert_eq!(place.text("cleaned"), "\n");
     assert!(place.ns.is_free("orders").await);
     let work = place.work().await;
     assert!(work["outcome"] == "stalled" && work["failures"] == 1, "{work}");
-    assert_eq!(work["failure"], "stalled: no progress for 3s");
+    assert_eq!(work["failure"], "stalled: no progress for 5s");
 }
 
 #[tokio::test]
@@ -111,7 +114,7 @@ async fn w7_slow_work_is_never_stopped_however_it_changes_the_file() {
     let check = async |step: &str, temporary: &str| {
         let place = Place::new("run-slow").await;
         let script = format!("cd /; F=$LEASEWARDEN_PROGRESS_FILE; {}", slow(step));
-        let mut run = place.command(&[WATCHDOG, "--", "sh", "-c", &script]);
+        let mut run = place.command(&[SHORT_WATCHDOG, "--", "sh", "-c", &script]);
         output(run.env("TMPDIR", temporary)).await.success();
         let left = std::fs::read_dir(place.ns.folder()).unwrap().count();
         assert_eq!(left, 0, "{step}");
@@ -134,7 +137,7 @@ async fn w7_a_long_drain_that_shows_progress_is_never_stopped() {
         "trap 'stop=1' TERM; echo > ready; until [ $stop ]; do {TOUCH}; sleep 0.1; done; {}",
         slow(TOUCH)
     );
-    let mut run = place.script(&[WATCHDOG], &script);
+    let mut run = place.script(&[SHORT_WATCHDOG], &script);
     place.written("ready", 1).await;
     assert_eq!(run.ends_after(Signal::TERM).await.code(), Some(0));
     assert_eq!(place.work().await["outcome"], "stopped");
@@ -154,7 +157,7 @@ async fn w7_progress_under_a_nested_run_counts_for_the_outer_watchdog() {
         &script,
     ];
     // The inner one needs time to start, and has no watchdog, so it checks its file only once a second.
-    let line = [&["--watchdog=6s", "--"], &inner[..]].concat();
+    let line = [&["--watchdog=7s", "--"], &inner[..]].concat();
     output(&mut place.command(&line)).await.success();
 }
 
@@ -191,7 +194,7 @@ async fn ignores_a_pause(place: &Place, options: &[&str]) -> (Process, Process) 
 #[tokio::test]
 async fn w10_a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
     let place = Place::new("run-blocks").await;
-    let (mut run, _pause) = ignores_a_pause(&place, &["--ttl=6s"]).await;
+    let (mut run, _pause) = ignores_a_pause(&place, &["--ttl=8s"]).await;
     let work = place.reports(|work| work["problem"].is_string()).await;
     assert!(
         work["problem"]
@@ -208,7 +211,7 @@ async fn w10_a_watchdog_ends_a_command_that_blocks_a_move() {
     let (mut run, mut pause) = ignores_a_pause(&place, &["--grace-period=200ms", WATCHDOG]).await;
     assert_eq!(run.code().await, Some(124));
     pause.output().await.success();
-    assert_eq!(place.work().await["failure"], "stalled: no progress for 3s");
+    assert_eq!(place.work().await["failure"], "stalled: no progress for 5s");
 }
 
 #[tokio::test]
