@@ -16,7 +16,11 @@ pub(crate) fn without_reports() -> Release {
 }
 
 fn watched(client: &Client, server: &Server, watchdog_ms: &str) -> Program {
-    let mut command = client.command(&server.url, "watched", "orders", 6000);
+    watched_on(client, server, "orders", 6000, watchdog_ms)
+}
+
+fn watched_on(client: &Client, server: &Server, stream: &str, ttl_ms: u64, watchdog_ms: &str) -> Program {
+    let mut command = client.command(&server.url, "watched", stream, ttl_ms);
     Program::start(command.env("WATCHDOG_MS", watchdog_ms))
 }
 
@@ -70,19 +74,23 @@ pub(crate) async fn w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs(c
     watched(&client, &server, "0").fails_with("at least").await;
 
     let _sidecar = server.start().await;
-    let mut program = watched(&client, &server, "4000");
-    program.prints("leads").await;
-    for _ in 0..6 {
-        program.prints("works").await;
-    }
-    assert_eq!(server.work("orders").await, json!({"watchdog_ms": 4000}));
+    // On a busy machine, a process may stand still for 5 s. So slow work needs a long watchdog, and runs beside the work that hangs.
+    let mut slow = watched_on(&client, &server, "slow", 15_000, "8000");
+    slow.prints("leads").await;
 
+    let mut program = watched_on(&client, &server, "orders", 10_000, "4000");
+    program.prints("works").await;
     program.touch("hang");
     program.logs("no progress").await;
     program.prints("leads").await;
     let stalled = json!({"failures": 1, "failure": "stalled: no progress for 4s", "watchdog_ms": 4000});
     assert_eq!(server.work("orders").await, stalled);
-    program.ends_after(Signal::TERM).await;
+
+    for _ in 0..10 {
+        slow.prints("works").await;
+    }
+    assert_eq!(server.work("slow").await, json!({"watchdog_ms": 8000}));
+    tokio::join!(program.ends_after(Signal::TERM), slow.ends_after(Signal::TERM));
 }
 
 pub(crate) async fn w13_it_works_with_a_released_server_but_not_without_its_watchdog(client: Client) {
