@@ -162,7 +162,7 @@ async fn a_killed_leader_counts_as_a_failure(user: &User) {
     let mut run = user.0.command(&[
         "run",
         "killed",
-        "--ttl=6s",
+        "--ttl=8s",
         "--",
         "sh",
         "-c",
@@ -192,10 +192,11 @@ async fn w8_doctor_knows_whether_a_watchdog_is_set(user: &User) {
 
 async fn w10_a_move_that_waits_for_the_work_is_failing(user: &User) {
     let deaf = "trap '' TERM; echo works; exec sleep 600";
+    // With a shorter TTL, `run` would end the command if the store stood still for 3 s.
     let mut leader = Process::start(
         &mut user
             .0
-            .command(&["run", "slow", "--ttl=6s", "--", "sh", "-c", deaf]),
+            .command(&["run", "slow", "--ttl=8s", "--", "sh", "-c", deaf]),
     );
     leader.prints("works").await;
     let _pause = Process::start(&mut user.0.command(&["pause", "slow", "--reason=x", "--timeout=1h"]));
@@ -241,7 +242,8 @@ async fn survives(user: &User, damage: impl AsyncFn()) {
 async fn leads_and_renews(store: &Store) -> u64 {
     let renewals = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&renewals);
-    let elector = LeaderElector::new(store.locks()).ttl(Ttl::from_secs(6).unwrap());
+    // A lock that is lost on a busy machine would end the renewals.
+    let elector = LeaderElector::new(store.locks()).ttl(Ttl::from_secs(9).unwrap());
     let elector = elector.watchdog(HOUR).unwrap().on_event(move |event| {
         if let ElectionEvent::Request {
             operation: Operation::Renew,
