@@ -67,6 +67,13 @@ pub(crate) struct LeaseDetails {
     pub(super) object: Option<Box<str>>,
 }
 
+impl LeaseDetails {
+    /// Whether the leader of this version of the Lease was found overdue.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.working.as_ref().and_then(|working| working.reason) == Some(Reason::Overdue)
+    }
+}
+
 impl ObservedStream {
     /// A stream outside Kubernetes.
     pub(super) fn of_record(name: &str, seen: &Observation) -> Self {
@@ -161,8 +168,7 @@ impl ObservedStream {
                 .held
                 .as_ref()
                 .is_some_and(|held| held.is_true == Some(false));
-        let was_overdue = details.version == version
-            && details.working.as_ref().and_then(|working| working.reason) == Some(Reason::Overdue);
+        let was_overdue = details.version == version && details.is_overdue();
         let skewed = now.checked_add(CLOCK_SKEW).unwrap_or(now);
         let [judged_at, overdue_by] = [was_free, was_overdue].map(|was| if was { skewed } else { now });
         match &lease {
@@ -190,6 +196,7 @@ impl ObservedStream {
         );
         details.ready = Some(ready.after(details.ready.as_ref()));
         details.held = Some(held.after(details.held.as_ref()));
+        // The details are not back in place yet, so the condition of an earlier version plays no part.
         let working = Condition::working(self.state(overdue_by), now);
         details.working = Some(working.after(details.working.as_ref()));
         (details.lease, details.version, details.observed_at) = (lease, version, now);

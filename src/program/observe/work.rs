@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     observation::{Holding, Observation, escaped_holder},
-    stream::ObservedStream,
+    stream::{LeaseDetails, ObservedStream},
 };
 use crate::lock::{Outcome, WorkRecord};
 
@@ -100,7 +100,9 @@ impl ObservedStream {
                 }
             };
         }
-        if self.overdue_at.is_some_and(|at| at <= now) {
+        // The store's time is only known to a second, so `now` may be before the time at which the leader was found overdue.
+        let was_overdue = self.details.as_deref().is_some_and(LeaseDetails::is_overdue);
+        if was_overdue || self.overdue_at.is_some_and(|at| at <= now) {
             let why = "The leader has missed its renewals. A standby can take over when the lock expires.";
             let why = trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why} {trouble}"));
             return (State::Overdue, why);

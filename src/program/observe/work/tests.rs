@@ -136,3 +136,11 @@ fn the_next_record_names_an_outcome_only_if_its_counts_prove_it() {
         assert_eq!(seen, (Ended::Unknown, outcome, failure), "{work}");
     }
 }
+
+#[test]
+fn a_leader_stays_overdue_until_it_renews_also_if_the_time_steps_back() {
+    let mut stream = stream(lease("a", 1, 100), 110);
+    assert_eq!(stream.state(second(109)).0, State::Overdue);
+    stream.observe_lease(Some(Arc::new(lease("a", 1, 109))), second(109));
+    assert_eq!(stream.state(second(109)).0, State::Leading);
+}
