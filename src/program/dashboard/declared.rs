@@ -13,8 +13,10 @@ use crate::program::observe::{LeaseReader, Selection};
 const INTERVAL: Duration = Duration::from_secs(3);
 /// The CRD may not be installed, or the user may not read it. The notice about the history says so.
 const INTERVAL_AFTER_FAILURE: Duration = Duration::from_secs(30);
-/// The pause is at least this many times as long as the list took, so that thousands of objects are not listed all the time.
+/// The pause is this many times as long as the list took, so that thousands of objects are not listed all the time.
 const REST: u32 = 20;
+/// One slow reply must not hide new declarations for minutes.
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn follow(leases: &LeaseReader, selection: &Selection, board: &Sender<Board>) -> Infallible {
     loop {
@@ -23,7 +25,7 @@ pub(super) async fn follow(leases: &LeaseReader, selection: &Selection, board: &
             Ok(declared) => {
                 // A selector is for the labels of Leases, so it never chooses a stream without one.
                 board.send_modify(|board| board.declare(declared, selection.labels.is_none()));
-                INTERVAL.max(begun.elapsed() * REST)
+                (begun.elapsed() * REST).clamp(INTERVAL, INTERVAL_MAX)
             }
             Err(_) => INTERVAL_AFTER_FAILURE,
         };
