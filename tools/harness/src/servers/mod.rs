@@ -4,5 +4,6 @@ mod chromium;
 mod mongod;
 mod mongodb;
 mod redis;
+mod secured;
 
-pub use self::{chromium::Chromium, mongod::Mongod, mongodb::Mongo, redis::Redis};
+pub use self::{chromium::Chromium, mongod::Mongod, mongodb::Mongo, redis::Redis, secured::SecuredMongo};

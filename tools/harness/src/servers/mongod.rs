@@ -13,6 +13,13 @@ use crate::{Process, Signal, eventually, free_port, require};
 /// The exit code of `mongod` if another program has its port.
 const PORT_IN_USE: i32 = 48;
 
+/// Several servers run at once. The cache of each could grow to half of the memory, and its journal would take 200 MB.
+const STORAGE: &[&str] = &[
+    "--dbpath=.",
+    "--wiredTigerCacheSizeGB=0.25",
+    "--wiredTigerEngineConfigString=log=(file_max=10MB)",
+];
+
 /// A server that ends when this is dropped, or when the thread that started it ends.
 pub struct Mongod {
     /// Its port on 127.0.0.1.
@@ -24,11 +31,16 @@ pub struct Mongod {
 
 impl Mongod {
     pub(crate) async fn start(arguments: &[&str]) -> Self {
-        require("mongod");
+        Self::start_program("mongod", &[STORAGE, arguments].concat()).await
+    }
+
+    /// Starts `mongod` or `mongos`.
+    pub(super) async fn start_program(program: &str, arguments: &[&str]) -> Self {
+        require(program);
         // Another program may take the port before the server does.
         for _ in 0..10 {
             let (port, folder) = (free_port(), data_folder());
-            let mut command = command(port, folder.path());
+            let mut command = command(program, port, folder.path());
             let process = Process::start_uncaptured(command.args(arguments));
             let mut server = Self {
                 port,
@@ -40,7 +52,7 @@ impl Mongod {
                 return server;
             }
         }
-        panic!("mongod finds no free port");
+        panic!("{program} finds no free port");
     }
 
     async fn gets_its_port(&mut self) -> bool {
@@ -86,16 +98,13 @@ impl Mongod {
     }
 }
 
-fn command(port: u16, folder: &Path) -> Command {
+fn command(program: &str, port: u16, folder: &Path) -> Command {
     // Linux shares the processors between sessions. In ours, mongod would starve among the processes of the other tests.
     let mut command = crate::command("setsid");
     command
         .args(["setpriv", "--pdeathsig=KILL"])
-        .args(["mongod", "--dbpath=.", "--unixSocketPrefix=."])
+        .args([program, "--unixSocketPrefix=."])
         .arg(format!("--port={port}"))
-        // Several servers run at once. The cache of each could grow to half of the memory, and its journal would take 200 MB.
-        .arg("--wiredTigerCacheSizeGB=0.25")
-        .arg("--wiredTigerEngineConfigString=log=(file_max=10MB)")
         .arg("--setParameter=diagnosticDataCollectionEnabled=false")
         // For `configureFailPoint`.
         .arg("--setParameter=enableTestCommands=1")
