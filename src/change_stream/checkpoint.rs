@@ -1,56 +1,62 @@
-//! The fenced document that holds a stream's position. Its format is a promise: see `docs/change-streams.md`.
+//! The fenced document that holds a stream's position. Its format is a promise: see `docs/checkpoints.md`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mongodb::{
     ClientSession, Collection, Database,
-    bson::{Document, doc, serialize_to_document},
-    change_stream::event::ResumeToken,
-    error::{Error, ErrorKind, WriteFailure},
-    options::{CollectionOptions, ReadPreference, SelectionCriteria, WriteConcern},
+    bson::{Bson, DateTime, Document, doc},
+    error::{Error, ErrorKind, UNKNOWN_TRANSACTION_COMMIT_RESULT, WriteFailure},
+    options::{CollectionOptions, ReadConcern, ReadPreference, SelectionCriteria, WriteConcern},
 };
-use serde::Deserialize;
 
-use super::error::{FollowError, code};
+use super::{
+    error::{FollowError, WRITE_DEADLINE, code, within},
+    event::Event,
+    position::Position,
+};
 use crate::{Leadership, support::telemetry::CHANGE_STREAM};
 
-pub(super) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
+pub(crate) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 
 /// A claim that waits for this long is taken to be blocked by a transaction.
 const CLAIM_LIMIT: Duration = Duration::from_secs(2);
 const PRIMARY: SelectionCriteria = SelectionCriteria::ReadPreference(ReadPreference::Primary);
 
+const UNAUTHORIZED: i32 = 13;
 const MAX_TIME_EXPIRED: i32 = 50;
 const DUPLICATE_KEY: i32 = 11000;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Stored {
-    resume_token: Option<ResumeToken>,
-    session: Option<Document>,
+/// One of our own collections. Its settings do not depend on those that the user's client has.
+pub(super) fn own_collection(database: &Database, name: &str) -> Collection<Document> {
+    let options = CollectionOptions::builder()
+        .write_concern(WriteConcern::majority())
+        .read_concern(ReadConcern::local())
+        .selection_criteria(PRIMARY);
+    database.collection_with_options(name, options.build())
 }
 
 /// A checkpoint that this follower has claimed.
 pub(super) struct Checkpoint {
-    collection: Collection<Stored>,
-    /// Matches the document until another follower claims it.
+    pub(super) collection: Collection<Document>,
+    /// Matches the document until another follower claims it, or the command line changes it.
     fence: Document,
     pub(super) session: ClientSession,
+    saved: Option<Bson>,
+    saved_at: Instant,
+    /// All events up to here are handled, but the document does not say so yet.
+    unsaved: Option<Position>,
 }
 
 impl Checkpoint {
-    /// Shuts out all earlier followers, and returns their position.
+    /// Shuts out all earlier followers, and returns the document as they have left it.
     pub(super) async fn claim(
         database: &Database,
         leadership: &Leadership,
-    ) -> Result<(Self, Option<ResumeToken>), FollowError> {
+    ) -> Result<(Self, Document), FollowError> {
         let stream = leadership.stream().as_str();
         let token = leadership.token().ok_or(FollowError::NoToken)?.get();
-        let options = CollectionOptions::builder()
-            .write_concern(WriteConcern::majority())
-            .selection_criteria(PRIMARY);
-        let collection = database.collection_with_options::<Stored>(CHECKPOINTS, options.build());
-        let mut session = database.client().start_session().await?;
+        let collection = own_collection(database, CHECKPOINTS);
+        let mut session = within(WRITE_DEADLINE, database.client().start_session()).await?;
         let fence = doc! { "_id": stream, "token": token, "session": session.id() };
 
         let not_newer = doc! { "_id": stream, "token": { "$lte": token } };
@@ -58,49 +64,128 @@ impl Checkpoint {
         let update = doc! { "$set": &fence, "$currentDate": { "time": true } };
         let stored = loop {
             let claim = collection.find_one_and_update(not_newer.clone(), update.clone());
-            match claim
-                .upsert(true)
-                .max_time(CLAIM_LIMIT)
-                .session(&mut session)
-                .await
-            {
-                Ok(stored) => break stored,
-                Err(error) => match code(&error) {
+            let claim = claim.upsert(true).max_time(CLAIM_LIMIT).session(&mut session);
+            match within(WRITE_DEADLINE, claim).await {
+                Ok(stored) => break stored.unwrap_or_default(),
+                Err(FollowError::Mongo(error)) => match code(&error) {
                     Some(DUPLICATE_KEY) => return Err(FollowError::StaleToken),
                     _ if leadership.is_stop_requested() => return Err(error.into()),
-                    Some(MAX_TIME_EXPIRED) => abort_transaction(&collection, not_newer.clone()).await?,
+                    Some(MAX_TIME_EXPIRED) => {
+                        within(WRITE_DEADLINE, abort_transaction(&collection, not_newer.clone())).await?
+                    }
                     // The limit also ends the wait for slow secondaries.
                     _ if is_unconfirmed(&error) => {
                         tracing::warn!(target: CHANGE_STREAM, %stream, "no majority of MongoDB has confirmed the checkpoint of {stream} yet");
                     }
                     _ => return Err(error.into()),
                 },
+                Err(error) => return Err(error),
             }
+            leadership.set_problem(Some("cannot claim the checkpoint"));
         };
         let checkpoint = Self {
             collection,
             fence,
             session,
+            saved: stored.get("resumeToken").cloned(),
+            saved_at: Instant::now(),
+            unsaved: None,
         };
-        Ok((checkpoint, stored.and_then(|stored| stored.resume_token)))
+        Ok((checkpoint, stored))
     }
 
-    pub(super) async fn save(&mut self, position: &ResumeToken) -> Result<(), FollowError> {
-        let position = serialize_to_document(position).map_err(Error::from)?;
-        let update = doc! { "$set": { "resumeToken": position }, "$currentDate": { "time": true } };
-        let save = self.collection.update_one(self.fence.clone(), update);
-        match save.session(&mut self.session).await?.matched_count {
+    pub(super) async fn update(&mut self, mut update: Document) -> Result<(), FollowError> {
+        update.insert("$currentDate", doc! { "time": true });
+        let update = self.collection.update_one(self.fence.clone(), update);
+        match within(WRITE_DEADLINE, update.session(&mut self.session))
+            .await?
+            .matched_count
+        {
             0 => Err(FollowError::Fenced),
             _ => Ok(()),
         }
     }
 
+    /// After [`FollowError::Fenced`]: whether that was the command line, and no other follower.
+    pub(super) async fn was_edited(&self) -> bool {
+        let mut filter = self.fence.clone();
+        filter.insert("session", doc! { "$exists": false });
+        filter.remove("token");
+        matches!(
+            within(WRITE_DEADLINE, self.collection.find_one(filter)).await,
+            Ok(Some(_))
+        )
+    }
+
+    pub(super) fn mark_handled(&mut self, position: &Position) {
+        self.unsaved = Some(position.clone());
+    }
+
+    pub(super) fn since_saved(&self) -> Duration {
+        self.saved_at.elapsed()
+    }
+
+    pub(super) async fn save(&mut self) -> Result<(), FollowError> {
+        if let Some(position) = self.unsaved.take() {
+            self.update(doc! { "$set": { "resumeToken": position.token() } })
+                .await?;
+            self.note_saved(&position);
+        }
+        Ok(())
+    }
+
+    pub(super) fn note_saved(&mut self, position: &Position) {
+        (self.saved, self.saved_at) = (Some(position.token().into()), Instant::now());
+    }
+
+    /// Saves what was handled, and then why the stream does not get on. `skip_to` is the position after the obstacle.
+    pub(super) async fn record(
+        &mut self,
+        message: String,
+        event: Option<&Event>,
+        skip_to: Option<&Document>,
+    ) -> Result<(), FollowError> {
+        self.save().await?;
+        let mut error = doc! { "time": DateTime::now(), "message": message };
+        let known = [
+            ("after", self.saved.clone()),
+            ("event", event.map(|event| event.name().into())),
+            ("skipTo", skip_to.map(Bson::from)),
+        ];
+        error.extend(
+            known
+                .into_iter()
+                .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+        );
+        self.update(doc! { "$set": { "lastError": error } }).await
+    }
+
     /// Starts a transaction that saves `position`. That is its first write, so a former leader never gets to its handler, and a
     /// transaction that stays open always blocks the next claim, which then aborts it.
-    pub(super) async fn start_transaction(&mut self, position: &ResumeToken) -> Result<(), FollowError> {
+    pub(super) async fn start_transaction(&mut self, position: &Position) -> Result<(), FollowError> {
+        // After a commit with an unknown result, a late save would move the position back.
+        self.save().await?;
         let start = self.session.start_transaction().selection_criteria(PRIMARY);
-        start.write_concern(WriteConcern::majority()).await?;
-        self.save(position).await
+        within(WRITE_DEADLINE, start.write_concern(WriteConcern::majority())).await?;
+        self.update(doc! { "$set": { "resumeToken": position.token() } })
+            .await
+    }
+
+    /// The inner error says that the transaction has had no effect. After the outer one, only a new claim can tell.
+    pub(super) async fn commit(&mut self, position: &Position) -> Result<Result<(), Error>, FollowError> {
+        match within(WRITE_DEADLINE, self.session.commit_transaction()).await {
+            Err(FollowError::Mongo(error))
+                if code(&error).is_some() && !error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT) =>
+            {
+                Ok(Err(error))
+            }
+            result => result.map(|()| Ok(self.note_saved(position))),
+        }
+    }
+
+    /// Ends the open transaction, if there is one. If that fails, the session's next request or the next claim ends it.
+    pub(super) async fn abort(&mut self) {
+        let _ = within(WRITE_DEADLINE, self.session.abort_transaction()).await;
     }
 }
 
@@ -109,12 +194,12 @@ fn is_unconfirmed(error: &Error) -> bool {
 }
 
 /// A leader that is killed or paused leaves its transaction open, and MongoDB would keep its locks for a minute or more.
-async fn abort_transaction(collection: &Collection<Stored>, filter: Document) -> Result<(), Error> {
-    if let Some(session) = collection
-        .find_one(filter)
-        .await?
-        .and_then(|stored| stored.session)
-    {
+pub(crate) async fn abort_transaction(
+    collection: &Collection<Document>,
+    filter: Document,
+) -> Result<(), Error> {
+    let stored = collection.find_one(filter).await?;
+    if let Some(session) = stored.and_then(|mut stored| stored.remove("session")) {
         let admin = collection.client().database("admin");
         admin
             .run_command(doc! { "killSessions": [session] })
@@ -122,4 +207,30 @@ async fn abort_transaction(collection: &Collection<Stored>, filter: Document) ->
             .await?;
     }
     Ok(())
+}
+
+/// The UUID of the collection of checkpoints. A copy has another, unless it is one of the server's files, which has the oplog too.
+/// `None` if the user may not list collections.
+pub(crate) async fn origin(collection: &Collection<Document>) -> Result<Option<Bson>, Error> {
+    let database = collection.client().database(&collection.namespace().db);
+    let list = doc! { "listCollections": 1, "filter": { "name": collection.name() } };
+    let reply = match database.run_command(list).selection_criteria(PRIMARY).await {
+        Err(error) if code(&error) == Some(UNAUTHORIZED) => return Ok(None),
+        reply => reply?,
+    };
+    let uuid = || {
+        let first = reply
+            .get_document("cursor")
+            .ok()?
+            .get_array("firstBatch")
+            .ok()?
+            .first()?;
+        first
+            .as_document()?
+            .get_document("info")
+            .ok()?
+            .get("uuid")
+            .cloned()
+    };
+    Ok(uuid())
 }

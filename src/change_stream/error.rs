@@ -1,14 +1,27 @@
 //! Why a follower ends, and which errors of MongoDB are worth a retry.
 
+use std::time::Duration;
+
 use mongodb::{
     bson::Document,
     error::{self as driver, Error, ErrorKind},
 };
 
-use crate::election::LeadershipLost;
+use crate::{
+    election::LeadershipLost,
+    support::text::{printable, shorten},
+};
+
+/// The deadline of a write. It is longer than the driver's search for a server, whose error says more.
+pub(super) const WRITE_DEADLINE: Duration = Duration::from_secs(40);
+const MESSAGE_MAX: usize = 1000;
 
 const CAPPED_POSITION_LOST: i32 = 136;
 const CHANGE_STREAM_HISTORY_LOST: i32 = 286;
+/// Somebody has ended the cursor or the request, or the server is between two roles. These do not always have a label.
+const INTERRUPTIONS: [i32; 12] = [
+    43, 50, 91, 175, 189, 237, 10107, 11600, 11601, 11602, 13435, 13436,
+];
 
 /// Any error of your handler.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
@@ -28,7 +41,7 @@ pub enum FollowError {
     /// The checkpoint has a higher fencing token than this leadership.
     #[error(
         "the checkpoint has a higher fencing token, so another replica leads. If the locks have moved to another store instead, stop all \
-         replicas, and set `token` to 0 in the stream's document in _leasewarden_checkpoints"
+         replicas, and set `token` to 0 with `leasewarden checkpoint STREAM --keep-position`"
     )]
     StaleToken,
     /// Another follower has claimed the checkpoint, or it was deleted.
@@ -36,25 +49,61 @@ pub enum FollowError {
         "another follower has claimed the checkpoint, or it was deleted. Run only one follower for each stream"
     )]
     Fenced,
-    /// Your handler has failed. The next follower gets the same event.
-    #[error("the handler failed, and gets the same event again at the next start: {0}")]
+    /// Your handler or its transaction has failed, and the failure hook has decided to stop. The next follower gets the same event. The
+    /// log and the checkpoint name it.
+    #[error(
+        "the handler failed, and gets the same event again at the next start. Fix it, or run `leasewarden checkpoint STREAM --skip`: {}",
+        describe(&**.0)
+    )]
     Handler(#[source] HandlerError),
+    /// The server cannot send an event, and the failure hook has decided to stop. The event is too large, lacks a required image, or
+    /// makes the pipeline fail.
+    #[error(
+        "MongoDB cannot send the {event}. Change the pipeline or the options, or run `leasewarden checkpoint STREAM --skip`: {}",
+        describe(&**source)
+    )]
+    #[non_exhaustive]
+    Unreadable {
+        /// The name of the event, for people.
+        event: String,
+        /// The server's reason.
+        source: HandlerError,
+    },
+    /// The failure hook has failed, for example to store a dead letter. The next follower gets the same event.
+    #[error(
+        "the failure hook failed, and the event comes again at the next start. Fix that, or run `leasewarden checkpoint STREAM --skip`: {}",
+        describe(&**.0)
+    )]
+    Hook(#[source] HandlerError),
+    /// The rebuild hook has failed. The next follower runs it again.
+    #[error("the rebuild failed, and runs again at the next start: {}", describe(&**.0))]
+    Rebuild(#[source] HandlerError),
     /// The oplog no longer has the events after the checkpoint.
     #[error(
-        "the checkpoint has left the oplog, so events are lost. To go on from now, unset `resumeToken` in the stream's document in \
-         _leasewarden_checkpoints. Then repair your results from the current data"
+        "the checkpoint has left the oplog, so events are lost. With a rebuild hook, run `leasewarden checkpoint STREAM --rebuild`. Without \
+         one, run `leasewarden checkpoint STREAM --from-now`, and repair your results from the current data"
     )]
     HistoryLost(#[source] Error),
+    /// The checkpoint was copied from another place, so its position may belong to another oplog.
+    #[error(
+        "the checkpoint was made for another source, or copied from another database. If the data was copied too, run `leasewarden \
+         checkpoint STREAM --from-now` before writes begin, or with a rebuild hook `leasewarden checkpoint STREAM --rebuild`. If only the \
+         checkpoint has moved, run `leasewarden checkpoint STREAM --keep-position`"
+    )]
+    ForeignCheckpoint,
     /// The collection or database that you follow was dropped or renamed.
     #[error(
-        "the followed collection or database was dropped or renamed. To go on with the events since then, set `resumeToken` to \
-         {resume_token} in the stream's document in _leasewarden_checkpoints"
+        "the followed collection or database was dropped or renamed. To go on with the events since then, run `leasewarden checkpoint \
+         STREAM --skip`"
     )]
     #[non_exhaustive]
     Invalidated {
         /// The position just after the drop.
         resume_token: Document,
     },
+    /// MongoDB has not answered a request in time. A follower tries again, unless it should stop.
+    #[error("MongoDB did not answer in time. Check the network and the load of the server")]
+    Timeout,
     /// MongoDB cannot be reached or refuses a request, or an event does not fit your type.
     #[error("cannot follow the change stream: {}", .0.kind)]
     Mongo(#[source] Error),
@@ -70,15 +119,6 @@ impl From<Error> for FollowError {
 }
 
 impl FollowError {
-    /// A write conflict or a new primary aborts a transaction through no fault of the handler.
-    pub(super) fn in_transaction(error: HandlerError) -> Self {
-        let first: &(dyn std::error::Error + 'static) = &*error;
-        let aborted = std::iter::successors(Some(first), |error| error.source())
-            .filter_map(|error| error.downcast_ref::<Error>())
-            .find(|error| error.contains_label(driver::TRANSIENT_TRANSACTION_ERROR));
-        aborted.cloned().map_or(Self::Handler(error), Self::Mongo)
-    }
-
     /// The kind of failure, without any text of the error, which may have users' data. `None` for a lost leadership.
     pub(super) fn kind(&self) -> Option<&'static str> {
         Some(match self {
@@ -86,6 +126,11 @@ impl FollowError {
             Self::NoToken => "the leadership has no fencing token",
             Self::StaleToken | Self::Fenced => "the checkpoint belongs to another follower",
             Self::Handler(_) => "the handler failed",
+            Self::Unreadable { .. } => "MongoDB cannot send an event",
+            Self::Hook(_) => "the failure hook failed",
+            Self::Rebuild(_) => "the rebuild failed",
+            Self::ForeignCheckpoint => "the checkpoint was made for another source",
+            Self::Timeout => "MongoDB does not answer",
             Self::HistoryLost(_) => "the checkpoint has left the oplog",
             Self::Invalidated { .. } => "the followed collection or database was dropped or renamed",
             Self::Mongo(_) => "cannot follow the change stream",
@@ -94,7 +139,9 @@ impl FollowError {
 
     /// False if the driver finds no server in time: then the leader should make way for a replica that may reach one.
     pub(super) fn is_transient(&self) -> bool {
-        let Self::Mongo(error) = self else { return false };
+        let Self::Mongo(error) = self else {
+            return matches!(self, Self::Timeout);
+        };
         let labels = [
             driver::RESUMABLE_CHANGE_STREAM_ERROR,
             driver::RETRYABLE_WRITE_ERROR,
@@ -104,6 +151,7 @@ impl FollowError {
         match *error.kind {
             ErrorKind::ServerSelection { .. } => false,
             ErrorKind::Io(_) | ErrorKind::ConnectionPoolCleared { .. } => true,
+            ErrorKind::Command(ref refusal) if INTERRUPTIONS.contains(&refusal.code) => true,
             _ => labels.iter().any(|label| error.contains_label(label)),
         }
     }
@@ -115,4 +163,25 @@ pub(super) fn code(error: &Error) -> Option<i32> {
         ErrorKind::Command(error) => Some(error.code),
         _ => None,
     }
+}
+
+/// Gives a request a deadline. The driver has none, so a connection that passes nothing would block for ever.
+pub(super) async fn within<T, E: Into<FollowError>>(
+    deadline: Duration,
+    request: impl IntoFuture<Output = Result<T, E>>,
+) -> Result<T, FollowError> {
+    let result = tokio::time::timeout(deadline, request).await;
+    result.or(Err(FollowError::Timeout))?.map_err(Into::into)
+}
+
+/// The text of an error. That of the driver would include the bytes of the server's reply.
+pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+    error
+        .downcast_ref::<Error>()
+        .map_or_else(|| error.to_string(), |error| error.kind.to_string())
+}
+
+/// The text of an error for the log and the database. It may quote a whole document.
+pub(super) fn summarize(error: &(dyn std::error::Error + 'static)) -> String {
+    shorten(&printable(&shorten(&describe(error), MESSAGE_MAX)), MESSAGE_MAX)
 }

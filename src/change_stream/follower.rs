@@ -1,22 +1,22 @@
-//! [`Follower`]: passes events to a handler. It recovers from every passing fault in one way: it starts again from the checkpoint.
+//! [`Follower`]: the settings of a follower, and the calls that run it.
 
-use std::{marker::PhantomData, time::Duration};
+use std::marker::PhantomData;
 
 use mongodb::{
     ClientSession, Collection, Database, bson::Document, change_stream::event::ChangeStreamEvent,
     options::ChangeStreamOptions,
 };
 use serde::de::DeserializeOwned;
-use tokio::time::sleep;
 
 use super::{
-    cursor::{Cursor, Source},
+    dead_letters::DeadLetters,
+    delivery::Delivery,
     error::{FollowError, HandlerError},
+    failure::{Decision, Failure},
+    handler::{Batches, BatchesInTransaction, Each, EachInTransaction, Hook, Plain},
+    source::Source,
 };
-use crate::{
-    Leadership,
-    support::{backoff::backoff, telemetry::CHANGE_STREAM},
-};
+use crate::Leadership;
 
 /// Follows the changes of a collection or a database while this process leads. `T` is the type of the documents.
 ///
@@ -27,7 +27,7 @@ use crate::{
 /// # async fn example(elector: LeaderElector, shop: Database) -> Result<(), Box<dyn std::error::Error>> {
 /// let leadership = elector.lead("orders").await?;
 /// Follower::database(&shop)
-///     .run(&leadership, |event| async move {
+///     .run_each(&leadership, async |event| {
 ///         println!("{:?}", event.full_document);
 ///         Ok(())
 ///     })
@@ -37,12 +37,27 @@ use crate::{
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Follower<T = Document> {
-    source: Source,
+    settings: Settings,
     documents: PhantomData<fn() -> T>,
 }
 
+#[derive(Debug, Clone)]
+pub(super) struct Settings {
+    pub(super) source: Source,
+    pub(super) checkpoints: Database,
+    pub(super) on_failure: Option<Hook<Failure, Decision>>,
+    pub(super) rebuild: Option<Hook<Leadership, ()>>,
+    rebuild_when_lost: bool,
+}
+
+impl Settings {
+    pub(super) fn rebuilds_when_lost(&self) -> bool {
+        self.rebuild_when_lost && self.rebuild.is_some()
+    }
+}
+
 impl Follower {
-    /// Follows all collections of a database, except those with Leasewarden's checkpoints and locks.
+    /// Follows all collections of a database, except those with Leasewarden's checkpoints, dead letters and locks.
     pub fn database(database: &Database) -> Self {
         Self::new(database.clone(), None)
     }
@@ -51,39 +66,106 @@ impl Follower {
 impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// Follows one collection.
     pub fn collection(collection: &Collection<T>) -> Self {
-        let namespace = collection.namespace();
-        Self::new(collection.client().database(&namespace.db), Some(namespace.coll))
+        let database = collection.client().database(&collection.namespace().db);
+        Self::new(database, Some(collection.clone_with_type()))
     }
 
-    fn new(database: Database, collection: Option<String>) -> Self {
-        let source = Source {
+    fn new(database: Database, collection: Option<Collection<Document>>) -> Self {
+        let settings = Settings {
             checkpoints: database.clone(),
-            database,
-            collection,
-            pipeline: Vec::new(),
-            options: ChangeStreamOptions::default(),
+            source: Source {
+                database,
+                collection,
+                pipeline: Vec::new(),
+                options: ChangeStreamOptions::default(),
+            },
+            on_failure: None,
+            rebuild: None,
+            rebuild_when_lost: false,
         };
         Self {
-            source,
+            settings,
             documents: PhantomData,
         }
     }
 
     /// Sets the stages, such as `$match`, through which the server passes the events. They must keep `_id` and `operationType`.
+    ///
+    /// If the last is `$changeStreamSplitLargeEvent`, the follower joins the fragments, and your handler gets whole events.
     pub fn pipeline(mut self, stages: impl IntoIterator<Item = Document>) -> Self {
-        self.source.pipeline = stages.into_iter().collect();
+        self.settings.source.pipeline = stages.into_iter().collect();
         self
     }
 
     /// Sets the driver's options, such as `full_document`. A starting point in them applies only if the checkpoint has no position.
     pub fn options(mut self, options: ChangeStreamOptions) -> Self {
-        self.source.options = options;
+        self.settings.source.options = options;
         self
     }
 
     /// Keeps the checkpoint in another database of the same client. Default: the database that you follow.
-    pub fn checkpoint_database(mut self, name: &str) -> Self {
-        self.source.checkpoints = self.source.database.client().database(name);
+    pub fn checkpoint_database(self, name: &str) -> Self {
+        let database = self.settings.source.database.client().database(name);
+        self.checkpoint_in(&database)
+    }
+
+    /// Keeps the checkpoint in a database of any client, so that you only need to read the source. The session of a transaction then
+    /// belongs to that client.
+    pub fn checkpoint_in(mut self, database: &Database) -> Self {
+        self.settings.checkpoints = database.clone();
+        self
+    }
+
+    /// Sets the hook that decides what happens after a [`Failure`]. If the hook itself fails, the follower stops.
+    ///
+    /// The default tries an event five times within three seconds, or 20 times after write conflicts, and then stops. It never skips.
+    ///
+    /// Each call gets a clone of the closure, so keep state that changes in an `Arc`.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use leasewarden::change_stream::{Decision, Follower};
+    /// # fn example(follower: Follower) -> Follower {
+    /// follower.on_failure(async |failure| {
+    ///     let is_outage = failure.error().is::<std::io::Error>();
+    ///     Ok(if is_outage { Decision::Retry(Duration::from_secs(5)) } else { Decision::Stop })
+    /// })
+    /// # }
+    /// ```
+    pub fn on_failure<F>(mut self, hook: impl FnOnce(Failure) -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<Decision, HandlerError>> + Send + 'static,
+    {
+        self.settings.on_failure = Some(Hook::new(hook));
+        self
+    }
+
+    /// Sets a failure hook that retries as the default does, but then stores the event in `letters` and goes on.
+    pub fn dead_letters(self, letters: DeadLetters) -> Self {
+        self.on_failure(async move |failure: Failure| match failure.retry_or_stop() {
+            Decision::Stop => Ok(letters.store(&failure).await.map(|()| Decision::Skip)?),
+            retry => Ok(retry),
+        })
+    }
+
+    /// Sets the hook that brings your results up to date with the documents that exist. It runs if the checkpoint has no position, and
+    /// after `leasewarden checkpoint STREAM --rebuild`. Then the handler gets all events since the hook first began, so it may see a
+    /// change that the hook has seen too.
+    ///
+    /// A request to stop drops the hook's future. Each new leader runs the hook again until one completes it. With a watchdog, call
+    /// [`Leadership::progress`] in it. Each call gets a clone of the closure.
+    pub fn rebuild<F>(mut self, hook: impl FnOnce(Leadership) -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        self.settings.rebuild = Some(Hook::new(hook));
+        self
+    }
+
+    /// Runs the [`rebuild`](Self::rebuild) hook also in place of the errors [`HistoryLost`](FollowError::HistoryLost) and
+    /// [`ForeignCheckpoint`](FollowError::ForeignCheckpoint). Without such a hook, they stay errors.
+    pub fn rebuild_when_lost(mut self) -> Self {
+        self.settings.rebuild_when_lost = true;
         self
     }
 
@@ -93,92 +175,75 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// leader then repeats nothing. If leadership is lost, the handler's future is dropped.
     ///
     /// # Errors
-    /// [`FollowError`]. Passing faults of MongoDB, such as a new primary, are logged and retried.
+    /// [`FollowError`]. Passing faults of MongoDB, such as a new primary, are logged and retried. An error or a panic of the handler goes
+    /// to the [failure hook](Self::on_failure) first.
     ///
     /// # Cancellation
     /// Dropping the future loses no event, but repeats some, as a crash does.
+    pub async fn run_each(
+        &self,
+        leadership: &Leadership,
+        handler: impl AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), HandlerError>,
+    ) -> Result<(), FollowError> {
+        Delivery::run(&self.settings, leadership, Each(handler)).await
+    }
+
+    /// Like [`run_each`](Self::run_each), for a plain closure that returns a future: `|event| async move { … }`. Such a future cannot
+    /// borrow from its closure. **If the compiler says that your async closure does not implement `FnMut`, call `run_each`.**
+    ///
+    /// # Errors
+    /// As for [`run_each`](Self::run_each).
     pub async fn run<F>(
         &self,
         leadership: &Leadership,
-        mut handler: impl FnMut(ChangeStreamEvent<T>) -> F,
+        handler: impl FnMut(ChangeStreamEvent<T>) -> F,
     ) -> Result<(), FollowError>
     where
         F: Future<Output = Result<(), HandlerError>>,
     {
-        let mut failures = 0;
-        loop {
-            let attempt = Box::pin(async {
-                let mut cursor = Cursor::open(&self.source, leadership).await?;
-                while let Some(event) = cursor.next(leadership).await? {
-                    let position = event.id.clone();
-                    if let Err(error) = handler(event).await {
-                        return Err(cursor.fail(FollowError::Handler(error)).await);
-                    }
-                    cursor.mark_handled(position);
-                    leadership.progress();
-                    failures = 0;
-                }
-                Ok(())
-            });
-            match leadership.run(attempt).await? {
-                Ok(()) => return Ok(()),
-                Err(error) => wait_to_retry(error, &mut failures, leadership).await?,
-            }
-        }
+        Delivery::run(&self.settings, leadership, Plain(handler)).await
     }
 
-    /// Like [`run`](Self::run), but handles each event in a transaction that also saves the checkpoint. Writes that use the session
-    /// take effect **exactly once**.
+    /// Like [`run_each`](Self::run_each), but handles each event in a transaction that also saves the checkpoint. Writes that use the
+    /// session take effect **exactly once**.
     ///
-    /// Return every error of such a write, and do not commit or abort yourself. If MongoDB aborts the transaction, for example after a
-    /// write conflict, the handler gets the event again.
+    /// Return every error of such a write, and do not commit or abort yourself. MongoDB aborts the transaction after any failed write,
+    /// also after a duplicate key. An aborted transaction goes to the failure hook.
     ///
     /// # Errors
-    /// As for [`run`](Self::run).
+    /// As for [`run_each`](Self::run_each).
     pub async fn run_in_transactions(
         &self,
         leadership: &Leadership,
-        mut handler: impl AsyncFnMut(ChangeStreamEvent<T>, &mut ClientSession) -> Result<(), HandlerError>,
+        handler: impl AsyncFnMut(ChangeStreamEvent<T>, &mut ClientSession) -> Result<(), HandlerError>,
     ) -> Result<(), FollowError> {
-        let mut failures = 0;
-        loop {
-            let attempt = Box::pin(async {
-                let mut cursor = Cursor::open(&self.source, leadership).await?;
-                while let Some(event) = cursor.next(leadership).await? {
-                    // After an error, dropping the cursor aborts the transaction.
-                    let session = cursor.start_transaction(&event.id).await?;
-                    handler(event, session)
-                        .await
-                        .map_err(FollowError::in_transaction)?;
-                    session.commit_transaction().await?;
-                    leadership.progress();
-                    failures = 0;
-                }
-                Ok(())
-            });
-            match leadership.run(attempt).await? {
-                Ok(()) => return Ok(()),
-                Err(error) => wait_to_retry(error, &mut failures, leadership).await?,
-            }
-        }
+        Delivery::run(&self.settings, leadership, EachInTransaction(handler)).await
     }
-}
 
-/// Returns `error` if there should be no retry.
-async fn wait_to_retry(
-    error: FollowError,
-    failures: &mut u32,
-    leadership: &Leadership,
-) -> Result<(), FollowError> {
-    if !error.is_transient() || leadership.is_stop_requested() {
-        if let Some(kind) = error.kind().filter(|_| !error.is_transient()) {
-            leadership.suspect_failure(kind);
-        }
-        return Err(error);
+    /// Like [`run_each`](Self::run_each), but passes the events that have already arrived together, and then saves the checkpoint. A
+    /// batch has at most 1,000 events, or the `batch_size` of the options, from one reply of at most 16 MiB. It is never empty.
+    ///
+    /// If a batch fails, its events come again one by one. Only a single event goes to the failure hook.
+    ///
+    /// # Errors
+    /// As for [`run_each`](Self::run_each).
+    pub async fn run_batches(
+        &self,
+        leadership: &Leadership,
+        handler: impl AsyncFnMut(Vec<ChangeStreamEvent<T>>) -> Result<(), HandlerError>,
+    ) -> Result<(), FollowError> {
+        Delivery::run(&self.settings, leadership, Batches(handler)).await
     }
-    let stream = leadership.stream();
-    tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} starts again from its checkpoint");
-    *failures = failures.saturating_add(1);
-    let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), *failures);
-    Ok(leadership.run(sleep(pause)).await?)
+
+    /// Handles [batches](Self::run_batches) in [transactions](Self::run_in_transactions): exactly once, with one commit for many events.
+    ///
+    /// # Errors
+    /// As for [`run_each`](Self::run_each).
+    pub async fn run_batches_in_transactions(
+        &self,
+        leadership: &Leadership,
+        handler: impl AsyncFnMut(Vec<ChangeStreamEvent<T>>, &mut ClientSession) -> Result<(), HandlerError>,
+    ) -> Result<(), FollowError> {
+        Delivery::run(&self.settings, leadership, BatchesInTransaction(handler)).await
+    }
 }

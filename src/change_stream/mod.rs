@@ -1,15 +1,32 @@
 //! Follows a MongoDB change stream under a [`Leadership`](crate::Leadership), without losing an event.
 //!
 //! A [`Follower`] passes each event to your handler, in order. It keeps its position in MongoDB, in a *checkpoint* that a former leader
-//! cannot move. The next leader continues there. The lock can be in any store.
+//! cannot move. The next leader continues there. The lock can be in any store. If an event fails, a hook makes a [`Decision`], for
+//! example to keep the event in [`DeadLetters`] and go on.
 //!
-//! [The guide](https://github.com/leasewarden/leasewarden/blob/main/docs/change-streams.md) has a whole program, the format of the
-//! checkpoint, and the limits.
+//! [The guide](https://github.com/leasewarden/leasewarden/blob/main/docs/change-streams.md) has a whole program.
 
 mod checkpoint;
-mod cursor;
+mod dead_letters;
+mod decode;
+mod delivery;
 mod error;
+mod event;
+mod failure;
+mod fault;
 mod follower;
+mod handler;
+mod position;
+mod reader;
+mod source;
+mod start;
 
+#[allow(unused_imports, reason = "only the program uses them")]
+pub(crate) use self::{
+    checkpoint::{CHECKPOINTS, abort_transaction, origin},
+    position::Position,
+};
+pub use dead_letters::DeadLetters;
 pub use error::{FollowError, HandlerError};
+pub use failure::{Decision, Failure};
 pub use follower::Follower;

@@ -192,6 +192,11 @@ impl Leadership {
         self.0.work.set_lag(self.0.locks.clock().now(), lag);
     }
 
+    /// Says what keeps work that still runs from getting on, or that nothing does. A problem that lasts shows the stream as `Failing`.
+    pub(crate) fn set_problem(&self, problem: Option<&'static str>) {
+        self.0.work.set_problem(|| self.0.locks.clock().now(), problem);
+    }
+
     /// Like [`fail`](Self::fail), but the work may go on. It has failed only if the leadership ends soon, without further progress.
     pub(crate) fn suspect_failure(&self, why: &'static str) {
         self.0.work.suspect(self.0.locks.clock().now(), why);

@@ -19,6 +19,8 @@ use crate::{
 /// Work that has gone well for this long ends the failures before it. With less, work that fails after 20 s each time would look
 /// healthy in between. With more, one lost node would look like a lasting fault.
 const RECOVERY: Duration = Duration::from_secs(60);
+/// A problem is reported once it has lasted this long. A retry or a new primary is no reason to show a stream as failing.
+const LASTING: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Work {
@@ -38,6 +40,8 @@ struct Facts {
     failure: Option<Message>,
     /// The last panic or error that the program may survive, and its time.
     suspected: Option<(Moment, &'static str)>,
+    /// Since when the work has had some problem, and the latest one.
+    problem: Option<(Moment, &'static str)>,
     /// When the work was asked to stop for a move or a pause.
     moved: Option<Moment>,
     /// The lag when it was last known, and that time. It grows while the work does not get on.
@@ -91,6 +95,12 @@ impl Work {
         lock(&self.facts).suspected = Some((now, why));
     }
 
+    pub(super) fn set_problem(&self, now: impl FnOnce() -> Moment, problem: Option<&'static str>) {
+        let mut facts = lock(&self.facts);
+        let since = facts.problem.map(|(since, _)| since);
+        facts.problem = problem.map(|problem| (since.unwrap_or_else(now), problem));
+    }
+
     pub(super) fn moved(&self, now: Moment) {
         lock(&self.facts).moved.get_or_insert(now);
     }
@@ -130,10 +140,15 @@ impl Work {
             now
         };
         let facts = lock(&self.facts);
-        let is_well = facts.outcome.is_none() && facts.failure.is_none();
+        let lasting = facts.problem.filter(|(since, _)| now.since(*since) >= LASTING);
+        let problem = facts
+            .failure
+            .clone()
+            .or(lasting.map(|(_, problem)| Message::new(problem)));
+        let is_well = facts.outcome.is_none() && problem.is_none();
         WorkReport {
             outcome: facts.outcome,
-            problem: facts.failure.clone(),
+            problem,
             has_recovered: is_well && well_until.since(self.began) >= RECOVERY,
             watchdog,
             lag: facts.lag.map(|(at, lag)| lag + now.since(at)),

@@ -1,0 +1,171 @@
+//! [`DeadLetters`]: events that have failed, kept in a collection. Their format is a promise: see `docs/checkpoints.md`.
+
+use mongodb::{
+    Collection, Database,
+    bson::{Binary, DateTime, Document, RawDocumentBuf, doc, spec::BinarySubtype},
+    change_stream::event::ChangeStreamEvent,
+};
+use serde::de::DeserializeOwned;
+
+use super::{
+    checkpoint::own_collection,
+    decode::decode,
+    error::{FollowError, HandlerError, WRITE_DEADLINE, summarize, within},
+    failure::Failure,
+};
+use crate::support::telemetry::CHANGE_STREAM;
+
+pub(super) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
+
+/// An event can be larger than a document may be.
+const PART_SIZE: usize = 8_000_000;
+
+/// Failed events, in the collection `_leasewarden_dead_letters` of a database. Pass this to
+/// [`Follower::dead_letters`](super::Follower::dead_letters).
+///
+/// A follower of version 0.1.1 gets dead letters as events. While you have such replicas, use a database that they do not follow.
+#[derive(Debug, Clone)]
+pub struct DeadLetters {
+    collection: Collection<Document>,
+}
+
+impl DeadLetters {
+    /// The dead letters in this database. It may belong to any client.
+    pub fn new(database: &Database) -> Self {
+        Self {
+            collection: own_collection(database, DEAD_LETTERS),
+        }
+    }
+
+    /// Stores the event and its error, for a failure hook of your own. Storing an event again replaces its letter.
+    pub async fn store(&self, failure: &Failure) -> Result<(), FollowError> {
+        let (event, stream) = (&failure.event, failure.stream.as_str());
+        let parts = Vec::from_iter((0_i32..).zip(event.raw.as_bytes().chunks(PART_SIZE)));
+        let count = parts.last().map_or(0, |(part, _)| part + 1);
+        // The first part is the letter, so it is written last.
+        for (part, bytes) in parts.into_iter().rev() {
+            let mut letter = Document::new();
+            if part == 0 {
+                letter = doc! {
+                    "stream": stream,
+                    "time": DateTime::now(),
+                    "error": summarize(failure.error()),
+                    "attempts": i64::from(failure.attempt),
+                    "complete": failure.is_complete(),
+                    "parts": count,
+                };
+                letter.extend(
+                    event
+                        .operation()
+                        .map(|name| ("operationType".to_owned(), name.into())),
+                );
+                for field in ["ns", "documentKey"] {
+                    letter.extend(
+                        event
+                            .document(field)
+                            .map(|value| (field.to_owned(), value.into())),
+                    );
+                }
+            }
+            letter.insert(
+                "event",
+                Binary {
+                    subtype: BinarySubtype::Generic,
+                    bytes: bytes.to_vec(),
+                },
+            );
+            let store = self
+                .collection
+                .replace_one(doc! { "_id": id(stream, event.position.data(), part) }, letter);
+            within(WRITE_DEADLINE, store.upsert(true)).await?;
+        }
+        Ok(())
+    }
+
+    /// Passes the letters of `stream` to `handler`, oldest first, and deletes each that it accepts. Returns how many are left: those that
+    /// have failed again, which get the new error, and those that are not [complete](Failure::is_complete).
+    ///
+    /// The stream has gone on, so the handler may have seen later changes of the same document. If this call is interrupted, the last
+    /// letter may come again.
+    pub async fn replay<T: DeserializeOwned>(
+        &self,
+        stream: &str,
+        mut handler: impl AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), HandlerError>,
+    ) -> Result<u64, FollowError> {
+        let (mut position, mut left) = (String::new(), 0);
+        while let Some(letter) = self.next(stream, &position).await? {
+            position = letter.position;
+            let id = |part| id(stream, &position, part);
+            if !letter.is_complete {
+                left += 1;
+                continue;
+            }
+            let bytes = self.bytes(stream, &position, letter.parts).await?;
+            let result = match RawDocumentBuf::from_bytes(bytes).and_then(|raw| decode(&raw)) {
+                Ok(event) => handler(event).await,
+                Err(error) => Err(error.into()),
+            };
+            if let Err(error) = result {
+                let error = summarize(&*error);
+                tracing::warn!(target: CHANGE_STREAM, %stream, %error, "a dead letter of {stream} has failed again");
+                let update = self
+                    .collection
+                    .update_one(doc! { "_id": id(0) }, doc! { "$set": { "error": error } });
+                within(WRITE_DEADLINE, update).await?;
+                left += 1;
+                continue;
+            }
+            for part in 0..letter.parts {
+                within(
+                    WRITE_DEADLINE,
+                    self.collection.delete_one(doc! { "_id": id(part) }),
+                )
+                .await?;
+            }
+        }
+        Ok(left)
+    }
+
+    /// One query for each letter, because a cursor would expire under a slow handler.
+    async fn next(&self, stream: &str, after: &str) -> Result<Option<Letter>, FollowError> {
+        // Positions are hexadecimal.
+        let later = doc! { "$gt": id(stream, after, i32::MAX), "$lt": id(stream, "~", 0) };
+        let letters = self.collection.clone_with_type::<Letter>();
+        let fields = doc! { "position": "$_id.position", "parts": true, "complete": true };
+        let find = letters
+            .find_one(doc! { "_id": later, "_id.part": 0 })
+            .sort(doc! { "_id": 1 });
+        within(WRITE_DEADLINE, find.projection(fields)).await
+    }
+
+    async fn bytes(&self, stream: &str, position: &str, parts: i32) -> Result<Vec<u8>, FollowError> {
+        let mut bytes = Vec::new();
+        for part in 0..parts {
+            let find = self
+                .collection
+                .find_one(doc! { "_id": id(stream, position, part) });
+            let stored = within(WRITE_DEADLINE, find.projection(doc! { "event": true })).await?;
+            // Without a part, the length is wrong, and that becomes the letter's error.
+            bytes.extend(
+                stored
+                    .unwrap_or_default()
+                    .get_binary_generic("event")
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        Ok(bytes)
+    }
+}
+
+#[derive(serde::Deserialize)]
+struct Letter {
+    position: String,
+    parts: i32,
+    #[serde(rename = "complete")]
+    is_complete: bool,
+}
+
+fn id(stream: &str, position: &str, part: i32) -> Document {
+    doc! { "stream": stream, "position": position, "part": part }
+}

@@ -1,0 +1,351 @@
+//! The loop that passes events to a handler, saves the checkpoint, and asks the failure hook. It recovers from every passing fault of
+//! MongoDB in one way: it starts again from the checkpoint.
+
+use std::{marker::PhantomData, panic::AssertUnwindSafe, slice, sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use mongodb::bson::Document;
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    checkpoint::Checkpoint,
+    decode::decode,
+    error::{FollowError, HandlerError, describe, summarize},
+    event::{Event, age},
+    failure::{Decision, Failure},
+    fault::{Fault, Stage},
+    follower::Settings,
+    handler::Handler,
+    position::Position,
+    reader::Reader,
+    start::{request_rebuild, start},
+};
+use crate::{
+    Leadership,
+    support::{backoff::backoff, telemetry::CHANGE_STREAM},
+};
+
+/// A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Keeps the position of a quiet stream inside the oplog.
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// It doubles after each timeout in a row, because the server does not answer while it searches a long oplog for a rare event.
+const READ_DEADLINE: Duration = Duration::from_secs(15);
+/// Larger batches gain little, and a transaction must end within a minute.
+const LARGEST_BATCH: usize = 1000;
+/// A hook that skips every event keeps the stream moving, although no work gets done.
+const SKIPS_AS_PROBLEM: u32 = 10;
+
+pub(super) struct Delivery<'a, T, H> {
+    settings: &'a Settings,
+    leadership: &'a Leadership,
+    handler: H,
+    documents: PhantomData<fn() -> T>,
+    /// The event that has failed last, and how often.
+    failing: Option<(Position, u32)>,
+    /// Skipped events since the handler last succeeded.
+    skips: u32,
+    streak: Streak,
+}
+
+/// What has gone wrong since the stream last got on.
+#[derive(Default)]
+struct Streak {
+    restarts: u32,
+    timeouts: u32,
+    has_requested_rebuild: bool,
+}
+
+/// How following ends before a stop is requested.
+enum End {
+    Error(FollowError),
+    /// An error that the checkpoint has already, with its event.
+    Recorded(FollowError),
+}
+
+impl From<FollowError> for End {
+    fn from(error: FollowError) -> Self {
+        Self::Error(error)
+    }
+}
+
+impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, T, H> {
+    pub(super) async fn run(
+        settings: &'a Settings,
+        leadership: &'a Leadership,
+        handler: H,
+    ) -> Result<(), FollowError> {
+        let mut this = Self {
+            settings,
+            leadership,
+            handler,
+            documents: PhantomData,
+            failing: None,
+            skips: 0,
+            streak: Streak::default(),
+        };
+        let stream = leadership.stream();
+        loop {
+            let error = match leadership.run(Box::pin(this.claim_and_follow())).await? {
+                Ok(true) => continue,
+                Ok(false) => return Ok(()),
+                Err(error) => error,
+            };
+            leadership.set_problem(error.kind());
+            if !error.is_transient() || leadership.is_stop_requested() {
+                if let Some(kind) = error.kind().filter(|_| !error.is_transient()) {
+                    leadership.suspect_failure(kind);
+                }
+                return Err(error);
+            }
+            tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} starts again from its checkpoint");
+            let streak = &mut this.streak;
+            streak.restarts = streak.restarts.saturating_add(1);
+            streak.timeouts += u32::from(matches!(error, FollowError::Timeout));
+            let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), streak.restarts);
+            leadership.run(sleep(pause)).await?;
+        }
+    }
+
+    /// Returns true if the checkpoint has changed, so that it must be claimed again.
+    async fn claim_and_follow(&mut self) -> Result<bool, FollowError> {
+        let (leadership, stream) = (self.leadership, self.leadership.stream());
+        let (mut checkpoint, stored) = Checkpoint::claim(&self.settings.checkpoints, leadership).await?;
+        let error = match self.follow(&mut checkpoint, &stored).await {
+            Ok(()) => return Ok(false),
+            Err(End::Recorded(error) | End::Error(error @ FollowError::Lost(_))) => return Err(error),
+            Err(End::Error(error)) => error,
+        };
+        checkpoint.abort().await;
+        let is_lost = matches!(
+            error,
+            FollowError::HistoryLost(_) | FollowError::ForeignCheckpoint
+        );
+        // If a new position is lost before its first use, another rebuild would not help.
+        if is_lost && self.settings.rebuilds_when_lost() && !self.streak.has_requested_rebuild {
+            tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} has lost its position, and will be rebuilt");
+            request_rebuild(&mut checkpoint, &error).await?;
+            self.streak.has_requested_rebuild = true;
+            return Ok(true);
+        }
+        let skip_to = match &error {
+            FollowError::Invalidated { resume_token } => Some(resume_token),
+            _ => None,
+        };
+        // If these writes fail too, some events are only repeated.
+        let saved = match &error {
+            FollowError::Fenced => Err(FollowError::Fenced),
+            _ if error.is_transient() => checkpoint.save().await,
+            _ => checkpoint.record(summarize(&error), None, skip_to).await,
+        };
+        if matches!(saved, Err(FollowError::Fenced)) && checkpoint.was_edited().await {
+            tracing::warn!(target: CHANGE_STREAM, %stream, "the checkpoint of {stream} was changed by hand, so it starts again from there");
+            return Ok(!leadership.is_stop_requested());
+        }
+        Err(error)
+    }
+
+    async fn follow(&mut self, checkpoint: &mut Checkpoint, stored: &Document) -> Result<(), End> {
+        let (settings, leadership) = (self.settings, self.leadership);
+        let deadline = READ_DEADLINE * (1 << self.streak.timeouts.min(10));
+        let Some(position) = start(settings, leadership, checkpoint, stored, deadline).await? else {
+            return Ok(());
+        };
+        let mut reader = Reader::new(&settings.source, position, deadline);
+        let size = if H::TAKES_BATCHES { LARGEST_BATCH } else { 1 };
+        while !leadership.is_stop_requested() {
+            let events = tokio::select! {
+                biased;
+                events = reader.read() => events?,
+                () = leadership.stop_requested() => break,
+            };
+            if events.is_empty() {
+                self.got_on();
+                leadership.set_lag(Duration::ZERO);
+                if checkpoint.since_saved() >= IDLE_SAVE_INTERVAL {
+                    checkpoint.mark_handled(reader.position());
+                }
+                save_if_due(checkpoint).await?;
+            }
+            for batch in events.chunks(size) {
+                self.deliver(batch, checkpoint, &mut reader).await?;
+            }
+        }
+        if !leadership.is_valid() {
+            return Err(FollowError::from(leadership.lost().await).into());
+        }
+        Ok(checkpoint.save().await?)
+    }
+
+    /// Returns early if a stop is requested. Events come without a wait, so nothing else would check that between them.
+    async fn deliver(
+        &mut self,
+        batch: &[Event],
+        checkpoint: &mut Checkpoint,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), End> {
+        let (leadership, stream) = (self.leadership, self.leadership.stream());
+        if batch.len() > 1 && !leadership.is_stop_requested() {
+            let Err(fault) = self.attempt(batch, checkpoint).await? else {
+                return Ok(());
+            };
+            let (count, error) = (batch.len(), summarize(&*fault.error));
+            tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} failed on a batch of {count} events, and tries them one by one");
+        }
+        for event in batch {
+            while !leadership.is_stop_requested() {
+                let Err(fault) = self.attempt(slice::from_ref(event), checkpoint).await? else {
+                    break;
+                };
+                let is_skipped = self.decide(event, fault, checkpoint).await? == Decision::Skip;
+                if is_skipped && event.unreadable.is_some() {
+                    reader.skip(event);
+                }
+                // To try an unreadable event again is to read again.
+                if is_skipped || event.unreadable.is_some() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls the handler once, and moves the checkpoint if it succeeds. The outer error is not the fault of these events.
+    async fn attempt(
+        &mut self,
+        events: &[Event],
+        checkpoint: &mut Checkpoint,
+    ) -> Result<Result<(), Fault>, FollowError> {
+        let Some((first, last)) = events.first().zip(events.last()) else {
+            return Ok(Ok(()));
+        };
+        self.leadership.set_lag(age(&first.position));
+        if let Some(error) = &first.unreadable {
+            return Ok(Err(Fault::of_server(error)));
+        }
+        let decoded = match events.iter().map(|event| decode(&event.raw)).collect() {
+            Ok(decoded) => decoded,
+            Err(error) => {
+                return Ok(Err(Fault {
+                    error: Box::new(error),
+                    stage: Stage::Decoding,
+                }));
+            }
+        };
+        if H::NEEDS_TRANSACTION {
+            checkpoint.start_transaction(&last.position).await?;
+        }
+        let call = AssertUnwindSafe(self.handler.handle(decoded, &mut checkpoint.session));
+        let mut result = match call.catch_unwind().await {
+            Ok(result) => result.map_err(|error| Fault {
+                error,
+                stage: Stage::Handler,
+            }),
+            Err(panic) => Err(Fault::of_panic(panic)),
+        };
+        match (H::NEEDS_TRANSACTION, result.is_ok()) {
+            (true, true) => result = checkpoint.commit(&last.position).await?.map_err(Fault::of_commit),
+            (true, false) => checkpoint.abort().await,
+            (false, true) => checkpoint.mark_handled(&last.position),
+            (false, false) => {}
+        }
+        if result.is_ok() {
+            if H::TAKES_BATCHES {
+                checkpoint.save().await?;
+            }
+            save_if_due(checkpoint).await?;
+            self.skips = 0;
+            self.got_on();
+        }
+        Ok(result)
+    }
+
+    /// Asks the failure hook, and then waits, moves the checkpoint, or fails.
+    async fn decide(
+        &mut self,
+        event: &Event,
+        fault: Fault,
+        checkpoint: &mut Checkpoint,
+    ) -> Result<Decision, End> {
+        let (leadership, stream) = (self.leadership, self.leadership.stream());
+        let earlier = self
+            .failing
+            .take()
+            .filter(|(position, _)| *position == event.position);
+        let attempt = earlier.map_or(0, |(_, attempts)| attempts).saturating_add(1);
+        self.failing = Some((event.position.clone(), attempt));
+        leadership.set_problem(Some("fails on its events"));
+
+        let (name, error, cause) = (event.name(), summarize(&*fault.error), Arc::new(fault.error));
+        let failure = Failure {
+            stream: stream.clone(),
+            event: event.clone(),
+            error: cause.clone(),
+            attempt,
+        };
+        let decision = match &self.settings.on_failure {
+            Some(hook) => hook.call(failure).await,
+            None => Ok({ failure }.retry_or_stop()),
+        };
+        let skip_to = Some(event.position.token());
+        let end = match decision {
+            Ok(Decision::Retry(mut pause)) => {
+                tracing::warn!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and tries again");
+                // Each of these writes also notices if the command line has skipped the event.
+                while (attempt > 1 || pause >= SAVE_INTERVAL) && !leadership.is_stop_requested() {
+                    checkpoint.record(error.clone(), Some(event), skip_to).await?;
+                    let Some(rest) = pause.checked_sub(IDLE_SAVE_INTERVAL) else {
+                        break;
+                    };
+                    let _ = timeout(IDLE_SAVE_INTERVAL, leadership.stop_requested()).await;
+                    pause = rest;
+                }
+                if !pause.is_zero() {
+                    let _ = timeout(pause, leadership.stop_requested()).await;
+                }
+                return Ok(Decision::Retry(pause));
+            }
+            Ok(Decision::Skip) => {
+                tracing::error!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and skips it");
+                checkpoint.record(error, Some(event), None).await?;
+                checkpoint.mark_handled(&event.position);
+                checkpoint.save().await?;
+                self.skips = self.skips.saturating_add(1);
+                self.got_on();
+                return Ok(Decision::Skip);
+            }
+            Ok(Decision::Stop) => None,
+            Err(error) => Some(FollowError::Hook(error)),
+        };
+        tracing::error!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and stops");
+        let message = end.as_ref().map_or(error, |error| summarize(error));
+        // Any other error of this write would hide the one that matters.
+        if let Err(fenced @ FollowError::Fenced) = checkpoint.record(message, Some(event), skip_to).await {
+            return Err(fenced.into());
+        }
+        // The hook may have kept its `Failure`.
+        let error = Arc::try_unwrap(cause).unwrap_or_else(|error| describe(&**error).into());
+        Err(End::Recorded(end.unwrap_or_else(|| {
+            Fault {
+                error,
+                stage: fault.stage,
+            }
+            .into_error(name)
+        })))
+    }
+
+    fn got_on(&mut self) {
+        self.leadership.progress();
+        self.leadership
+            .set_problem((self.skips >= SKIPS_AS_PROBLEM).then_some("skips all its events"));
+        self.streak = Streak::default();
+    }
+}
+
+async fn save_if_due(checkpoint: &mut Checkpoint) -> Result<(), FollowError> {
+    if checkpoint.since_saved() >= SAVE_INTERVAL {
+        checkpoint.save().await?;
+    }
+    Ok(())
+}

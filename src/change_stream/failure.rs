@@ -1,0 +1,97 @@
+//! What the failure hook gets, what it may decide, and what the default hook decides.
+
+use std::{error::Error as StdError, sync::Arc, time::Duration};
+
+use mongodb::{
+    bson::{Document, RawDocument},
+    error::Error,
+};
+
+use super::{
+    error::{HandlerError, code},
+    event::Event,
+};
+use crate::{StreamName, support::backoff::backoff};
+
+/// The default's pauses between attempts. Most faults pass at once, and a pause at each of them would cost most of the rate.
+const PAUSES_MS: [u64; 4] = [0, 100, 500, 2000];
+const WRITE_CONFLICT: i32 = 112;
+/// A busy document can cause many conflicts in a row, although nothing is wrong with the event.
+const CONFLICT_ATTEMPTS: u32 = 20;
+
+/// What a [`Follower`](super::Follower) does about a [`Failure`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Decision {
+    /// Tries the event again after this pause. A request to stop ends the pause.
+    Retry(Duration),
+    /// Moves the checkpoint past the event. It never comes again.
+    Skip,
+    /// Ends the follower with an error. The next follower gets the same event.
+    Stop,
+}
+
+/// An event that the server could not send, that could not be decoded, or whose handler or transaction has failed.
+#[derive(Debug)]
+pub struct Failure {
+    pub(super) stream: StreamName,
+    pub(super) event: Event,
+    pub(super) error: Arc<HandlerError>,
+    pub(super) attempt: u32,
+}
+
+impl Failure {
+    /// The follower's stream.
+    pub fn stream(&self) -> &StreamName {
+        &self.stream
+    }
+
+    /// The error. If your handler has returned it, you can downcast it to its type.
+    pub fn error(&self) -> &(dyn StdError + Send + Sync + 'static) {
+        &**self.error
+    }
+
+    /// How often this event has failed alone, from 1. A new leader counts again.
+    pub fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    /// The `documentKey` of the event, if it has one. Invalid text in it is replaced.
+    pub fn key(&self) -> Option<Document> {
+        self.event.document("documentKey")
+    }
+
+    /// The resume token of the event.
+    pub fn position(&self) -> Document {
+        self.event.position.token().clone()
+    }
+
+    /// The event as the server has sent it.
+    pub fn event(&self) -> &RawDocument {
+        &self.event.raw
+    }
+
+    /// False if the server cannot send the event. Then [`event`](Self::event) has only `_id`, `operationType`, `ns`, `documentKey` and
+    /// `clusterTime`.
+    pub fn is_complete(&self) -> bool {
+        self.event.unreadable.is_none()
+    }
+
+    /// The default hook.
+    pub(super) fn retry_or_stop(&self) -> Decision {
+        let first: &(dyn StdError + 'static) = self.error();
+        let is_conflict = std::iter::successors(Some(first), |&error| error.source())
+            .filter_map(|error| error.downcast_ref::<Error>())
+            .any(|error| code(error) == Some(WRITE_CONFLICT));
+        let pause = if is_conflict {
+            let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), self.attempt);
+            (self.attempt < CONFLICT_ATTEMPTS).then_some(pause)
+        } else {
+            PAUSES_MS
+                .get(self.attempt as usize - 1)
+                .copied()
+                .map(Duration::from_millis)
+        };
+        pause.map_or(Decision::Stop, Decision::Retry)
+    }
+}

@@ -1,0 +1,89 @@
+//! The ways in which an attempt at an event can fail, and the error with which each ends a follower.
+
+use std::{any::Any, panic::resume_unwind};
+
+use mongodb::{bson, error::Error};
+use serde::de::Error as _;
+
+use super::error::{FollowError, HandlerError, code, summarize};
+
+const NO_SUCH_TRANSACTION: i32 = 251;
+const TOO_LARGE: i32 = 10334;
+
+pub(super) struct Fault {
+    pub(super) error: HandlerError,
+    pub(super) stage: Stage,
+}
+
+pub(super) enum Stage {
+    Server,
+    Decoding,
+    Handler,
+    Panic(Box<dyn Any + Send>),
+}
+
+/// An error of the server whose own text does not tell its cause.
+#[derive(Debug, thiserror::Error)]
+#[error("{hint} ({})", source.kind)]
+struct Explained {
+    hint: &'static str,
+    source: Error,
+}
+
+fn explain(source: Error, if_code: i32, hint: &'static str) -> HandlerError {
+    if code(&source) == Some(if_code) {
+        Explained { hint, source }.into()
+    } else {
+        source.into()
+    }
+}
+
+impl Fault {
+    pub(super) fn of_server(error: &Error) -> Self {
+        let hint = "the event is larger than 16 MB. End the pipeline with the stage {$changeStreamSplitLargeEvent: {}}";
+        Self {
+            error: explain(error.clone(), TOO_LARGE, hint),
+            stage: Stage::Server,
+        }
+    }
+
+    pub(super) fn of_commit(error: Error) -> Self {
+        let hint = "MongoDB has aborted the transaction. It does that after any failed write, also a duplicate key that the handler \
+                    accepts, and after a minute. Use an upsert for a document that may exist";
+        Self {
+            error: explain(error, NO_SUCH_TRANSACTION, hint),
+            stage: Stage::Handler,
+        }
+    }
+
+    pub(super) fn of_panic(panic: Box<dyn Any + Send>) -> Self {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text
+            .or(panic.downcast_ref::<&str>().copied())
+            .unwrap_or("no message");
+        Self {
+            error: format!("the handler panicked: {text}").into(),
+            stage: Stage::Panic(panic),
+        }
+    }
+
+    /// A panic goes on instead, as it would without a failure hook.
+    pub(super) fn into_error(self, event: String) -> FollowError {
+        match self.stage {
+            Stage::Server => FollowError::Unreadable {
+                event,
+                source: self.error,
+            },
+            Stage::Decoding => {
+                let text = format!(
+                    "cannot decode the {event}. Change your type, or run `leasewarden checkpoint STREAM --skip`: {}",
+                    summarize(&*self.error)
+                );
+                FollowError::Mongo(bson::error::Error::custom(text).into())
+            }
+            // It stays as it is, so that the caller can downcast it.
+            Stage::Handler => FollowError::Handler(self.error),
+            Stage::Panic(panic) => resume_unwind(panic),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! One shape for the closures that users pass, so that one loop serves all of them.
+
+use std::{fmt, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use mongodb::{ClientSession, change_stream::event::ChangeStreamEvent};
+
+use super::error::HandlerError;
+
+type Events<T> = Vec<ChangeStreamEvent<T>>;
+
+/// This is a trait and no closure, because the compiler cannot prove that nested async closures are `Send`.
+pub(super) trait Handler<T> {
+    /// Always [`HandlerError`]. If the implementations said so, its lifetime would keep the compiler from proving `Send`.
+    type Error;
+    /// Whether it takes more than one event at a time.
+    const TAKES_BATCHES: bool = false;
+    const NEEDS_TRANSACTION: bool = false;
+
+    async fn handle(&mut self, events: Events<T>, session: &mut ClientSession) -> Result<(), Self::Error>;
+}
+
+/// A plain closure that returns a future.
+pub(super) struct Plain<H>(pub(super) H);
+pub(super) struct Each<H>(pub(super) H);
+pub(super) struct EachInTransaction<H>(pub(super) H);
+pub(super) struct Batches<H>(pub(super) H);
+pub(super) struct BatchesInTransaction<H>(pub(super) H);
+
+impl<T, E, H: FnMut(ChangeStreamEvent<T>) -> F, F: Future<Output = Result<(), E>>> Handler<T> for Plain<H> {
+    type Error = E;
+    async fn handle(&mut self, events: Events<T>, _: &mut ClientSession) -> Result<(), E> {
+        for event in events {
+            self.0(event).await?;
+        }
+        Ok(())
+    }
+}
+
+impl<T, E, H: AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), E>> Handler<T> for Each<H> {
+    type Error = E;
+    async fn handle(&mut self, events: Events<T>, _: &mut ClientSession) -> Result<(), E> {
+        for event in events {
+            self.0(event).await?;
+        }
+        Ok(())
+    }
+}
+
+impl<T, E, H: AsyncFnMut(ChangeStreamEvent<T>, &mut ClientSession) -> Result<(), E>> Handler<T>
+    for EachInTransaction<H>
+{
+    type Error = E;
+    const NEEDS_TRANSACTION: bool = true;
+
+    async fn handle(&mut self, events: Events<T>, session: &mut ClientSession) -> Result<(), E> {
+        for event in events {
+            self.0(event, session).await?;
+        }
+        Ok(())
+    }
+}
+
+impl<T, E, H: AsyncFnMut(Events<T>) -> Result<(), E>> Handler<T> for Batches<H> {
+    type Error = E;
+    const TAKES_BATCHES: bool = true;
+
+    async fn handle(&mut self, events: Events<T>, _: &mut ClientSession) -> Result<(), E> {
+        self.0(events).await
+    }
+}
+
+impl<T, E, H: AsyncFnMut(Events<T>, &mut ClientSession) -> Result<(), E>> Handler<T>
+    for BatchesInTransaction<H>
+{
+    type Error = E;
+    const TAKES_BATCHES: bool = true;
+    const NEEDS_TRANSACTION: bool = true;
+
+    async fn handle(&mut self, events: Events<T>, session: &mut ClientSession) -> Result<(), E> {
+        self.0(events, session).await
+    }
+}
+
+/// A closure that a follower keeps. Each call uses up a clone, which is the only way to store an async closure whose future is `Send`.
+pub(super) struct Hook<A, R>(Arc<dyn Fn(A) -> BoxFuture<'static, Result<R, HandlerError>> + Send + Sync>);
+
+impl<A, R> Hook<A, R> {
+    pub(super) fn new<F>(hook: impl FnOnce(A) -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<R, HandlerError>> + Send + 'static,
+    {
+        Self(Arc::new(move |argument| Box::pin(hook.clone()(argument))))
+    }
+
+    pub(super) fn call(&self, argument: A) -> BoxFuture<'static, Result<R, HandlerError>> {
+        self.0(argument)
+    }
+}
+
+impl<A, R> Clone for Hook<A, R> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<A, R> fmt::Debug for Hook<A, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hook")
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads the events after a position: whole, in order, and each once.
+//!
+//! The server fails a whole batch if it fails on one event, and does not say on which. Then the reader goes on in *windows*: it runs the
+//! user's stream on only the next few events. A window doubles after each success, and shrinks after each failure. An event is blamed
+//! only if a window fails that has no other.
+
+use std::time::Duration;
+
+use super::{
+    error::{FollowError, code},
+    event::{Event, Fragments, Joined},
+    position::Position,
+    source::{Batch, Cursor, Source, Span, event},
+};
+
+/// The server does not find the position, or the pipeline changes `_id`.
+const CHANGE_STREAM_FATAL_ERROR: i32 = 280;
+const LARGEST_WINDOW: u32 = 1 << 14;
+
+/// How the next cursor finds its start.
+#[derive(Clone, Copy, PartialEq)]
+enum Resume {
+    ByToken,
+    /// The event at the position no longer passes the pipeline, or the server fails on it.
+    ByTime,
+    /// The position is inside a split event, as version 0.1.1 saved it.
+    BeforeFragments,
+}
+
+struct Window {
+    last: Event,
+    size: u32,
+}
+
+pub(super) struct Reader<'a> {
+    source: &'a Source,
+    deadline: Duration,
+    /// All events up to here have been returned.
+    position: Position,
+    resume: Resume,
+    cursor: Option<Cursor>,
+    fragments: Fragments,
+    window: Option<Window>,
+    /// The position after a drop or a rename, once it is the next thing to report.
+    invalidated: Option<Position>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(source: &'a Source, position: Position, deadline: Duration) -> Self {
+        Self {
+            source,
+            deadline,
+            position,
+            resume: Resume::ByToken,
+            cursor: None,
+            fragments: Fragments::default(),
+            window: None,
+            invalidated: None,
+        }
+    }
+
+    pub(super) fn position(&self) -> &Position {
+        &self.position
+    }
+
+    /// The events that have arrived. Empty if none came for a second or so. An [unreadable](Event::unreadable) event comes alone, and
+    /// comes again until you [skip](Self::skip) it.
+    pub(super) async fn read(&mut self) -> Result<Vec<Event>, FollowError> {
+        loop {
+            if let Some(position) = &self.invalidated {
+                let resume_token = position.token().clone();
+                return Err(FollowError::Invalidated { resume_token });
+            }
+            if let Some(window) = self
+                .window
+                .take_if(|window| !window.last.position.is_after(&self.position))
+            {
+                self.cursor = None;
+                if window.size < LARGEST_WINDOW {
+                    self.window = self.next_window(window.size * 2).await?;
+                }
+            }
+            if self.cursor.is_none() && self.window.is_some() {
+                // No event can cause this error, so none may be blamed for it.
+                self.cursor = Some(self.open().await?);
+            }
+            let events = match self.next_batch().await {
+                Ok(batch) => self.take(&batch)?,
+                Err(error) => self.recover(error).await?.map(|event| vec![event]),
+            };
+            if let Some(events) = events {
+                return Ok(events);
+            }
+        }
+    }
+
+    pub(super) fn skip(&mut self, unreadable: &Event) {
+        self.position = unreadable.position.clone();
+        self.window = None;
+    }
+
+    async fn open(&mut self) -> Result<Cursor, FollowError> {
+        self.fragments = Fragments::default();
+        let last = self.window.as_ref().map(|window| &window.last.position);
+        let span = match self.resume {
+            Resume::ByToken => Span::After(&self.position),
+            Resume::ByTime => Span::Between(&self.position, last),
+            Resume::BeforeFragments => Span::From(self.position.time()),
+        };
+        self.source.events(span, self.deadline).await
+    }
+
+    async fn next_batch(&mut self) -> Result<Batch, FollowError> {
+        let mut cursor = match self.cursor.take() {
+            Some(cursor) => cursor,
+            None => self.open().await?,
+        };
+        let batch = cursor.next().await?;
+        self.cursor = Some(cursor).filter(|_| !batch.is_last());
+        Ok(batch)
+    }
+
+    /// Moves past a batch. `None` if it has no news: neither an event, nor that the stream is quiet.
+    fn take(&mut self, batch: &Batch) -> Result<Option<Vec<Event>>, FollowError> {
+        let (mut events, raws) = (Vec::new(), batch.events()?);
+        for raw in &raws {
+            match self.fragments.add(raw).map_err(mongodb::error::Error::from)? {
+                Joined::Whole(raw) => events.push(event(raw)?),
+                Joined::Incomplete => {}
+                Joined::Orphan => {
+                    (self.resume, self.cursor) = (Resume::BeforeFragments, None);
+                    return Ok(None);
+                }
+            }
+        }
+        events.retain(|event| event.position.is_after(&self.position));
+        let invalidation = events.pop_if(|event| batch.is_last() && event.operation() == Some("invalidate"));
+        if let Some(last) = events.last() {
+            self.position = last.position.clone();
+        }
+        let end = invalidation.map_or_else(|| batch.end(), |event| Ok(event.position))?;
+        let last = self.window.as_ref().map(|window| &window.last.position);
+        match last.filter(|last| end.is_after(last)) {
+            // The server has searched further, but has left out the events there.
+            Some(last) => self.advance(last.clone()),
+            None if batch.is_last() => self.invalidated = Some(end),
+            None => self.advance(end),
+        }
+        let is_quiet = raws.is_empty() && !batch.is_first() && !batch.is_last() && self.window.is_none();
+        Ok((is_quiet || !events.is_empty()).then_some(events))
+    }
+
+    fn advance(&mut self, position: Position) {
+        if self.fragments.is_empty() && position.is_after(&self.position) {
+            self.position = position;
+        }
+    }
+
+    /// Prepares another way to read on. Returns the event on which the server fails, once that is known.
+    async fn recover(&mut self, error: FollowError) -> Result<Option<Event>, FollowError> {
+        let (code, cause) = match &error {
+            FollowError::Mongo(cause) if !error.is_transient() => (code(cause), cause),
+            _ => return Err(error),
+        };
+        match (code, &self.window) {
+            (Some(CHANGE_STREAM_FATAL_ERROR), _) if self.resume == Resume::ByToken => {
+                // In another cluster's oplog, the same time would mean other events.
+                let time = self.position.time();
+                let first = self.source.stubs(Span::From(time), 1, self.deadline).await?;
+                if first.first().is_none_or(|event| event.position.time() != time) {
+                    return Err(FollowError::ForeignCheckpoint);
+                }
+            }
+            (None | Some(CHANGE_STREAM_FATAL_ERROR), _) => return Err(error),
+            // The server may have failed on the event at the position, which is behind us.
+            _ if self.resume != Resume::ByTime => {}
+            (_, Some(Window { last, size: 1 })) => {
+                let unreadable = Some(cause.clone());
+                return Ok(Some(Event {
+                    unreadable,
+                    ..last.clone()
+                }));
+            }
+            (_, window) => {
+                let size = window.as_ref().map_or(1, |window| window.size.div_ceil(4));
+                self.window = Some(self.next_window(size).await?.ok_or(error)?);
+            }
+        }
+        self.resume = Resume::ByTime;
+        Ok(None)
+    }
+
+    async fn next_window(&mut self, size: u32) -> Result<Option<Window>, FollowError> {
+        let span = Span::Between(&self.position, None);
+        let mut stubs = self.source.stubs(span, size, self.deadline).await?;
+        let size = stubs.len().try_into().unwrap_or(size);
+        Ok(stubs.pop().map(|last| Window { last, size }))
+    }
+}

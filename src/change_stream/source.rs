@@ -1,0 +1,242 @@
+//! What a follower reads, and the server's cursors on it.
+//!
+//! They are plain aggregations, not the driver's `watch`. That hides where a batch ends, decodes before we can see an event, and resumes
+//! by itself without a deadline.
+
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use mongodb::{
+    Collection, Database,
+    bson::{Document, RawDocument, Timestamp, doc, serialize_to_document},
+    error::{Error, ErrorKind},
+    options::{AggregateOptions, ChangeStreamOptions, ReadConcern},
+    raw_batch_cursor::{RawBatch, RawBatchCursor},
+};
+
+use super::{
+    checkpoint::CHECKPOINTS,
+    dead_letters::DEAD_LETTERS,
+    error::{FollowError, within},
+    event::Event,
+    position::Position,
+};
+
+const OWN_COLLECTIONS: [&str; 4] = [CHECKPOINTS, DEAD_LETTERS, "_leasewarden_tokens", "_fw_locks"];
+const STARTING_POINTS: [&str; 3] = ["startAfter", "resumeAfter", "startAtOperationTime"];
+/// With a longer wait for events, a dead connection would look like a quiet stream, and the checkpoint would not be saved.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+/// For cursors that look for events which exist already.
+const SHORT_WAIT: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone)]
+pub(super) struct Source {
+    pub(super) database: Database,
+    pub(super) collection: Option<Collection<Document>>,
+    pub(super) pipeline: Vec<Document>,
+    pub(super) options: ChangeStreamOptions,
+}
+
+/// Which part of the stream a cursor reads.
+#[derive(Clone, Copy)]
+pub(super) enum Span<'a> {
+    /// The server insists that the event at the position passes the pipeline.
+    After(&'a Position),
+    /// The same events, without that demand. With a second position, only those up to it.
+    Between(&'a Position, Option<&'a Position>),
+    From(Timestamp),
+}
+
+impl Span<'_> {
+    fn start(self) -> Document {
+        match self {
+            Self::After(position) => doc! { "startAfter": position.token() },
+            Self::Between(position, _) => doc! { "startAtOperationTime": position.next_time() },
+            Self::From(time) => doc! { "startAtOperationTime": time },
+        }
+    }
+
+    /// The server applies this before it looks up images, so it cannot fail on an event outside the span.
+    fn filter(self) -> Option<Document> {
+        let Self::Between(first, last) = self else {
+            return None;
+        };
+        // Unlike a plain comparison, this one ignores the collation of the options.
+        let order = |other: &Position| doc! { "$strcasecmp": ["$_id._data", other.data()] };
+        let mut bounds = vec![doc! { "$gt": [order(first), 0] }];
+        bounds.extend(last.map(|last| doc! { "$lte": [order(last), 0] }));
+        Some(doc! { "$match": { "$expr": { "$and": bounds } } })
+    }
+}
+
+impl Source {
+    /// The current position, or else the starting point of the options if `as_configured`.
+    pub(super) async fn first_position(
+        &self,
+        as_configured: bool,
+        deadline: Duration,
+    ) -> Result<Position, FollowError> {
+        let mut spec = self.spec()?;
+        if !as_configured {
+            remove(&mut spec, &STARTING_POINTS);
+        }
+        // Only an empty batch tells the position before the first event.
+        let options = self.aggregate_options(Some(0), None);
+        let mut cursor = self
+            .open(spec, None, self.pipeline.clone(), options, deadline)
+            .await?;
+        cursor.next().await?.end()
+    }
+
+    /// The events as the user has asked for them.
+    pub(super) async fn events(&self, span: Span<'_>, deadline: Duration) -> Result<Cursor, FollowError> {
+        let options = match span {
+            // With an empty first batch, an error of this call is never that of an event.
+            Span::Between(_, Some(_)) => self.aggregate_options(Some(0), Some(SHORT_WAIT)),
+            _ => self.aggregate_options(self.options.batch_size, self.options.max_await_time),
+        };
+        self.open(self.spec()?, Some(span), self.pipeline.clone(), options, deadline)
+            .await
+    }
+
+    /// Up to `count` events without the pipeline and their documents, so that the server cannot fail on them. Empty if there are none.
+    pub(super) async fn stubs(
+        &self,
+        span: Span<'_>,
+        count: u32,
+        deadline: Duration,
+    ) -> Result<Vec<Event>, FollowError> {
+        let mut spec = self.spec()?;
+        remove(&mut spec, &["fullDocument", "fullDocumentBeforeChange"]);
+        let stub = doc! { "$project": { "operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1 } };
+        let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
+        let mut cursor = self.open(spec, Some(span), vec![stub], options, deadline).await?;
+        let search = async {
+            let mut batch = cursor.next().await?;
+            // `mongos` holds events back until it has heard from every shard.
+            let opened = batch.0.as_raw_document().get_timestamp("operationTime").ok();
+            while batch.events()?.is_empty() && !batch.is_last() && Some(batch.end()?.time()) < opened {
+                batch = cursor.next().await?;
+            }
+            batch
+                .events()?
+                .into_iter()
+                .map(|raw| event(raw.to_owned()))
+                .collect::<Result<_, FollowError>>()
+        };
+        within(deadline, search).await
+    }
+
+    fn spec(&self) -> Result<Document, Error> {
+        let mut spec = serialize_to_document(&self.options)?;
+        spec.remove("comment");
+        Ok(spec)
+    }
+
+    fn aggregate_options(&self, batch_size: Option<u32>, wait: Option<Duration>) -> AggregateOptions {
+        let options = self.options.clone();
+        AggregateOptions::builder()
+            .batch_size(batch_size)
+            .max_await_time(wait.map(|wait| wait.min(LONGEST_WAIT)))
+            // The server refuses any other level, which the client may have for its queries.
+            .read_concern(options.read_concern.unwrap_or_else(ReadConcern::majority))
+            .selection_criteria(options.selection_criteria)
+            .collation(options.collation)
+            .comment(options.comment)
+            .build()
+    }
+
+    async fn open(
+        &self,
+        mut spec: Document,
+        span: Option<Span<'_>>,
+        stages: Vec<Document>,
+        options: AggregateOptions,
+        deadline: Duration,
+    ) -> Result<Cursor, FollowError> {
+        if let Some(span) = span {
+            remove(&mut spec, &STARTING_POINTS);
+            spec.extend(span.start());
+        }
+        let mut pipeline = vec![doc! { "$changeStream": spec }];
+        pipeline.extend(span.and_then(Span::filter));
+        let aggregate = match &self.collection {
+            Some(collection) => collection.aggregate([pipeline, stages].concat()),
+            None => {
+                // A `$match` runs before images are looked up. The second branch never matches. It keeps the server from turning the
+                // first into a filter on the oplog, which takes much longer if most events pass.
+                let foreign = doc! { "ns.coll": { "$nin": OWN_COLLECTIONS.as_slice() } };
+                pipeline.push(doc! { "$match": { "$or": [foreign, { "_id": 0 }] } });
+                self.database.aggregate([pipeline, stages].concat())
+            }
+        };
+        let batches = within(deadline, aggregate.with_options(options).batch()).await?;
+        Ok(Cursor { batches, deadline })
+    }
+}
+
+fn remove(spec: &mut Document, fields: &[&str]) {
+    for field in fields {
+        spec.remove(field);
+    }
+}
+
+pub(super) fn event(raw: mongodb::bson::RawDocumentBuf) -> Result<Event, FollowError> {
+    Ok(Event {
+        position: Position::in_field(&raw, "_id").ok_or_else(missing_position)?,
+        raw,
+        unreadable: None,
+    })
+}
+
+fn missing_position() -> FollowError {
+    FollowError::Mongo(ErrorKind::MissingResumeToken.into())
+}
+
+pub(super) struct Cursor {
+    batches: RawBatchCursor,
+    deadline: Duration,
+}
+
+impl Cursor {
+    /// The first call returns the reply that opened the cursor. Do not call this after the [last](Batch::is_last) batch.
+    pub(super) async fn next(&mut self) -> Result<Batch, FollowError> {
+        let batch = within(self.deadline, self.batches.try_next()).await?;
+        batch.map(Batch).ok_or_else(missing_position)
+    }
+}
+
+/// One reply of the server. It has at most 16 MiB.
+pub(super) struct Batch(RawBatch);
+
+impl Batch {
+    pub(super) fn events(&self) -> Result<Vec<&RawDocument>, Error> {
+        let values = self.0.doc_slices()?.into_iter();
+        Ok(values
+            .filter_map(|value| value.map(|value| value.as_document()).transpose())
+            .collect::<Result<_, _>>()?)
+    }
+
+    /// How far the server has searched.
+    pub(super) fn end(&self) -> Result<Position, FollowError> {
+        let end = self
+            .cursor()
+            .and_then(|cursor| Position::in_field(cursor, "postBatchResumeToken"));
+        end.ok_or_else(missing_position)
+    }
+
+    pub(super) fn is_first(&self) -> bool {
+        self.cursor()
+            .is_some_and(|cursor| cursor.get_array("firstBatch").is_ok())
+    }
+
+    /// Whether the source was dropped or renamed. The pipeline may hide the event that says so.
+    pub(super) fn is_last(&self) -> bool {
+        self.cursor()
+            .is_some_and(|cursor| cursor.get_i64("id").is_ok_and(|id| id == 0))
+    }
+
+    fn cursor(&self) -> Option<&RawDocument> {
+        self.0.as_raw_document().get_document("cursor").ok()
+    }
+}
