@@ -88,7 +88,7 @@ async fn the_checkpoint_moves_after_events_and_while_idle(shop: Shop) {
 
     let mut fields: Vec<_> = checkpoint.keys().collect();
     fields.sort();
-    assert_eq!(fields, ["_id", "resumeToken", "session", "time", "token"]);
+    assert_eq!(fields, ["_id", "origin", "resumeToken", "session", "time", "token"]);
 }
 
 async fn a_loss_interrupts_the_wait(shop: Shop) {
