@@ -38,7 +38,7 @@ class Campaign:
     def __init__(
         self, stream: str, url: str | None, shutdown: Flag | None, notify: Callable[[], None] = lambda: None
     ) -> None:
-        self._stream, self._url = stream, url
+        self.stream, self._url = stream, url
         self.reports = Reports(stream, url)
         self.has_stalled = False
         self.decided, self.stopping, self.lost, self._closed = Event(), Event(), Event(), Event()
@@ -85,7 +85,7 @@ class Campaign:
         is_lost = self._until > 0 and not self.remaining()
         if is_lost and not self.lost.is_set():
             # This process was paused, and the work has noticed the end before the thread that reads the lines.
-            _log.warning("no longer leading %r: the lock was not renewed in time", self._stream)
+            _log.warning("no longer leading %r: the lock was not renewed in time", self.stream)
         self.reports.settle(error, is_valid=self.is_valid(), is_lost=is_lost)
         self._set(self.lost, self.stopping)
 
@@ -120,7 +120,7 @@ class Campaign:
             with suppress(OSError):
                 os.close(self._socket.detach())
         # The old events may be locked by threads that do not exist in the child.
-        self.reports = Reports(self._stream, self._url)
+        self.reports = Reports(self.stream, self._url)
         self.stopping = self.lost = self._closed = Event()
         self.lost.set()
 
@@ -139,7 +139,7 @@ class Campaign:
                 self._set(self.stopping, self.decided)
 
     def _run(self, options: Json) -> None:
-        stream, reported = self._stream, None
+        stream, reported = self.stream, None
         try:
             while not self._closed.is_set():
                 server = Server(self._url)
@@ -185,7 +185,7 @@ class Campaign:
             self.has_stalled = isinstance(error, LockError) and error.code == "stalled"
             self._set(self.lost, self.stopping)
             if not is_released:
-                _log.warning("no longer leading %r: %r", self._stream, error)
+                _log.warning("no longer leading %r: %r", self.stream, error)
         self._closed.wait()
 
 

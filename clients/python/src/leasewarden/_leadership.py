@@ -15,6 +15,7 @@ class BaseLeadership:
     def __init__(self, campaign: Campaign) -> None:
         self._campaign = campaign
         self.token: int = campaign.token()
+        self.stream: str = campaign.stream
 
     def is_valid(self) -> bool:
         """Whether to go on: you lead, and nobody has asked you to stop."""

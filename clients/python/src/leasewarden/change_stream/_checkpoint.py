@@ -1,0 +1,127 @@
+"""The fenced document that holds a stream's position. Its format is a promise: see docs/checkpoints.md."""
+
+import logging
+from contextlib import suppress
+from datetime import datetime, timezone
+from typing import Any
+
+import pymongo
+from bson import Int64
+from pymongo import ReadPreference, WriteConcern
+from pymongo.client_session import ClientSession
+from pymongo.collection import Collection
+from pymongo.database import Database
+from pymongo.errors import DuplicateKeyError, OperationFailure, PyMongoError, ServerSelectionTimeoutError
+from pymongo.read_concern import ReadConcern
+
+from .._leadership import Leadership
+from ._errors import FENCED, STALE_TOKEN, Changed, Fatal, cut
+from ._events import LENIENT, Document
+from ._requests import DEADLINE, Requests
+
+_NAME = "_leasewarden_checkpoints"
+# A claim that waits for this long is taken to be blocked by a transaction.
+_CLAIM_LIMITS = (2, 4, 8)
+_UNAUTHORIZED = 13
+_MAJORITY = WriteConcern("majority")
+
+_log = logging.getLogger("leasewarden")
+
+
+def own_collection(database: Database[Any], name: str) -> Collection[Any]:
+    """Whatever the settings of the user's client are."""
+    return database.get_collection(name, LENIENT, ReadPreference.PRIMARY, _MAJORITY, ReadConcern("local"))
+
+
+class Checkpoint:
+    def __init__(self, database: Database[Any], leadership: Leadership, requests: Requests) -> None:
+        self._collection, self._requests = own_collection(database, _NAME), requests
+        self._stream, self._token = leadership.stream, Int64(leadership.token)
+        self.session: ClientSession = database.client.start_session()
+        self._fence: Document | None = None
+        self._position: Document | None = None
+
+    def claim(self) -> Document:
+        """Shuts out all former leaders, and returns what they have stored."""
+        fence = {"_id": self._stream, "token": self._token, "session": self.session.session_id}
+        not_newer = {"_id": self._stream, "token": {"$lte": self._token}}
+        # The time makes this a write even if the claim is already ours. So it waits for a commit whose reply was lost.
+        update = {"$set": fence, "$currentDate": {"time": True}}
+
+        def claim() -> Document:
+            try:
+                return self._collection.find_one_and_update(not_newer, update, upsert=True) or {}
+            except DuplicateKeyError:
+                raise Fatal(STALE_TOKEN) from None
+
+        def abort_transaction() -> None:
+            """A leader that is killed or paused leaves it open, and MongoDB would keep its locks for a minute."""
+            if stored := self._collection.find_one({**not_newer, "session": {"$exists": True}}):
+                self._collection.database.client.admin.command("killSessions", [stored["session"]])
+
+        for limit in _CLAIM_LIMITS:
+            try:
+                stored = self._requests.send(claim, limit)
+                break
+            except PyMongoError as error:
+                if not error.timeout or isinstance(error, ServerSelectionTimeoutError):
+                    raise
+                self._requests.send(abort_transaction)
+        else:
+            stored = self._requests.send(claim)
+        self._fence, self._position = fence, stored.get("resumeToken")
+        return stored
+
+    def origin(self) -> Any:
+        """The UUID of the checkpoints' collection, or None. A logical copy of the database has another one."""
+        database = self._collection.database
+        try:
+            reply = self._requests.send(
+                lambda: database.command("listCollections", filter={"name": _NAME}, codec_options=LENIENT)
+            )
+        except OperationFailure as error:
+            if error.code != _UNAUTHORIZED:
+                raise
+            _log.warning("cannot tell if the checkpoint of %s is a copy: listCollections is not allowed", self._stream)
+            return None
+        return next((found.get("info", {}).get("uuid") for found in reply["cursor"]["firstBatch"]), None)
+
+    def update(self, values: Document, *unset: str) -> None:
+        """A stop does not end this wait, because the next leader should repeat nothing."""
+        if self._fence is None:
+            return
+        update = {"$set": values, "$currentDate": {"time": True}, "$unset": dict.fromkeys(unset, True)}
+        with pymongo.timeout(DEADLINE):
+            if not self._collection.update_one(self._fence, update, session=self.session).matched_count:
+                # `leasewarden checkpoint` leaves our token, and removes the session.
+                edited = {"_id": self._stream, "token": self._token, "session": {"$exists": False}}
+                raise Changed if self._collection.find_one(edited) else Fatal(FENCED)
+        if not self.session.in_transaction:
+            self._position = values.get("resumeToken", self._position)
+
+    def record(self, failure: Fatal, message: str) -> None:
+        """For `leasewarden checkpoint`. The error blocks the stream while the position stays what it is now."""
+        event = failure.event and str(failure.event)
+        fields = {"after": self._position, "event": event, "skipTo": failure.skip_to}
+        error = {"time": datetime.now(timezone.utc), "message": cut(message, 1000)}
+        self.update({"lastError": error | {name: value for name, value in fields.items() if value}})
+
+    def start_transaction(self, position: Document) -> None:
+        """The save is its first write. So a former leader never gets to its handler, and blocks the next claim."""
+        self.session.start_transaction(write_concern=_MAJORITY, read_preference=ReadPreference.PRIMARY)
+        self.update({"resumeToken": position})
+
+    def commit(self, position: Document) -> None:
+        with pymongo.timeout(DEADLINE):
+            self.session.commit_transaction()
+        self._position = position
+
+    def abort(self) -> None:
+        """If this fails, the next transaction or claim does it."""
+        if self.session.in_transaction:
+            with suppress(PyMongoError), pymongo.timeout(_CLAIM_LIMITS[0]):
+                self.session.abort_transaction()
+
+    def close(self) -> None:
+        self.abort()
+        self.session.end_session()

@@ -1,0 +1,94 @@
+"""Keeps skipped events in a collection, and replays them. Its format is a promise: see docs/checkpoints.md."""
+
+import logging
+from collections.abc import Callable
+from datetime import datetime, timezone
+from typing import Any
+
+import pymongo
+from bson import decode
+from pymongo.database import Database
+
+from ._checkpoint import own_collection
+from ._errors import check_function, describe
+from ._events import RAW, Document, Event, order
+from ._failures import Failure
+from ._requests import DEADLINE
+
+# An event is stored as bytes, and in parts, because it may be invalid, too deep or too large for a document.
+_PART = 8_000_000
+# A larger key might be nested too deeply for the letter. The event has it anyway.
+_FIELD_MAX = 1000
+
+_log = logging.getLogger("leasewarden")
+
+
+class DeadLetters:
+    """The collection `_leasewarden_dead_letters` of a database, whose codec options decode events for `replay`."""
+
+    def __init__(self, database: Database[Any]) -> None:
+        if not isinstance(database, Database):
+            raise TypeError(f"dead letters need a Database of a MongoClient, but got {type(database)}")
+        self._codec_options = database.codec_options
+        self._letters = own_collection(database, "_leasewarden_dead_letters").with_options(codec_options=RAW)
+
+    def store(self, failure: Failure) -> None:
+        """Returns once a majority has the event and its error. Your hook can then return `Skip()`."""
+        event = Event(bytes(failure.event.raw))
+        starts = range(0, len(event.raw), _PART)
+        letter = {
+            "stream": failure.stream,
+            "time": datetime.now(timezone.utc),
+            "error": describe(failure.error),
+            "attempts": failure.attempt,
+            "complete": failure.complete,
+            "parts": len(starts),
+        }
+        for name in "operationType", "ns", "documentKey":
+            value = event.get(name, RAW)
+            if isinstance(value, str) or 0 < len(getattr(value, "raw", b"")) <= _FIELD_MAX:
+                letter[name] = value
+        # The first part comes last, so that a letter is whole once it is listed.
+        for part, start in reversed(list(enumerate(starts))):
+            document = {**(letter if part == 0 else {}), "event": event.raw[start : start + _PART]}
+            with pymongo.timeout(DEADLINE):
+                self._letters.replace_one(_id(failure.stream, order(failure.position), part), document, upsert=True)
+
+    def replay(self, stream: str, handler: Callable[[Any], object]) -> int:
+        """Calls `handler` for the letters of a stream, oldest first, and returns how many are left.
+
+        A letter is deleted once the handler has returned. It stays if that raises, or if it is not `complete`.
+        """
+        check_function("the handler", handler)
+        position, left = "", 0
+        while letter := self._next(stream, position):
+            position = letter["_id"]["position"]
+            if not (letter["complete"] and self._replay(letter, stream, position, handler)):
+                left += 1
+        return left
+
+    def _next(self, stream: str, position: str) -> Document | None:
+        # A cursor would time out under a slow handler.
+        later = {"_id": {"$gt": _id(stream, position, 0)["_id"]}, "_id.stream": stream, "_id.part": 0}
+        with pymongo.timeout(DEADLINE):
+            return self._letters.find_one(later, sort=[("_id", 1)])
+
+    def _replay(self, letter: Document, stream: str, position: str, handler: Callable[[Any], object]) -> bool:
+        ids = [_id(stream, position, part) for part in range(letter["parts"])]
+        with pymongo.timeout(DEADLINE):
+            parts = [letter, *filter(None, map(self._letters.find_one, ids[1:]))]
+        try:
+            handler(decode(b"".join(part["event"] for part in parts), self._codec_options))
+        except Exception as error:
+            _log.warning("a dead letter of %s stays: %s", stream, describe(error))
+            with pymongo.timeout(DEADLINE):
+                self._letters.update_one(ids[0], {"$set": {"error": describe(error)}})
+            return False
+        for part in ids:
+            with pymongo.timeout(DEADLINE):
+                self._letters.delete_one(part)
+        return True
+
+
+def _id(stream: str, position: str, part: int) -> Document:
+    return {"_id": {"stream": stream, "position": position, "part": part}}

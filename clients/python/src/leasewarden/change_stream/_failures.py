@@ -1,0 +1,66 @@
+"""What the failure hook gets and decides, and what is decided without one."""
+
+from dataclasses import dataclass, field
+from threading import TIMEOUT_MAX
+
+from bson.raw_bson import RawBSONDocument
+
+from ._errors import code
+from ._events import Document
+
+_PAUSES = (0, 0.1, 0.5, 2)
+_WRITE_CONFLICT = 112
+_CONFLICT_ATTEMPTS = 20
+
+
+@dataclass(frozen=True)
+class Failure:
+    """An event could not be read, decoded, handled or committed."""
+
+    error: Exception
+    attempt: int
+    """Counts from 1, for each event and leader."""
+    key: Document | None
+    """The event's `documentKey`, if it has one."""
+    position: Document
+    """The event's resume token."""
+    event: RawBSONDocument = field(repr=False)
+    """`event.raw` has the bytes. Its fields show invalid text with U+FFFD, and extreme dates as `DatetimeMS`."""
+    complete: bool
+    """False if the server cannot send the event. Then `event` only says which one it is."""
+    stream: str
+
+
+@dataclass(frozen=True)
+class Retry:
+    """Try the event again after this pause. A request to stop ends it."""
+
+    seconds: float = 0
+
+    def __post_init__(self) -> None:
+        if not 0 <= self.seconds <= TIMEOUT_MAX:
+            raise ValueError(f"the pause must be a number of seconds from 0, but is {self.seconds!r}")
+
+
+@dataclass(frozen=True)
+class Skip:
+    """Go on with the next event. This one never comes again."""
+
+
+@dataclass(frozen=True)
+class Stop:
+    """End with a `FollowError`. The next leader gets the same event."""
+
+
+Decision = Retry | Skip | Stop
+
+
+def by_default(failure: Failure) -> Retry | Stop:
+    # A write conflict is no fault of the event, and ends when the other writer commits.
+    if code(failure.error) == _WRITE_CONFLICT or code(failure.error.__cause__) == _WRITE_CONFLICT:
+        return Retry(backoff(failure.attempt)) if failure.attempt < _CONFLICT_ATTEMPTS else Stop()
+    return Retry(_PAUSES[failure.attempt - 1]) if failure.attempt <= len(_PAUSES) else Stop()
+
+
+def backoff(failures: int) -> float:
+    return min(0.01 * (1 << min(failures - 1, 8)), 2)

@@ -1,0 +1,160 @@
+"""Reads whole events after a position, also where the server will not resume, or cannot send an event."""
+
+from collections.abc import Iterator
+
+from pymongo.errors import OperationFailure
+
+from ._errors import FOREIGN, HISTORY_LOST, INVALIDATED, Fatal, code, is_passing
+from ._events import Document, Event, cluster_time, order, unsplit
+from ._requests import Requests
+from ._source import Cursor, Source
+
+_CANNOT_RESUME = 280
+_HISTORY_LOST = (136, 286)
+_TOO_LARGE = 10334
+# How many events are read one by one after a batch has failed, and how many are searched at once for the cause.
+_STEPS = 1000
+
+
+class _BadEvent(Exception):
+    """The server has failed on one of the next events."""
+
+    def __init__(self, error: OperationFailure) -> None:
+        text = str((error.details or {}).get("errmsg"))
+        if error.code == _TOO_LARGE:
+            text = "the event is too large for MongoDB. End the pipeline with {'$changeStreamSplitLargeEvent': {}}"
+        # Without the details, which are raw bytes.
+        self.error = OperationFailure(text, error.code)
+
+
+class _HalfEvent(Exception):
+    """The position is inside a split event, where a follower of an older version may have saved it."""
+
+
+class Reader:
+    def __init__(self, source: Source, requests: Requests, position: Document) -> None:
+        self._source, self._requests = source, requests
+        self.position = position
+        """All events up to here were yielded."""
+
+    def __iter__(self) -> Iterator[Event | None]:
+        """Yields None whenever there is nothing to handle."""
+        try:
+            yield from self._recovering()
+        except OperationFailure as error:
+            if error.code in _HISTORY_LOST:
+                raise Fatal(HISTORY_LOST) from error
+            raise
+
+    def read_again(self, stub: Event) -> Event | None:
+        """Asks the server once more for an event that it could not send. None if the pipeline drops it now."""
+        try:
+            return self._first_of([stub])
+        except _BadEvent as bad:
+            return Event(stub.raw, bad.error)
+
+    def _recovering(self) -> Iterator[Event | None]:
+        is_stepping = False
+        while True:
+            try:
+                for count, event in enumerate(self._resuming(1 if is_stepping else 0)):
+                    yield event
+                    if is_stepping and count >= _STEPS:
+                        break
+                is_stepping = False
+            except _BadEvent:
+                # The error has cost the whole batch. One by one, the events before the bad one arrive.
+                if is_stepping:
+                    yield self._search()
+                is_stepping = not is_stepping
+
+    def _resuming(self, size: int) -> Iterator[Event | None]:
+        try:
+            yield from self._follow(self._source.events(self._requests, {"startAfter": self.position}, size))
+        except _HalfEvent:
+            pass
+        except OperationFailure as error:
+            if error.code != _CANNOT_RESUME:
+                raise
+            # The event at the position no longer passes the pipeline, unless this oplog never had it.
+            self._stubs(1)
+        start = {"startAtOperationTime": cluster_time(self.position)}
+        yield from self._follow(self._source.events(self._requests, start, size))
+
+    def _follow(self, cursor: Cursor) -> Iterator[Event | None]:
+        for event in _whole_events(cursor):
+            if event and event.is_invalidate:
+                raise Fatal(INVALIDATED, skip_to=event.position)
+            position = event.position if event else cursor.reached
+            # Never compare times: the events of a transaction share one.
+            if order(position) > order(self.position):
+                self.position = position
+            elif event:
+                continue
+            yield event
+        # If the pipeline hides the event `invalidate`, the cursor just ends.
+        raise Fatal(INVALIDATED, skip_to=cursor.reached)
+
+    def _stubs(self, size: int) -> tuple[list[Event], Document]:
+        """The next events, whether or not they pass the pipeline, and the position after them."""
+        try:
+            cursor = self._source.stubs(self._requests, unsplit(self.position), size)
+            return cursor.batch(), cursor.reached
+        except OperationFailure as error:
+            if error.code == _CANNOT_RESUME:
+                raise Fatal(FOREIGN) from error
+            raise
+
+    def _search(self) -> Event | None:
+        """Returns the next event, or its stub with the server's error. Or moves past some that the pipeline drops."""
+        stubs, reached = self._stubs(_STEPS)
+        suspects, count = [stub for stub in stubs if not stub.is_invalidate], 1
+        while suspects:
+            some = suspects[:count]
+            try:
+                event = self._first_of(some)
+            except _BadEvent as bad:
+                if len(some) > 1:
+                    count = len(some) // 2
+                    continue
+                event = Event(some[0].raw, bad.error)
+            self.position = (event or some[-1]).position
+            if event:
+                return event
+            suspects, count = suspects[count:], 2 * count
+        if stubs and stubs[-1].is_invalidate:
+            raise Fatal(INVALIDATED, skip_to=stubs[-1].position)
+        self.position = max(self.position, reached, key=order)
+        return None
+
+    def _first_of(self, stubs: list[Event]) -> Event | None:
+        cursor = self._source.only(self._requests, [stub.position for stub in stubs])
+        for event in _whole_events(cursor):
+            if event or order(cursor.reached) >= order(stubs[-1].position):
+                return event
+        return None
+
+
+def _whole_events(cursor: Cursor) -> Iterator[Event | None]:
+    """Yields None after an empty batch, but never inside a split event."""
+    fragments: list[Event] = []
+    while cursor.is_alive:
+        try:
+            batch = cursor.batch()
+        except OperationFailure as error:
+            if is_passing(error) or code(error) in (_CANNOT_RESUME, *_HISTORY_LOST):
+                raise
+            raise _BadEvent(error) from error
+        if not batch and not fragments and cursor.is_alive:
+            yield None
+        for event in batch:
+            split = event.get("splitEvent")
+            if not isinstance(split, dict) or split.keys() != {"fragment", "of"}:
+                yield event
+                continue
+            fragments.append(event)
+            if split["fragment"] != len(fragments):
+                raise _HalfEvent
+            if split["fragment"] == split["of"]:
+                yield Event.merged(fragments)
+                fragments = []

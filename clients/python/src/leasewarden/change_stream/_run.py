@@ -1,0 +1,207 @@
+"""Passes events to the handler for one leadership. After any passing fault, it starts again from the checkpoint."""
+
+import logging
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import Any
+
+from bson import decode
+from bson.raw_bson import RawBSONDocument
+from pymongo.client_session import ClientSession
+from pymongo.database import Database
+from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
+
+from .._leadership import Leadership
+from . import _errors as errors
+from ._checkpoint import Checkpoint
+from ._errors import Changed, Fatal, FollowError, Stopped, describe, is_passing
+from ._events import RAW, Document, Event
+from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
+from ._reader import Reader
+from ._requests import Requests
+from ._source import Source
+from ._start import Rebuild, start
+
+# A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
+_SAVE_INTERVAL = 1
+# Keeps the position of a quiet stream inside the oplog.
+_IDLE_SAVE_INTERVAL = 10
+
+_log = logging.getLogger("leasewarden")
+
+
+@dataclass(frozen=True)
+class Settings:
+    source: Source
+    checkpoint_in: Database[Any]
+    on_failure: Callable[[Failure], Decision]
+    rebuild: Rebuild | None
+    rebuild_when_lost: bool
+
+
+class Run:
+    _checkpoint: Checkpoint
+
+    def __init__(
+        self,
+        settings: Settings,
+        leadership: Leadership,
+        handler: Callable[[Any, ClientSession], object],
+        *,
+        in_transactions: bool,
+    ) -> None:
+        if not isinstance(leadership, Leadership):
+            raise TypeError(f"a follower needs the Leadership of leasewarden.lead, but got {type(leadership)}")
+        self._settings, self._leadership, self._stream = settings, leadership, leadership.stream
+        self._handler, self._in_transactions = handler, in_transactions
+        self._requests = Requests(leadership)
+        # All events up to here are handled, but the checkpoint does not say so yet.
+        self._unsaved: Document | None = None
+        self._saved_at = self._well_at = time.monotonic()
+        self._faults = 0
+        # The attempts at an event count on after a new start, or they would have no bound.
+        self._failed: Document | None = None
+        self._attempts = 0
+
+    def follow(self) -> None:
+        with suppress(Stopped):
+            while True:
+                self._checkpoint = Checkpoint(self._settings.checkpoint_in, self._leadership, self._requests)
+                with closing(self._checkpoint):
+                    try:
+                        self._follow_or_rebuild()
+                    except Changed:
+                        _log.info("%s starts again from its changed checkpoint", self._stream)
+                    except PyMongoError as error:
+                        self._wait_to_retry(error)
+                    except Fatal as fatal:
+                        self._fail(fatal)
+
+    def _follow_or_rebuild(self) -> None:
+        try:
+            self._follow()
+        except Fatal as fatal:
+            if not self._settings.rebuild_when_lost or fatal.kind not in (errors.HISTORY_LOST, errors.FOREIGN):
+                raise
+            _log.warning("%s must be rebuilt, because %s", self._stream, fatal.kind)
+            self._checkpoint.update({"rebuild": {}, **({"origin": None} if fatal.kind == errors.FOREIGN else {})})
+
+    def _follow(self) -> None:
+        source = self._settings.source
+        position = start(self._leadership, self._requests, source, self._checkpoint, self._settings.rebuild)
+        reader = Reader(source, self._requests, position)
+        self._saved_at = time.monotonic()
+        try:
+            for event in reader:
+                self._requests.check()
+                if event:
+                    self._deliver(event, reader)
+                elif time.monotonic() - self._saved_at >= _IDLE_SAVE_INTERVAL:
+                    self._unsaved = reader.position
+                self._leadership.progress()
+                self._faults, self._well_at = 0, time.monotonic()
+                if self._well_at - self._saved_at >= _SAVE_INTERVAL:
+                    self._save()
+        finally:
+            self._checkpoint.abort()
+            # If this fails too, the events are only repeated.
+            with suppress(PyMongoError, Fatal, Changed):
+                if self._leadership.remaining():
+                    self._save()
+            self._unsaved = None
+
+    def _deliver(self, event: Event, reader: Reader) -> None:
+        while failed := self._attempt(event):
+            self._attempts = self._attempts + 1 if self._failed == event.position else 1
+            self._failed = event.position
+            # The handler may have failed because of the stop. That must not cost the event.
+            self._requests.check()
+            error, fatal = failed[1], Fatal(*failed, event)
+            if self._attempts > 1:
+                self._save()
+                self._checkpoint.record(fatal, fatal.explain(self._stream))
+            decision = self._decide(event, error)
+            if isinstance(decision, Stop):
+                raise fatal
+            if isinstance(decision, Skip):
+                _log.warning("%s skips the %s: %s", self._stream, event, describe(error))
+                self._unsaved = event.position
+                self._save()
+                break
+            _log.warning("%s tries the %s again: %s", self._stream, event, describe(error))
+            self._requests.pause(decision.seconds)
+            if event.error:
+                if not (again := reader.read_again(event)):
+                    break
+                event = again
+
+    def _attempt(self, event: Event) -> tuple[str, Exception] | None:
+        """Returns what has failed, and why. Raises the faults that are not about the event."""
+        if event.error:
+            return errors.MONGO, event.error
+        try:
+            decoded = decode(event.raw, self._settings.source.codec_options)
+        except Exception as error:
+            return errors.MONGO, error
+        if self._in_transactions:
+            self._checkpoint.start_transaction(event.position)
+        try:
+            self._handler(decoded, self._checkpoint.session)
+        except Exception as error:
+            self._checkpoint.abort()
+            return errors.HANDLER, error
+        if not self._in_transactions:
+            self._unsaved = event.position
+            return None
+        try:
+            self._checkpoint.commit(event.position)
+        except PyMongoError as error:
+            # Only the checkpoint can tell whether the event has taken effect.
+            if error.timeout or error.has_error_label("UnknownTransactionCommitResult"):
+                raise
+            return errors.MONGO, error
+        self._saved_at = time.monotonic()
+        return None
+
+    def _decide(self, event: Event, error: Exception) -> Decision:
+        key, raw = event.get("documentKey"), RawBSONDocument(event.raw, RAW)
+        failure = Failure(error, self._attempts, key, dict(event.position), raw, event.error is None, self._stream)
+        try:
+            decision = self._settings.on_failure(failure)
+            if not isinstance(decision, Retry | Skip | Stop):
+                raise TypeError(f"on_failure must return Retry(seconds), Skip() or Stop(), but returned {decision!r}")
+        except Exception as own:
+            raise Fatal(errors.HOOK, own, event) from own
+        return decision
+
+    def _save(self) -> None:
+        position, self._unsaved = self._unsaved, None
+        if position:
+            self._checkpoint.update({"resumeToken": position})
+            self._saved_at = time.monotonic()
+
+    def _wait_to_retry(self, error: PyMongoError) -> None:
+        if not is_passing(error):
+            self._fail(Fatal(errors.MONGO, error))
+        if not self._faults:
+            self._well_at = time.monotonic()
+        # A leader that finds no server makes way for a replica that may reach one.
+        patience = self._settings.checkpoint_in.client.options.server_selection_timeout
+        if isinstance(error, ServerSelectionTimeoutError) and time.monotonic() - self._well_at >= patience:
+            self._fail(Fatal(errors.MONGO, error), can_record=False)
+        self._requests.check()
+        _log.warning("%s starts again from its checkpoint: %s", self._stream, describe(error))
+        self._faults += 1
+        self._requests.pause(backoff(self._faults))
+
+    def _fail(self, fatal: Fatal, *, can_record: bool = True) -> None:
+        message = fatal.explain(self._stream)
+        is_users = fatal.kind in (errors.HANDLER, errors.HOOK, errors.REBUILD)
+        _log.error("%s: %s", self._stream, message, exc_info=fatal.cause if is_users else None)
+        if can_record:
+            with suppress(PyMongoError, Fatal, Changed):
+                self._checkpoint.record(fatal, message)
+        self._leadership.fail(fatal.kind)
+        raise FollowError(fatal.kind, message) from fatal.cause or fatal.__cause__

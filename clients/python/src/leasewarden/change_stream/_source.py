@@ -1,0 +1,99 @@
+"""The collection or database to follow, and cursors on its changes.
+
+This runs `aggregate` itself. pymongo's `watch` decodes a part of each event, and resumes without telling us, also past
+the drop of a collection.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from bson import encode
+from bson.raw_bson import RawBSONDocument
+from pymongo.collection import Collection
+from pymongo.database import Database
+from pymongo.read_concern import ReadConcern
+
+from ._events import RAW, Document, Event, cluster_time, order
+from ._requests import Requests
+
+_OWN_COLLECTIONS = ["_leasewarden_checkpoints", "_leasewarden_dead_letters", "_leasewarden_tokens", "_fw_locks"]
+_STUB = {"$project": {"operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1}}
+
+# The options of `watch`, and the server's names for them.
+_START = {"resume_after": "resumeAfter", "start_after": "startAfter", "start_at_operation_time": "startAtOperationTime"}
+_IMAGES = {"full_document": "fullDocument", "full_document_before_change": "fullDocumentBeforeChange"}
+_KINDS = {"show_expanded_events": "showExpandedEvents"}
+_COMMAND = {"collation": "collation", "comment": "comment", "max_await_time_ms": "maxAwaitTimeMS"}
+_OPTIONS = [*_START, *_IMAGES, *_KINDS, *_COMMAND, "batch_size"]
+
+
+class Source:
+    def __init__(self, source: Collection[Any] | Database[Any], pipeline: Iterable[Document], options: Document):
+        if not isinstance(source, Collection | Database):
+            raise TypeError(f"the source must be a Collection or Database of a MongoClient, but is {type(source)}")
+        if unknown := sorted(options.keys() - _OPTIONS):
+            raise TypeError(f"unknown option {unknown[0]}. The options of the stream are: {', '.join(_OPTIONS)}")
+        stages = list(pipeline)
+        if not all(hasattr(stage, "keys") for stage in stages):
+            raise TypeError('the pipeline must be a list of stages, such as [{"$match": {"operationType": "insert"}}]')
+
+        def given(names: dict[str, str]) -> dict[str, Any]:
+            return {names[name]: options[name] for name in names if options.get(name) is not None}
+
+        self.codec_options = source.codec_options
+        self.start, self._images, self._kinds, self._command = map(given, (_START, _IMAGES, _KINDS, _COMMAND))
+        self._batch_size: int = options.get("batch_size") or 0
+        # Change streams refuse any other read concern, which the URL may have.
+        self._target = source.with_options(codec_options=RAW, read_concern=ReadConcern("majority"))
+        self._pipeline: list[Document] = [
+            RawBSONDocument(encode(stage, codec_options=self.codec_options), RAW) for stage in stages
+        ]
+        if isinstance(source, Database):
+            # As the first stage, this runs before the server looks for images, which our collections do not have.
+            self._pipeline.insert(0, {"$match": {"ns.coll": {"$nin": _OWN_COLLECTIONS}}})
+
+    def events(self, requests: Requests, start: Document, size: int = 0) -> "Cursor":
+        return self._open(requests, {**start, **self._images}, self._pipeline, size or self._batch_size)
+
+    def only(self, requests: Requests, positions: list[Document]) -> "Cursor":
+        """Runs the user's stages for these events alone."""
+        stages: list[Document] = [{"$match": {"_id._data": {"$in": list(map(order, positions))}}}]
+        for stage in self._pipeline:
+            # The server would move an expression ahead of our filter, where it fails on other events.
+            stages += [{"$redact": "$$KEEP"}, stage] if b"$expr" in bytes(encode(stage)) else [stage]
+        return self._open(requests, {"startAtOperationTime": cluster_time(positions[0]), **self._images}, stages, 1)
+
+    def stubs(self, requests: Requests, after: Document, size: int) -> "Cursor":
+        """Names all events. Without images and the user's stages, the server can send each of them."""
+        return self._open(requests, {"startAfter": after}, [_STUB], size)
+
+    def _open(self, requests: Requests, options: Document, stages: Iterable[Document], size: int) -> "Cursor":
+        pipeline = [{"$changeStream": {**options, **self._kinds}}, *stages]
+        # An empty first batch tells the position before the first event, and no error of it is about an event.
+        cursor = requests.send(lambda: self._target.aggregate(pipeline, batchSize=0, **self._command))
+        cursor._batch_size = size  # the method `batch_size` would turn 1 into 2
+        return Cursor(requests, cursor, self._command.get("maxAwaitTimeMS", 0) / 1000)
+
+
+class Cursor:
+    """Once it is dropped, pymongo ends it on the server, in the background."""
+
+    def __init__(self, requests: Requests, cursor: Any, waits: float) -> None:
+        self._requests, self._cursor, self._waits = requests, cursor, waits
+
+    @property
+    def is_alive(self) -> bool:
+        return bool(self._cursor.alive)
+
+    @property
+    def reached(self) -> Document:
+        """The position after the last batch."""
+        return dict(self._cursor._post_batch_resume_token)
+
+    def batch(self) -> list[Event]:
+        """The events of one reply. The server waits for the first one for about a second."""
+        first = self._requests.read(self._cursor.try_next, self._waits)
+        documents = [] if first is None else [first]
+        while self._cursor._has_next():
+            documents.append(self._cursor.next())
+        return [Event(bytes(document.raw)) for document in documents]
