@@ -14,11 +14,16 @@ mod shop;
 mod watchdog;
 
 #[test]
-fn the_guide_shows_the_tested_programs() {
-    let guide = include_str!("../../docs/change-streams.md");
-    for program in [
-        include_str!("../../examples/follow.rs"),
-        include_str!("../../examples/follow.py"),
+fn the_guides_show_the_tested_programs() {
+    for (guide, program) in [
+        (
+            include_str!("../../docs/change-streams.md"),
+            include_str!("../../examples/follow.rs"),
+        ),
+        (
+            include_str!("../../docs/change-streams-python.md"),
+            include_str!("../../examples/follow.py"),
+        ),
     ] {
         let (_comment, code) = program.split_once("\n\n").unwrap();
         assert!(guide.contains(code), "the guide does not show this:\n{code}");
