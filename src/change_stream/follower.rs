@@ -27,7 +27,7 @@ use crate::Leadership;
 /// # async fn example(elector: LeaderElector, shop: Database) -> Result<(), Box<dyn std::error::Error>> {
 /// let leadership = elector.lead("orders").await?;
 /// Follower::database(&shop)
-///     .run_each(&leadership, async |event| {
+///     .run_each(&leadership, async move |event| {
 ///         println!("{:?}", event.full_document);
 ///         Ok(())
 ///     })
@@ -173,6 +173,9 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     ///
     /// When a [stop is requested](Leadership::stop_requested), this lets the handler finish, saves the checkpoint and returns. The next
     /// leader then repeats nothing. If leadership is lost, the handler's future is dropped.
+    ///
+    /// In a spawned task or a coordinator's work, write `async move |event|`. Without `move`, the compiler may say that `Send` is not
+    /// general enough. To use a value afterwards, move a reference to it into the closure.
     ///
     /// # Errors
     /// [`FollowError`]. Passing faults of MongoDB, such as a new primary, are logged and retried. An error or a panic of the handler goes

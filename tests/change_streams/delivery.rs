@@ -16,7 +16,10 @@ use mongodb::{
 
 use tokio::time::timeout;
 
-use crate::shop::{PATIENCE, Running, STREAM, Shop, replica_set, with_open_transaction};
+use crate::{
+    batches, forms,
+    shop::{PATIENCE, Running, STREAM, Shop, replica_set, with_open_transaction},
+};
 
 #[tokio::test]
 async fn a_follower_of_mongodb_keeps_its_promises() {
@@ -35,6 +38,10 @@ async fn a_follower_of_mongodb_keeps_its_promises() {
         our_own_collections_are_filtered_out(shop("own").await).boxed_local(),
         the_checkpoint_wins_over_a_starting_point(shop("options").await).boxed_local(),
         a_leadership_without_a_token_is_refused(shop("noop").await).boxed_local(),
+        forms::c11_each_form_of_a_closure_works(shop("forms").await).boxed_local(),
+        batches::each_batch_is_saved_before_the_next(shop("batches").await).boxed_local(),
+        batches::a_failed_batch_is_tried_event_by_event(shop("singly").await).boxed_local(),
+        batches::a_panic_reaches_the_hook_and_then_the_caller(shop("panic").await).boxed_local(),
     ];
     timeout(PATIENCE, Box::pin(join_all(cases)))
         .await
@@ -88,7 +95,10 @@ async fn the_checkpoint_moves_after_events_and_while_idle(shop: Shop) {
 
     let mut fields: Vec<_> = checkpoint.keys().collect();
     fields.sort();
-    assert_eq!(fields, ["_id", "origin", "resumeToken", "session", "time", "token"]);
+    assert_eq!(
+        fields,
+        ["_id", "origin", "resumeToken", "session", "time", "token"]
+    );
 }
 
 async fn a_loss_interrupts_the_wait(shop: Shop) {

@@ -3,8 +3,10 @@
 #![cfg(all(feature = "cli", target_os = "linux"))]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
+mod batches;
 mod delivery;
 mod faults;
+mod forms;
 mod moves;
 mod proof;
 mod recovery;
