@@ -174,8 +174,8 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// When a [stop is requested](Leadership::stop_requested), this lets the handler finish, saves the checkpoint and returns. The next
     /// leader then repeats nothing. If leadership is lost, the handler's future is dropped.
     ///
-    /// In a spawned task or a coordinator's work, write `async move |event|`. Without `move`, the compiler may say that `Send` is not
-    /// general enough. To use a value afterwards, move a reference to it into the closure.
+    /// In a spawned task or a coordinator's work, write `async move |event|`. If the closure holds a reference, the compiler says
+    /// that `Send` is not general enough. Give it a clone or an `Arc` instead.
     ///
     /// # Errors
     /// [`FollowError`]. Passing faults of MongoDB, such as a new primary, are logged and retried. An error or a panic of the handler goes

@@ -46,8 +46,9 @@ pub(crate) async fn c11_each_form_of_a_closure_works(shop: Shop) {
     let (leadership, orders) = (shop.lead().await, shop.collection("orders"));
     let follower = shop.orders().on_failure(stop);
     let audit = shop.collection("audit");
+    let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
     let task = tokio::spawn(async move {
-        let (leadership, mut file) = (&leadership, Vec::new());
+        let leadership = &leadership;
         let mut ends = Vec::new();
         let owned = audit.clone();
         let moving = follower.run_each(leadership, async move |event| {
@@ -55,21 +56,21 @@ pub(crate) async fn c11_each_form_of_a_closure_works(shop: Shop) {
             Err("no".into())
         });
         ends.push(moving.await);
-        // In a task, the compiler accepts only `async move`. A reference keeps the file for later.
-        let lent = &mut file;
+        // In a task, the compiler accepts only closures that own what they use.
+        let mut lent = file.try_clone().unwrap();
         let changing = follower.run_each(leadership, async move |event| {
             writeln!(lent, "{:?}", event.operation_type)?;
             Err("no".into())
         });
         ends.push(changing.await);
-        let (owned, lent) = (audit.clone(), &mut file);
+        let (owned, mut lent) = (audit.clone(), file.try_clone().unwrap());
         let changing = follower.run_in_transactions(leadership, async move |event, session| {
             owned.insert_one(doc! {}).session(session).await?;
             writeln!(lent, "{:?}", event.operation_type)?;
             Err("no".into())
         });
         ends.push(changing.await);
-        let lent = &mut file;
+        let mut lent = file.try_clone().unwrap();
         let changing = follower.run_batches(leadership, async move |events| {
             writeln!(lent, "{:?}", events[0].operation_type)?;
             Err("no".into())
@@ -107,12 +108,12 @@ pub(crate) async fn c11_each_form_of_a_closure_works(shop: Shop) {
         ends.push(hooked.run(leadership, refuse).await);
         let hooked = hooked.on_failure(|failure| async move { stop(failure).await });
         ends.push(hooked.run(leadership, refuse).await);
-        (ends, file)
+        ends
     });
-    let (ends, file) = task.await.unwrap();
+    let ends = task.await.unwrap();
     for end in ends {
         assert!(matches!(end, Err(FollowError::Handler(_))), "{end:?}");
     }
-    assert_eq!(String::from_utf8(file).unwrap(), "Insert\n".repeat(3));
+    assert_eq!(std::fs::read_to_string(path).unwrap(), "Insert\n".repeat(3));
     assert_eq!(shop.audited().await, [0]);
 }
