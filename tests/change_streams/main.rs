@@ -7,6 +7,7 @@ mod batches;
 mod delivery;
 mod faults;
 mod forms;
+mod guide;
 mod moves;
 mod proof;
 mod recovery;
@@ -20,7 +21,7 @@ fn the_guides_show_the_tested_programs() {
     for (guide, program) in [
         (
             include_str!("../../docs/change-streams.md"),
-            include_str!("../../examples/follow.rs"),
+            include_str!("../../examples/mirror.rs"),
         ),
         (
             include_str!("../../docs/change-streams-python.md"),
@@ -30,4 +31,7 @@ fn the_guides_show_the_tested_programs() {
         let (_comment, code) = program.split_once("\n\n").unwrap();
         assert!(guide.contains(code), "the guide does not show this:\n{code}");
     }
+    let audit = include_str!("../../examples/follow.rs");
+    let function = &audit[audit.find("async fn follow").unwrap()..];
+    assert!(include_str!("../../docs/change-streams.md").contains(function));
 }

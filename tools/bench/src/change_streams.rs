@@ -1,12 +1,16 @@
-//! `make bench-change-streams`: the events per second and the memory of a `Follower`, beside the driver's bare loop.
+//! `make bench-change-streams`: the events per second and the memory of a `Follower`, each beside a baseline.
 //!
-//! Both read the same backlog with an empty handler, in turns. Each reading has a process of its own, for its peak memory.
+//! Both read the same backlog, in turns. Each reading has a process of its own, for its peak memory.
 
-use std::{env, error::Error, hint::black_box, process, time::Instant};
+use std::{cell::Cell, env, error::Error, hint::black_box, process, time::Instant};
 
 use clap::Parser;
 use futures_util::TryStreamExt;
-use leasewarden::{LeaderElector, change_stream::Follower, stores::MongoLockService};
+use leasewarden::{
+    LeaderElector,
+    change_stream::{Follower, HandlerError},
+    stores::MongoLockService,
+};
 use leasewarden_bench::{process::memory, stats::Summary};
 use leasewarden_harness::Mongo;
 use mongodb::{
@@ -19,10 +23,12 @@ use serde::{Deserialize, Serialize};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
+const LARGE_EVENTS: u32 = 5;
+
 /// Measure how quickly a follower reads a change stream, beside the driver's bare loop
 #[derive(Debug, Parser)]
 struct Cli {
-    /// The size of the small backlog. The large one has ten times as many events
+    /// The size of the small backlog. The large one has ten times as many events. Handlers that write get a 25th of each
     #[arg(long, default_value_t = 50_000)]
     events: u32,
     /// How often to read each backlog
@@ -37,12 +43,27 @@ struct Cli {
 enum Source {
     Collection,
     Database,
+    /// A collection of documents with 15 MB.
+    Large,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Reader {
-    Driver,
-    Follower,
+    BareLoop,
+    /// `run`, with an empty handler.
+    Run,
+    /// `run_batches`, with an empty handler.
+    Batches,
+    /// `run_each`, with one insert for each event.
+    Inserts,
+    /// The same, but each 100th call fails.
+    FailingInserts,
+    /// One transaction and one insert for each event.
+    Transactions,
+    /// One transaction for each batch, and in it one insert for each event.
+    BatchTransactions,
+    /// One transaction and one `insert_many` for each batch.
+    BulkTransactions,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -69,6 +90,8 @@ async fn main() -> Result<()> {
         return Ok(());
     }
     let mongo = Mongo::replica_set().await;
+    println!("| source | events | reader | per second | ratio to the first | peak MiB |");
+    println!("|---|---|---|---|---|---|");
     let orders = mongo.collection("orders").await;
     let start = orders.watch().await?.resume_token();
     for _ in 0..10 {
@@ -76,38 +99,65 @@ async fn main() -> Result<()> {
             .insert_many((0..cli.events).map(|_| doc! { "text": "x".repeat(500) }))
             .await?;
     }
-    println!(
-        "| source | events | follower, per second | bare loop | ratio | follower, peak MiB | bare loop |"
-    );
-    println!("|---|---|---|---|---|---|---|");
-    for source in [Source::Collection, Source::Database] {
-        for events in [cli.events, cli.events * 10] {
-            let (mut ours, mut bare) = (Vec::new(), Vec::new());
-            for _ in 0..cli.rounds {
-                for (reader, samples) in [(Reader::Follower, &mut ours), (Reader::Driver, &mut bare)] {
-                    let (url, start) = (mongo.url.clone(), start.clone());
-                    samples.push(
-                        Reading {
-                            url,
-                            start,
-                            source,
-                            reader,
-                            events,
-                        }
-                        .measure_in_child()?,
-                    );
-                }
-            }
-            let (ours, bare) = (median(&ours)?, median(&bare)?);
-            println!(
-                "| {source:?} | {events} | {:.0} | {:.0} | {:.2} | {:.0} | {:.0} |",
-                ours.per_second,
-                bare.per_second,
-                ours.per_second / bare.per_second,
-                ours.peak_mib,
-                bare.peak_mib,
-            );
+    let compare = |start: &Option<ResumeToken>, source, events, readers: &[Reader]| {
+        for events in [events, events * 10] {
+            let readings = readers.iter().map(|&reader| Reading {
+                url: mongo.url.clone(),
+                start: start.clone(),
+                source,
+                reader,
+                events,
+            });
+            take_turns(&Vec::from_iter(readings), cli.rounds)?;
         }
+        Result::Ok(())
+    };
+    for source in [Source::Collection, Source::Database] {
+        compare(&start, source, cli.events, &[Reader::BareLoop, Reader::Run])?;
+    }
+    let transactions = [
+        Reader::Transactions,
+        Reader::BatchTransactions,
+        Reader::BulkTransactions,
+    ];
+    for readers in [&[Reader::Inserts, Reader::FailingInserts][..], &transactions] {
+        compare(&start, Source::Collection, cli.events / 25, readers)?;
+    }
+
+    let large = mongo.collection("large").await;
+    let start = large.watch().await?.resume_token();
+    for _ in 0..LARGE_EVENTS * 10 {
+        large.insert_one(doc! { "text": "x".repeat(15_000_000) }).await?;
+    }
+    compare(
+        &start,
+        Source::Large,
+        LARGE_EVENTS,
+        &[Reader::BareLoop, Reader::Run, Reader::Batches],
+    )
+}
+
+/// Prints the medians of each reading. The first is the baseline.
+fn take_turns(readings: &[Reading], rounds: u32) -> Result<()> {
+    let mut samples = Vec::from_iter(readings.iter().map(|_| Vec::new()));
+    for _ in 0..rounds {
+        for (reading, samples) in readings.iter().zip(&mut samples) {
+            samples.push(reading.measure_in_child()?);
+        }
+    }
+    let baseline = median(&samples[0])?.per_second;
+    for (reading, samples) in readings.iter().zip(&samples) {
+        let (
+            Reading {
+                source,
+                events,
+                reader,
+                ..
+            },
+            Sample { per_second, peak_mib },
+        ) = (reading, median(samples)?);
+        let ratio = per_second / baseline;
+        println!("| {source:?} | {events} | {reader:?} | {per_second:.0} | {ratio:.2} | {peak_mib:.0} |");
     }
     Ok(())
 }
@@ -130,45 +180,102 @@ impl Reading {
     }
 
     async fn measure(self) -> Result<Sample> {
-        let shop = Client::with_uri_str(&self.url).await?.database("shop");
-        let orders = shop.collection::<Document>("orders");
+        let client = Client::with_uri_str(&self.url).await?;
+        let shop = client.database("shop");
+        let name = if matches!(self.source, Source::Large) {
+            "large"
+        } else {
+            "orders"
+        };
+        let orders = shop.collection::<Document>(name);
+        let target = client.database("target");
+        let audit = target.collection::<Document>("audit");
+        audit.drop().await?;
+        target.create_collection(audit.name()).await?;
+
         let options = ChangeStreamOptions::builder().start_after(self.start).build();
+        let (watch, follower) = match self.source {
+            Source::Collection | Source::Large => (orders.watch(), Follower::collection(&orders)),
+            Source::Database => (shop.watch(), Follower::database(&shop)),
+        };
+        let follower = follower.options(options.clone());
         // A new stream has no checkpoint, so it begins at `start`.
         let elector = LeaderElector::new(MongoLockService::new(&self.url)?);
         let leadership = &elector.lead(process::id().to_string()).await?;
+        let handled = &Cell::new(0);
+        let wanted = usize::try_from(self.events)?;
+        let count = async |events: usize| {
+            handled.set(handled.get() + events);
+            if handled.get() >= wanted {
+                leadership.clone().release().await;
+            }
+            Ok::<_, HandlerError>(())
+        };
+        let entry = |document: Option<Document>| doc! { "inserted": document };
+
         let begun = Instant::now();
         match self.reader {
-            Reader::Driver => {
-                let watch = match self.source {
-                    Source::Collection => orders.watch(),
-                    Source::Database => shop.watch(),
-                };
+            Reader::BareLoop => {
                 let mut events = watch.with_options(options).await?;
-                for _ in 0..self.events {
+                for _ in 0..wanted {
                     black_box(events.try_next().await?.ok_or("the stream has ended")?);
                 }
+                handled.set(wanted);
             }
-            Reader::Follower => {
-                let follower = match self.source {
-                    Source::Collection => Follower::collection(&orders),
-                    Source::Database => Follower::database(&shop),
-                };
-                let mut left = self.events;
+            Reader::Run => {
                 let handler = |event| {
                     black_box(event);
-                    left -= 1;
-                    async move {
-                        if left == 0 {
-                            leadership.clone().release().await;
-                        }
-                        Ok(())
-                    }
+                    count(1)
                 };
-                follower.options(options).run(leadership, handler).await?;
+                follower.run(leadership, handler).await?;
+            }
+            Reader::Batches => {
+                let following =
+                    follower.run_batches(leadership, async |events| count(black_box(events).len()).await);
+                following.await?;
+            }
+            Reader::Inserts | Reader::FailingInserts => {
+                let mut calls = 0;
+                let following = follower.run_each(leadership, async |event| {
+                    calls += 1;
+                    if matches!(self.reader, Reader::FailingInserts) && calls % 100 == 0 {
+                        return Err("not this time".into());
+                    }
+                    audit.insert_one(entry(event.full_document)).await?;
+                    count(1).await
+                });
+                following.await?;
+            }
+            Reader::Transactions => {
+                let following = follower.run_in_transactions(leadership, async |event, session| {
+                    audit
+                        .insert_one(entry(event.full_document))
+                        .session(session)
+                        .await?;
+                    count(1).await
+                });
+                following.await?;
+            }
+            Reader::BatchTransactions | Reader::BulkTransactions => {
+                let following = follower.run_batches_in_transactions(leadership, async |events, session| {
+                    let (size, entries) = (
+                        events.len(),
+                        events.into_iter().map(|event| entry(event.full_document)),
+                    );
+                    if matches!(self.reader, Reader::BulkTransactions) {
+                        audit.insert_many(entries).session(session).await?;
+                    } else {
+                        for entry in entries {
+                            audit.insert_one(entry).session(&mut *session).await?;
+                        }
+                    }
+                    count(size).await
+                });
+                following.await?;
             }
         }
         Ok(Sample {
-            per_second: f64::from(self.events) / begun.elapsed().as_secs_f64(),
+            per_second: f64::from(u32::try_from(handled.get())?) / begun.elapsed().as_secs_f64(),
             peak_mib: memory(process::id())?.1,
         })
     }

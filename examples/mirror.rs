@@ -1,0 +1,89 @@
+//! Keeps the collection `totals` in step with `orders`, also with the orders that exist already. `docs/change-streams.md` shows this code.
+
+use std::{env, time::Duration};
+
+use leasewarden::{
+    LeaderElector, Leadership, LeaseLockService,
+    change_stream::{DeadLetters, Follower, HandlerError},
+    election::{DeploymentMode, LeaderElectionCoordinator},
+    mongodb::{
+        Client, Database,
+        bson::{Bson, Document, doc},
+        change_stream::event::ChangeStreamEvent,
+    },
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Order {
+    #[serde(rename = "_id")]
+    id: Bson,
+    total: i64,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), HandlerError> {
+    tracing_subscriber::fmt().init();
+    let client = Client::with_uri_str(env::var("MONGODB_URL").or(Err("set MONGODB_URL"))?).await?;
+    let shop = client.default_database().ok_or("the URL names no database")?;
+    if env::args().nth(1).as_deref() == Some("replay") {
+        let letters = DeadLetters::new(&shop);
+        let left = letters
+            .replay("totals", async |event| copy(&shop, event).await)
+            .await?;
+        println!("dead letters left: {left}");
+        return Ok(());
+    }
+
+    let mut terminate = signal(SignalKind::terminate())?;
+    let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
+    let work = move |leadership| follow(shop.clone(), leadership);
+    coordinator.register("totals", DeploymentMode::SingleLeader, work)?;
+    coordinator.start_all()?;
+    terminate.recv().await;
+    Ok(coordinator.shutdown(Duration::from_secs(25)).await?)
+}
+
+async fn follow(shop: Database, leadership: Leadership) {
+    let all = shop.clone();
+    let result = Follower::collection(&shop.collection("orders"))
+        .rebuild(async move |leadership| copy_all(&all, &leadership).await)
+        .dead_letters(DeadLetters::new(&shop))
+        .run_each(&leadership, async move |event| copy(&shop, event).await)
+        .await;
+    if let Err(error) = result {
+        tracing::error!("{error}"); // the coordinator releases the lock, and competes again
+    }
+}
+
+/// Copies the order as it is now. So it does no harm if an event comes twice, or late.
+async fn copy(shop: &Database, event: ChangeStreamEvent<Document>) -> Result<(), HandlerError> {
+    let Some(key) = event.document_key else {
+        return Ok(());
+    };
+    let totals = shop.collection::<Order>("totals");
+    match shop.collection::<Order>("orders").find_one(key.clone()).await? {
+        Some(order) => _ = totals.replace_one(key, order).upsert(true).await?,
+        None => _ = totals.delete_one(key).await?,
+    }
+    Ok(())
+}
+
+async fn copy_all(shop: &Database, leadership: &Leadership) -> Result<(), HandlerError> {
+    let totals = shop.collection::<Order>("totals");
+    totals.delete_many(doc! {}).await?;
+    let mut orders = shop.collection::<Order>("orders").find(doc! {}).await?;
+    while orders.advance().await? {
+        match orders.deserialize_current() {
+            Ok(order) => {
+                _ = totals
+                    .replace_one(doc! { "_id": &order.id }, order)
+                    .upsert(true)
+                    .await?
+            }
+            Err(error) => tracing::warn!("left out {:?}: {}", orders.current().get("_id")?, error.kind),
+        }
+        leadership.progress();
+    }
+    Ok(())
+}
