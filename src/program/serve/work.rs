@@ -181,6 +181,33 @@ pub(super) struct Progress {
     instance: String,
     /// How long ago the work last showed progress, in milliseconds. Default: 0.
     age_ms: Option<u64>,
+    /// How far the work is behind its input, in milliseconds. The lag then grows until you send another.
+    lag_ms: Option<u64>,
+    /// What keeps the work from getting on. If you send a problem for 10 seconds, the stream shows as failing. Progress without one ends it.
+    problem: Option<WorkProblem>,
+}
+
+/// Why work that follows a change stream does not get on.
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+enum WorkProblem {
+    /// It cannot read the stream, or save its position.
+    CannotFollow,
+    /// It tries an event again and again.
+    FailingEvents,
+    /// It skips one event after another.
+    SkippingEvents,
+}
+
+impl WorkProblem {
+    /// The words of the library's follower.
+    fn text(self) -> &'static str {
+        match self {
+            Self::CannotFollow => "cannot follow the change stream",
+            Self::FailingEvents => "fails on its events",
+            Self::SkippingEvents => "skips all its events",
+        }
+    }
 }
 
 /// The end of your work.
@@ -235,6 +262,10 @@ pub(super) async fn progress(
     app.update_work(stream, progress.instance, |work| {
         work.has_begun = true;
         work.leadership.progress_at(at);
+        work.leadership.set_problem(progress.problem.map(WorkProblem::text));
+        if let Some(lag) = progress.lag_ms {
+            work.leadership.set_lag(Duration::from_millis(lag));
+        }
     })
 }
 

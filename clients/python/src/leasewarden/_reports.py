@@ -10,6 +10,8 @@ from threading import Event, Thread
 from ._server import Json, LockError, Server
 
 DEADLINE = 2.0
+# The server lets a lag grow until it hears of a new one.
+_LAG_PAUSE = 1.0
 # The server keeps 256 bytes. It would refuse a large body, and the outcome with it.
 _MESSAGE_MAX = 300
 # What a handler of SIGINT or SIGTERM passes to `sys.exit`.
@@ -39,18 +41,34 @@ class Reports:
         self.failure: str | None = None
         self._outcome = "stopped"
         self._progress_at = 0.0
-        self._has_progress, self._has_ended = Event(), Event()
+        self._has_news, self._has_ended = Event(), Event()
+        self._pause: float | None = None
+        self._behind_since: float | None = None
+        self._problem: tuple[str, float] | None = None
+        self._takes_lag = True
 
     def begin(self, progress_ms: int | None, remaining: float) -> None:
         """From now on, the server takes a close without an outcome for a crash."""
         self._send("progress", {}, min(DEADLINE, remaining / 4))
         if progress_ms is not None:
-            Thread(target=self._relay, args=(progress_ms / 1000,), name="leasewarden-progress", daemon=True).start()
+            self._relay_every(progress_ms / 1000)
 
     def progress(self) -> None:
         self._progress_at = time.monotonic()
-        if not self._has_progress.is_set():
-            self._has_progress.set()
+        self._wake()
+
+    def set_lag(self, seconds: float) -> None:
+        self._behind_since = time.monotonic() - seconds
+        self._relay_every(_LAG_PAUSE)
+        self._wake()
+
+    def set_problem(self, problem: str | None) -> None:
+        """Says what keeps work that still runs from getting on. The server knows a few fixed names."""
+        if problem or self._problem:
+            since = self._problem[1] if self._problem else time.monotonic()
+            self._problem = (problem, since) if problem else None
+            self._relay_every(_LAG_PAUSE)
+            self._wake()
 
     def fail(self, message: object) -> None:
         if self.failure is None:
@@ -71,18 +89,34 @@ class Reports:
 
     def end(self) -> None:
         self._has_ended.set()
-        self._has_progress.set()
+        self._has_news.set()
         failed = {"outcome": "failed", "message": self.failure}
         self._send("outcome", {"outcome": self._outcome} if self.failure is None else failed, DEADLINE)
 
-    def _relay(self, pause: float) -> None:
+    def _wake(self) -> None:
+        if not self._has_news.is_set():
+            self._has_news.set()
+
+    def _relay_every(self, pause: float) -> None:
+        is_first, self._pause = self._pause is None, min(self._pause or pause, pause)
+        if is_first and self.instance is not None:
+            Thread(target=self._relay, name="leasewarden-progress", daemon=True).start()
+
+    def _relay(self) -> None:
         # New progress goes out at once after a pause. A fixed beat would be too late for work with long steps.
-        while not self._has_ended.wait(pause) and self._has_progress.wait():
-            self._has_progress.clear()
+        while not self._has_ended.wait(self._pause) and self._has_news.wait():
+            self._has_news.clear()
             if self._has_ended.is_set():
                 return
-            if not self._send("progress", {"age_ms": round((time.monotonic() - self._progress_at) * 1000)}, DEADLINE):
-                self._has_progress.set()
+            now, behind_since, problem = time.monotonic(), self._behind_since, self._problem
+            body: Json = {"age_ms": round((now - self._progress_at) * 1000)}
+            if self._takes_lag and behind_since is not None:
+                body["lag_ms"] = max(0, round((now - behind_since) * 1000))
+            # A new problem waits for the next report. Otherwise many short ones would look like one that lasts.
+            if self._takes_lag and problem and now - problem[1] >= _LAG_PAUSE:
+                body["problem"] = problem[0]
+            if not self._send("progress", body, DEADLINE) or problem:
+                self._has_news.set()
 
     def _send(self, action: str, body: Json, timeout: float) -> bool:
         """Returns false if another try may succeed."""
@@ -93,6 +127,10 @@ class Reports:
             with closing(server.connect(max(timeout, 0.001))) as connection:
                 server.post(connection, self._stream, action, {"instance": self.instance, **body})
         except (OSError, HTTPException, LockError, ValueError) as error:
+            if isinstance(error, LockError) and error.status == 400 and body.keys() & {"lag_ms", "problem"}:
+                # An older server refuses these fields, but its watchdog needs the progress.
+                self._takes_lag = False
+                return self._send(action, {"age_ms": body["age_ms"]}, timeout)
             # The server is older, or the leadership is over.
             if not (isinstance(error, LockError) and error.status in (404, 409)):
                 _log.warning("cannot report the %s of %r: %r", action, self._stream, error)

@@ -15,8 +15,8 @@ from pymongo.errors import DuplicateKeyError, OperationFailure, PyMongoError, Se
 from pymongo.read_concern import ReadConcern
 
 from .._leadership import Leadership
-from ._errors import FENCED, STALE_TOKEN, Changed, Fatal, cut
-from ._events import LENIENT, Document
+from ._errors import FENCED, STALE_TOKEN, Changed, Fatal, shorten
+from ._events import LENIENT, Document, Event
 from ._requests import DEADLINE, Requests
 
 _NAME = "_leasewarden_checkpoints"
@@ -52,7 +52,7 @@ class Checkpoint:
             try:
                 return self._collection.find_one_and_update(not_newer, update, upsert=True) or {}
             except DuplicateKeyError:
-                raise Fatal(STALE_TOKEN) from None
+                raise Fatal(FENCED, text=STALE_TOKEN) from None
 
         def abort_transaction() -> None:
             """A leader that is killed or paused leaves it open, and MongoDB would keep its locks for a minute."""
@@ -82,7 +82,8 @@ class Checkpoint:
         except OperationFailure as error:
             if error.code != _UNAUTHORIZED:
                 raise
-            _log.warning("cannot tell if the checkpoint of %s is a copy: listCollections is not allowed", self._stream)
+            advice = "Grant `listCollections` on that database"
+            _log.warning("%s cannot tell whether its checkpoint is a copy. %s", self._stream, advice)
             return None
         return next((found.get("info", {}).get("uuid") for found in reply["cursor"]["firstBatch"]), None)
 
@@ -90,20 +91,21 @@ class Checkpoint:
         """A stop does not end this wait, because the next leader should repeat nothing."""
         if self._fence is None:
             return
-        update = {"$set": values, "$currentDate": {"time": True}, "$unset": dict.fromkeys(unset, True)}
+        update = {"$set": values, "$currentDate": {"time": True}}
+        if unset:
+            update["$unset"] = dict.fromkeys(unset, True)
         with pymongo.timeout(DEADLINE):
             if not self._collection.update_one(self._fence, update, session=self.session).matched_count:
-                # `leasewarden checkpoint` leaves our token, and removes the session.
-                edited = {"_id": self._stream, "token": self._token, "session": {"$exists": False}}
+                # `leasewarden checkpoint` removes the session, and no follower does.
+                edited = {"_id": self._stream, "session": {"$exists": False}}
                 raise Changed if self._collection.find_one(edited) else Fatal(FENCED)
         if not self.session.in_transaction:
             self._position = values.get("resumeToken", self._position)
 
-    def record(self, failure: Fatal, message: str) -> None:
+    def record(self, message: str, event: Event | None, skip_to: Document | None) -> None:
         """For `leasewarden checkpoint`. The error blocks the stream while the position stays what it is now."""
-        event = failure.event and str(failure.event)
-        fields = {"after": self._position, "event": event, "skipTo": failure.skip_to}
-        error = {"time": datetime.now(timezone.utc), "message": cut(message, 1000)}
+        fields = {"after": self._position, "event": event and str(event), "skipTo": skip_to}
+        error = {"time": datetime.now(timezone.utc), "message": shorten(message)}
         self.update({"lastError": error | {name: value for name, value in fields.items() if value}})
 
     def start_transaction(self, position: Document) -> None:

@@ -69,9 +69,9 @@ class DeadLetters:
 
     def _next(self, stream: str, position: str) -> Document | None:
         # A cursor would time out under a slow handler.
-        later = {"_id": {"$gt": _id(stream, position, 0)["_id"]}, "_id.stream": stream, "_id.part": 0}
+        later = {"$gt": _id(stream, position, 0)["_id"], "$lt": _id(stream, "~", 0)["_id"]}  # positions are hexadecimal
         with pymongo.timeout(DEADLINE):
-            return self._letters.find_one(later, sort=[("_id", 1)])
+            return self._letters.find_one({"_id": later, "_id.part": 0}, sort=[("_id", 1)])
 
     def _replay(self, letter: Document, stream: str, position: str, handler: Callable[[Any], object]) -> bool:
         ids = [_id(stream, position, part) for part in range(letter["parts"])]
@@ -80,7 +80,7 @@ class DeadLetters:
         try:
             handler(decode(b"".join(part["event"] for part in parts), self._codec_options))
         except Exception as error:
-            _log.warning("a dead letter of %s stays: %s", stream, describe(error))
+            _log.warning("a dead letter of %s has failed again: %s", stream, describe(error))
             with pymongo.timeout(DEADLINE):
                 self._letters.update_one(ids[0], {"$set": {"error": describe(error)}})
             return False

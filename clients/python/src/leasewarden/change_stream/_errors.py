@@ -1,34 +1,43 @@
 """Why a follower ends, what to do then, and which errors of MongoDB pass by themselves."""
 
 import inspect
+from dataclasses import dataclass
 
 from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
 
 from ._events import Document, Event
 
-STALE_TOKEN = "the checkpoint has a higher fencing token"
-FENCED = "another follower has claimed the checkpoint, or it was deleted"
+# The kinds of errors, as the Rust library names them in a lock.
+FENCED = "the checkpoint belongs to another follower"
 HISTORY_LOST = "the checkpoint has left the oplog"
-FOREIGN = "the checkpoint was copied from another deployment or source"
+FOREIGN = "the checkpoint was made for another source"
 INVALIDATED = "the followed collection or database was dropped or renamed"
 HANDLER = "the handler failed"
+UNREADABLE = "MongoDB cannot send an event"
 HOOK = "the failure hook failed"
 REBUILD = "the rebuild failed"
 MONGO = "cannot follow the change stream"
 
-_GO_ON = (
-    "To build your results again, run `{command} --rebuild`. To go on without the missed events, run "
-    "`{command} --from-now`"
+STALE_TOKEN = (
+    "the checkpoint has a higher fencing token, so another replica leads. If the locks have moved to another store "
+    "instead, stop all replicas, and set `token` to 0 with `{command} --keep-position`"
 )
-_ADVICE = {
-    STALE_TOKEN: "Another replica leads. If the locks have moved to another store instead, stop all replicas, and run "
-    "`{command} --keep-position`",
-    FENCED: "Run only one follower for each stream",
-    HISTORY_LOST: "Events are lost. " + _GO_ON,
-    FOREIGN: _GO_ON + ". If only the checkpoint has moved, run `{command} --keep-position`",
-    INVALIDATED: "To go on with the events since then, run `{command} --skip`",
+UNDECODABLE = "cannot decode the {event}. Change the codec options, or run `{command} --skip`"
+_TEXTS = {
+    FENCED: "another follower has claimed the checkpoint, or it was deleted. Run only one follower for each stream",
+    HISTORY_LOST: "the checkpoint has left the oplog, so events are lost. With a rebuild hook, run "
+    "`{command} --rebuild`. Without one, run `{command} --from-now`, and repair your results from the current data",
+    FOREIGN: "the checkpoint was made for another source, or copied from another database. If the data was copied too, "
+    "run `{command} --from-now` before writes begin, or with a rebuild hook `{command} --rebuild`. If only the "
+    "checkpoint has moved, run `{command} --keep-position`",
+    INVALIDATED: INVALIDATED + ". To go on with the events since then, run `{command} --skip`",
+    HANDLER: "the handler failed on the {event}, and gets the same event again at the next start. Fix it, or run "
+    "`{command} --skip`",
+    UNREADABLE: "MongoDB cannot send the {event}. Change the pipeline or the options, or run `{command} --skip`",
+    HOOK: "the failure hook failed on the {event}, which comes again at the next start. Fix that, or run "
+    "`{command} --skip`",
+    REBUILD: "the rebuild failed, and runs again at the next start",
 }
-_SKIP = "The next leader gets the same event. To skip it, run `{command} --skip`"
 
 _PASSING_LABELS = (
     "ResumableChangeStreamError",
@@ -36,8 +45,14 @@ _PASSING_LABELS = (
     "TransientTransactionError",
     "UnknownTransactionCommitResult",
 )
-# CursorNotFound, CursorKilled and Interrupted: somebody has ended the cursor or the request.
-_PASSING_CODES = (43, 237, 11601)
+# Somebody has ended the cursor or the request. These do not always have a label.
+_PASSING_CODES = (43, 175, 237, 11601)
+# Errors of the server whose own text does not tell their cause.
+_HINTS: dict[int | None, str] = {
+    251: "MongoDB has aborted the transaction. It does that after any failed write, also a duplicate key that the "
+    "handler accepts, and after a minute. Use an upsert for a document that may exist",
+    10334: "the event is larger than 16 MB. End the pipeline with the stage {'$changeStreamSplitLargeEvent': {}}",
+}
 
 
 class FollowError(Exception):
@@ -54,20 +69,21 @@ class FollowError(Exception):
         return str(self.args[1] or self.kind)
 
 
+@dataclass(eq=False)
 class Fatal(Exception):
-    """Becomes a `FollowError`, once the follower has recorded it. `skip_to` is the position behind the obstacle."""
+    """Becomes a `FollowError`, once the follower has recorded it."""
 
-    def __init__(
-        self, kind: str, cause: Exception | None = None, event: Event | None = None, skip_to: Document | None = None
-    ) -> None:
-        self.kind, self.cause, self.event = kind, cause, event
-        self.skip_to = event.position if event else skip_to
+    kind: str
+    cause: Exception | None = None
+    event: Event | None = None
+    skip_to: Document | None = None
+    """The position after the obstacle, for `leasewarden checkpoint --skip`."""
+    text: str | None = None
 
     def explain(self, stream: str) -> str:
-        text = self.kind + (f" at the {self.event}" if self.event else "")
-        text += f": {describe(self.cause).rstrip('.')}" if self.cause else ""
-        advice = _SKIP if self.event else _ADVICE.get(self.kind)
-        return f"{text}. {advice.format(command=f'leasewarden checkpoint {stream}')}" if advice else text
+        text = self.text or _TEXTS.get(self.kind, self.kind)
+        text = text.format(event=self.event, command=f"leasewarden checkpoint {stream}")
+        return f"{text}: {describe(self.cause)}" if self.cause else text
 
 
 class Stopped(Exception):
@@ -87,15 +103,21 @@ def is_passing(error: PyMongoError) -> bool:
     return is_labelled or error.timeout or isinstance(error, ConnectionFailure) or code(error) in _PASSING_CODES
 
 
-def describe(error: BaseException, limit: int = 1000) -> str:
-    """At most `limit` bytes of valid text."""
+def explained(error: OperationFailure) -> OperationFailure:
+    """The same error with its likely cause, and without the bytes of the server's reply."""
+    text = str((error.details or {}).get("errmsg"))
+    return OperationFailure(f"{_HINTS[error.code]} ({text})" if error.code in _HINTS else text, error.code)
+
+
+def describe(error: BaseException) -> str:
     # pymongo would append the server's whole reply.
     text = str(error).partition(", full error: ")[0] if isinstance(error, PyMongoError) else str(error)
-    return cut(f"{type(error).__name__}: {text}" if text else type(error).__name__, limit)
+    return shorten(f"{type(error).__name__}: {text}" if text else type(error).__name__)
 
 
-def cut(text: str, limit: int) -> str:
-    return text.encode(errors="replace")[:limit].decode(errors="ignore")
+def shorten(text: str) -> str:
+    """At most 1,000 bytes of valid text. An error may quote a whole document."""
+    return text.encode(errors="replace")[:1000].decode(errors="ignore")
 
 
 def check_function(name: str, function: object) -> None:

@@ -1,11 +1,13 @@
 """Events as the server has sent them. Only the fields that the follower needs are decoded, so no document stops it."""
 
 import re
+import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
-from bson import CodecOptions, DatetimeConversion, Timestamp, decode, encode, json_util
+from bson import CodecOptions, DatetimeConversion, Timestamp, decode, json_util
 from bson.errors import BSONError
 from bson.raw_bson import RawBSONDocument
 
@@ -20,7 +22,6 @@ RAW = LENIENT.with_options(document_class=RawBSONDocument)
 _FIXED = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
 _UNCOUNTED = {2: 4, 3: 0, 4: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
 _REGEX = 11
-_INVALIDATE = encode({"operationType": "invalidate"})[4:-1]
 _KEY_TEXT_MAX = 200
 
 
@@ -29,9 +30,17 @@ class Event:
 
     def __init__(self, raw: bytes, error: Exception | None = None) -> None:
         self.raw, self.error = raw, error
-        self._elements = _elements(raw)
-        self.position: Document = self.get("_id")
-        self.is_invalidate = bytes(self._elements.get(b"operationType", b"")) == _INVALIDATE
+        # Most events never need `_elements`, which would cost much of the rate.
+        if raw.startswith(b"\3_id\0", 4):
+            self.position: Document = decode(raw[9 : 9 + int.from_bytes(raw[9:13], "little")], LENIENT)
+        else:
+            self.position = self.get("_id")
+        self.is_invalidate = b"invalidate\0" in raw and self.get("operationType") == "invalidate"
+        self.split: object = self.get("splitEvent") if b"splitEvent\0" in raw else None
+
+    @cached_property
+    def _elements(self) -> dict[bytes, memoryview]:
+        return _elements(self.raw)
 
     @classmethod
     def merged(cls, fragments: Iterable["Event"]) -> "Event":
@@ -55,13 +64,22 @@ class Event:
             name += " in " + ".".join(str(namespace[part]) for part in ("db", "coll") if part in namespace)
         if isinstance(key := self.get("documentKey"), dict):
             with suppress(BSONError, RecursionError, TypeError, ValueError):
-                name += f" with the key {{ {json_util.dumps(key)[1:-1][:_KEY_TEXT_MAX]} }}"
-        return name
+                return f"{name} with the key {{ {json_util.dumps(key)[1:-1][:_KEY_TEXT_MAX]} }}"
+        return f"{name} at {cluster_time(self.position)}"
 
 
 def order(position: Document) -> str:
     """MongoDB encodes a position so that this text sorts in the order of the stream."""
     return str(position["_data"])
+
+
+def is_position(value: object) -> bool:
+    return isinstance(value, Mapping) and re.match("82[0-9A-F]{16}", str(value.get("_data"))) is not None
+
+
+def age(position: Document) -> float:
+    """For how many seconds a position has been in the past, by this machine's clock."""
+    return max(0, time.time() - int(order(position)[2:10], 16))
 
 
 def cluster_time(position: Document) -> Timestamp:

@@ -4,14 +4,13 @@ from collections.abc import Iterator
 
 from pymongo.errors import OperationFailure
 
-from ._errors import FOREIGN, HISTORY_LOST, INVALIDATED, Fatal, code, is_passing
+from ._errors import FOREIGN, HISTORY_LOST, INVALIDATED, Fatal, code, explained, is_passing
 from ._events import Document, Event, cluster_time, order, unsplit
 from ._requests import Requests
 from ._source import Cursor, Source
 
 _CANNOT_RESUME = 280
 _HISTORY_LOST = (136, 286)
-_TOO_LARGE = 10334
 # How many events are read one by one after a batch has failed, and how many are searched at once for the cause.
 _STEPS = 1000
 
@@ -20,11 +19,7 @@ class _BadEvent(Exception):
     """The server has failed on one of the next events."""
 
     def __init__(self, error: OperationFailure) -> None:
-        text = str((error.details or {}).get("errmsg"))
-        if error.code == _TOO_LARGE:
-            text = "the event is too large for MongoDB. End the pipeline with {'$changeStreamSplitLargeEvent': {}}"
-        # Without the details, which are raw bytes.
-        self.error = OperationFailure(text, error.code)
+        self.error = explained(error)
 
 
 class _HalfEvent(Exception):
@@ -99,7 +94,10 @@ class Reader:
         """The next events, whether or not they pass the pipeline, and the position after them."""
         try:
             cursor = self._source.stubs(self._requests, unsplit(self.position), size)
-            return cursor.batch(), cursor.reached
+            # `mongos` holds events back until it has heard from every shard.
+            while not (stubs := cursor.batch()) and cursor.is_alive and order(cursor.reached) <= order(self.position):
+                pass
+            return stubs, cursor.reached
         except OperationFailure as error:
             if error.code == _CANNOT_RESUME:
                 raise Fatal(FOREIGN) from error
@@ -124,7 +122,7 @@ class Reader:
             suspects, count = suspects[count:], 2 * count
         if stubs and stubs[-1].is_invalidate:
             raise Fatal(INVALIDATED, skip_to=stubs[-1].position)
-        self.position = max(self.position, reached, key=order)
+        self.position = reached
         return None
 
     def _first_of(self, stubs: list[Event]) -> Event | None:
@@ -148,7 +146,7 @@ def _whole_events(cursor: Cursor) -> Iterator[Event | None]:
         if not batch and not fragments and cursor.is_alive:
             yield None
         for event in batch:
-            split = event.get("splitEvent")
+            split = event.split
             if not isinstance(split, dict) or split.keys() != {"fragment", "of"}:
                 yield event
                 continue

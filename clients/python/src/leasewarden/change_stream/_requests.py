@@ -42,10 +42,10 @@ class Requests:
             self.check()
         return reply.result()
 
-    def read(self, request: Callable[[], T], waits: float) -> T:
+    def read(self, request: Callable[[], T]) -> T:
         """The deadline doubles after each timeout in a row, because a selective filter may scan the oplog for long."""
         try:
-            reply = self.send(request, self._read_deadline + waits)
+            reply = self.send(request, self._read_deadline)
         except PyMongoError as error:
             if error.timeout and not isinstance(error, ServerSelectionTimeoutError):
                 self._read_deadline = min(2 * self._read_deadline, _DEADLINE_MAX)

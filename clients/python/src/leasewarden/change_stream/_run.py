@@ -11,13 +11,13 @@ from bson import decode
 from bson.raw_bson import RawBSONDocument
 from pymongo.client_session import ClientSession
 from pymongo.database import Database
-from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
+from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeoutError
 
 from .._leadership import Leadership
 from . import _errors as errors
 from ._checkpoint import Checkpoint
-from ._errors import Changed, Fatal, FollowError, Stopped, describe, is_passing
-from ._events import RAW, Document, Event
+from ._errors import Changed, Fatal, FollowError, Stopped, describe, explained, is_passing
+from ._events import RAW, Document, Event, age
 from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
 from ._reader import Reader
 from ._requests import Requests
@@ -28,6 +28,8 @@ from ._start import Rebuild, start
 _SAVE_INTERVAL = 1
 # Keeps the position of a quiet stream inside the oplog.
 _IDLE_SAVE_INTERVAL = 10
+# A hook that skips every event keeps the stream moving, although no work gets done.
+_SKIPS_AS_PROBLEM = 10
 
 _log = logging.getLogger("leasewarden")
 
@@ -56,11 +58,14 @@ class Run:
             raise TypeError(f"a follower needs the Leadership of leasewarden.lead, but got {type(leadership)}")
         self._settings, self._leadership, self._stream = settings, leadership, leadership.stream
         self._handler, self._in_transactions = handler, in_transactions
-        self._requests = Requests(leadership)
+        self._requests, self._reports = Requests(leadership), leadership._campaign.reports
         # All events up to here are handled, but the checkpoint does not say so yet.
         self._unsaved: Document | None = None
-        self._saved_at = self._well_at = time.monotonic()
-        self._faults = 0
+        self._saved_at = time.monotonic()
+        # What has gone wrong since the stream last got on.
+        self._faults, self._first_fault_at, self._has_requested_rebuild = 0, 0.0, False
+        # Skipped events since the handler last succeeded.
+        self._skips = 0
         # The attempts at an event count on after a new start, or they would have no bound.
         self._failed: Document | None = None
         self._attempts = 0
@@ -71,22 +76,29 @@ class Run:
                 self._checkpoint = Checkpoint(self._settings.checkpoint_in, self._leadership, self._requests)
                 with closing(self._checkpoint):
                     try:
-                        self._follow_or_rebuild()
+                        self._follow_or_recover()
                     except Changed:
-                        _log.info("%s starts again from its changed checkpoint", self._stream)
-                    except PyMongoError as error:
-                        self._wait_to_retry(error)
-                    except Fatal as fatal:
-                        self._fail(fatal)
+                        _log.warning("the checkpoint of %s was changed by hand, so it starts again", self._stream)
 
-    def _follow_or_rebuild(self) -> None:
+    def _follow_or_recover(self) -> None:
         try:
-            self._follow()
+            try:
+                self._follow()
+            except Fatal as fatal:
+                self._request_rebuild(fatal)
+        except PyMongoError as error:
+            self._wait_to_retry(error)
         except Fatal as fatal:
-            if not self._settings.rebuild_when_lost or fatal.kind not in (errors.HISTORY_LOST, errors.FOREIGN):
-                raise
-            _log.warning("%s must be rebuilt, because %s", self._stream, fatal.kind)
-            self._checkpoint.update({"rebuild": {}, **({"origin": None} if fatal.kind == errors.FOREIGN else {})})
+            self._fail(fatal)
+
+    def _request_rebuild(self, why: Fatal) -> None:
+        is_lost = why.kind in (errors.HISTORY_LOST, errors.FOREIGN)
+        # If a new position is lost before its first use, another rebuild would not help.
+        if not is_lost or not self._settings.rebuild_when_lost or self._has_requested_rebuild:
+            raise why
+        _log.warning("%s has lost its position, and will be rebuilt", self._stream)
+        self._checkpoint.update({"rebuild": {}, **({"origin": None} if why.kind == errors.FOREIGN else {})})
+        self._has_requested_rebuild = True
 
     def _follow(self) -> None:
         source = self._settings.source
@@ -98,54 +110,75 @@ class Run:
                 self._requests.check()
                 if event:
                     self._deliver(event, reader)
-                elif time.monotonic() - self._saved_at >= _IDLE_SAVE_INTERVAL:
-                    self._unsaved = reader.position
-                self._leadership.progress()
-                self._faults, self._well_at = 0, time.monotonic()
-                if self._well_at - self._saved_at >= _SAVE_INTERVAL:
+                else:
+                    self._reports.set_lag(0)
+                    if time.monotonic() - self._saved_at >= _IDLE_SAVE_INTERVAL:
+                        self._unsaved = reader.position
+                self._reports.progress()
+                self._reports.set_problem("skipping-events" if self._skips >= _SKIPS_AS_PROBLEM else None)
+                self._faults, self._has_requested_rebuild = 0, False
+                if time.monotonic() - self._saved_at >= _SAVE_INTERVAL:
                     self._save()
         finally:
             self._checkpoint.abort()
-            # If this fails too, the events are only repeated.
-            with suppress(PyMongoError, Fatal, Changed):
+            try:
                 if self._leadership.remaining():
                     self._save()
+            except (PyMongoError, Fatal, Changed) as error:
+                _log.warning(
+                    "%s could not save its checkpoint, and may repeat events (%s)", self._stream, type(error).__name__
+                )
             self._unsaved = None
 
     def _deliver(self, event: Event, reader: Reader) -> None:
+        self._reports.set_lag(age(event.position))
         while failed := self._attempt(event):
             self._attempts = self._attempts + 1 if self._failed == event.position else 1
             self._failed = event.position
-            # The handler may have failed because of the stop. That must not cost the event.
-            self._requests.check()
-            error, fatal = failed[1], Fatal(*failed, event)
-            if self._attempts > 1:
-                self._save()
-                self._checkpoint.record(fatal, fatal.explain(self._stream))
-            decision = self._decide(event, error)
+            self._reports.set_problem("failing-events")
+            kind, error = failed
+            # The handler may have failed because of a stop. That must not cost the event.
+            decision = self._decide(event, error) if self._leadership.is_valid() else Retry()
             if isinstance(decision, Stop):
-                raise fatal
+                text = errors.UNDECODABLE if kind == errors.MONGO else None
+                raise Fatal(kind, error, event, event.position, text)
             if isinstance(decision, Skip):
-                _log.warning("%s skips the %s: %s", self._stream, event, describe(error))
-                self._unsaved = event.position
+                _log.error("%s failed on the %s, and skips it: %s", self._stream, event, describe(error))
                 self._save()
-                break
-            _log.warning("%s tries the %s again: %s", self._stream, event, describe(error))
-            self._requests.pause(decision.seconds)
+                self._checkpoint.record(describe(error), event, None)
+                self._unsaved, self._skips = event.position, self._skips + 1
+                return self._save()
+            _log.warning("%s failed on the %s, and tries again: %s", self._stream, event, describe(error))
+            self._pause(decision.seconds, event, error)
             if event.error:
                 if not (again := reader.read_again(event)):
-                    break
+                    return
                 event = again
+        self._skips = 0
+
+    def _pause(self, seconds: float, event: Event, error: Exception) -> None:
+        self._requests.check()
+        # Each of these writes also notices if the command line has skipped the event.
+        while self._attempts > 1 or seconds >= _SAVE_INTERVAL:
+            self._save()
+            self._checkpoint.record(describe(error), event, event.position)
+            if seconds <= _IDLE_SAVE_INTERVAL:
+                break
+            self._requests.pause(_IDLE_SAVE_INTERVAL)
+            seconds -= _IDLE_SAVE_INTERVAL
+        self._requests.pause(seconds)
 
     def _attempt(self, event: Event) -> tuple[str, Exception] | None:
         """Returns what has failed, and why. Raises the faults that are not about the event."""
         if event.error:
-            return errors.MONGO, event.error
+            return errors.UNREADABLE, event.error
         try:
             decoded = decode(event.raw, self._settings.source.codec_options)
         except Exception as error:
             return errors.MONGO, error
         if self._in_transactions:
+            # After a commit with an unknown result, a late save would move the position back.
+            self._save()
             self._checkpoint.start_transaction(event.position)
         try:
             self._handler(decoded, self._checkpoint.session)
@@ -161,7 +194,7 @@ class Run:
             # Only the checkpoint can tell whether the event has taken effect.
             if error.timeout or error.has_error_label("UnknownTransactionCommitResult"):
                 raise
-            return errors.MONGO, error
+            return errors.HANDLER, explained(error) if isinstance(error, OperationFailure) else error
         self._saved_at = time.monotonic()
         return None
 
@@ -173,7 +206,7 @@ class Run:
             if not isinstance(decision, Retry | Skip | Stop):
                 raise TypeError(f"on_failure must return Retry(seconds), Skip() or Stop(), but returned {decision!r}")
         except Exception as own:
-            raise Fatal(errors.HOOK, own, event) from own
+            raise Fatal(errors.HOOK, own, event, event.position) from own
         return decision
 
     def _save(self) -> None:
@@ -186,22 +219,25 @@ class Run:
         if not is_passing(error):
             self._fail(Fatal(errors.MONGO, error))
         if not self._faults:
-            self._well_at = time.monotonic()
+            self._first_fault_at = time.monotonic()
         # A leader that finds no server makes way for a replica that may reach one.
         patience = self._settings.checkpoint_in.client.options.server_selection_timeout
-        if isinstance(error, ServerSelectionTimeoutError) and time.monotonic() - self._well_at >= patience:
+        if isinstance(error, ServerSelectionTimeoutError) and time.monotonic() - self._first_fault_at >= patience:
             self._fail(Fatal(errors.MONGO, error), can_record=False)
         self._requests.check()
         _log.warning("%s starts again from its checkpoint: %s", self._stream, describe(error))
+        self._reports.set_problem("cannot-follow")
         self._faults += 1
         self._requests.pause(backoff(self._faults))
 
     def _fail(self, fatal: Fatal, *, can_record: bool = True) -> None:
         message = fatal.explain(self._stream)
-        is_users = fatal.kind in (errors.HANDLER, errors.HOOK, errors.REBUILD)
-        _log.error("%s: %s", self._stream, message, exc_info=fatal.cause if is_users else None)
         if can_record:
-            with suppress(PyMongoError, Fatal, Changed):
-                self._checkpoint.record(fatal, message)
+            # `leasewarden checkpoint` shows the event and the advice by itself.
+            text = describe(fatal.cause) if fatal.cause and fatal.event and fatal.kind != errors.HOOK else message
+            with suppress(PyMongoError, Fatal):
+                self._checkpoint.record(text, fatal.event, fatal.skip_to)
+        is_users = fatal.kind in (errors.HANDLER, errors.HOOK, errors.REBUILD)
+        _log.error("%s stops: %s", self._stream, message, exc_info=fatal.cause if is_users else None)
         self._leadership.fail(fatal.kind)
         raise FollowError(fatal.kind, message) from fatal.cause or fatal.__cause__

@@ -23,8 +23,13 @@ _STUB = {"$project": {"operationType": 1, "ns": 1, "documentKey": 1, "clusterTim
 _START = {"resume_after": "resumeAfter", "start_after": "startAfter", "start_at_operation_time": "startAtOperationTime"}
 _IMAGES = {"full_document": "fullDocument", "full_document_before_change": "fullDocumentBeforeChange"}
 _KINDS = {"show_expanded_events": "showExpandedEvents"}
-_COMMAND = {"collation": "collation", "comment": "comment", "max_await_time_ms": "maxAwaitTimeMS"}
-_OPTIONS = [*_START, *_IMAGES, *_KINDS, *_COMMAND, "batch_size"]
+_COMMAND = {"collation": "collation", "comment": "comment"}
+_OPTIONS = [*_START, *_IMAGES, *_KINDS, *_COMMAND, "batch_size", "max_await_time_ms"]
+
+# With a longer wait for events, the checkpoint would not be saved, and the watchdog would see no progress.
+_LONGEST_WAIT_MS = 5000
+# For cursors on events that exist already.
+_SHORT_WAIT_MS = 50
 
 
 class Source:
@@ -43,14 +48,16 @@ class Source:
         self.codec_options = source.codec_options
         self.start, self._images, self._kinds, self._command = map(given, (_START, _IMAGES, _KINDS, _COMMAND))
         self._batch_size: int = options.get("batch_size") or 0
+        self._wait_ms: int = min(options.get("max_await_time_ms") or 1000, _LONGEST_WAIT_MS)
         # Change streams refuse any other read concern, which the URL may have.
         self._target = source.with_options(codec_options=RAW, read_concern=ReadConcern("majority"))
         self._pipeline: list[Document] = [
             RawBSONDocument(encode(stage, codec_options=self.codec_options), RAW) for stage in stages
         ]
         if isinstance(source, Database):
-            # As the first stage, this runs before the server looks for images, which our collections do not have.
-            self._pipeline.insert(0, {"$match": {"ns.coll": {"$nin": _OWN_COLLECTIONS}}})
+            # This runs before images are looked up, which our collections do not have. The second branch never matches.
+            # It keeps the server from turning the first into a filter on the oplog, which is slow if most events pass.
+            self._pipeline.insert(0, {"$match": {"$or": [{"ns.coll": {"$nin": _OWN_COLLECTIONS}}, {"_id": 0}]}})
 
     def events(self, requests: Requests, start: Document, size: int = 0) -> "Cursor":
         return self._open(requests, {**start, **self._images}, self._pipeline, size or self._batch_size)
@@ -61,25 +68,29 @@ class Source:
         for stage in self._pipeline:
             # The server would move an expression ahead of our filter, where it fails on other events.
             stages += [{"$redact": "$$KEEP"}, stage] if b"$expr" in bytes(encode(stage)) else [stage]
-        return self._open(requests, {"startAtOperationTime": cluster_time(positions[0]), **self._images}, stages, 1)
+        options = {"startAtOperationTime": cluster_time(positions[0]), **self._images}
+        return self._open(requests, options, stages, 1, _SHORT_WAIT_MS)
 
     def stubs(self, requests: Requests, after: Document, size: int) -> "Cursor":
         """Names all events. Without images and the user's stages, the server can send each of them."""
         return self._open(requests, {"startAfter": after}, [_STUB], size)
 
-    def _open(self, requests: Requests, options: Document, stages: Iterable[Document], size: int) -> "Cursor":
+    def _open(
+        self, requests: Requests, options: Document, stages: Iterable[Document], size: int, wait_ms: int = 0
+    ) -> "Cursor":
+        command = {**self._command, "maxAwaitTimeMS": wait_ms or self._wait_ms}
         pipeline = [{"$changeStream": {**options, **self._kinds}}, *stages]
         # An empty first batch tells the position before the first event, and no error of it is about an event.
-        cursor = requests.send(lambda: self._target.aggregate(pipeline, batchSize=0, **self._command))
+        cursor = requests.send(lambda: self._target.aggregate(pipeline, batchSize=0, **command))
         cursor._batch_size = size  # the method `batch_size` would turn 1 into 2
-        return Cursor(requests, cursor, self._command.get("maxAwaitTimeMS", 0) / 1000)
+        return Cursor(requests, cursor)
 
 
 class Cursor:
     """Once it is dropped, pymongo ends it on the server, in the background."""
 
-    def __init__(self, requests: Requests, cursor: Any, waits: float) -> None:
-        self._requests, self._cursor, self._waits = requests, cursor, waits
+    def __init__(self, requests: Requests, cursor: Any) -> None:
+        self._requests, self._cursor = requests, cursor
 
     @property
     def is_alive(self) -> bool:
@@ -92,7 +103,7 @@ class Cursor:
 
     def batch(self) -> list[Event]:
         """The events of one reply. The server waits for the first one for about a second."""
-        first = self._requests.read(self._cursor.try_next, self._waits)
+        first = self._requests.read(self._cursor.try_next)
         documents = [] if first is None else [first]
         while self._cursor._has_next():
             documents.append(self._cursor.next())

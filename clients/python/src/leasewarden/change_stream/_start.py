@@ -6,7 +6,7 @@ from collections.abc import Callable
 from .._leadership import Leadership
 from ._checkpoint import Checkpoint
 from ._errors import FOREIGN, REBUILD, Fatal
-from ._events import Document
+from ._events import Document, age, is_position
 from ._requests import Requests
 from ._source import Source
 
@@ -21,24 +21,30 @@ def start(
     """Claims the checkpoint, and returns the position after which to read."""
     stream, stored, origin = leadership.stream, checkpoint.claim(), checkpoint.origin()
     pending: Document | None = stored.get("rebuild")
-    position: Document | None = stored.get("resumeToken") or (pending or {}).get("resumeToken")
+    saved: Document | None = stored.get("resumeToken")
+    planned: Document | None = (pending or {}).get("resumeToken")
+    if pending is None and saved is not None:
+        rebuild = None
     known = {} if origin is None else {"origin": origin}
 
-    if position and "origin" in stored:
-        # Null says that the position is foreign until a rebuild has ended.
-        is_rebuilding = rebuild is not None and pending is not None
-        if not is_rebuilding if stored["origin"] is None else origin not in (None, stored["origin"]):
+    if "origin" not in stored:
+        if known:
+            checkpoint.update(known)
+    elif stored["origin"] is None:  # the position is foreign until a rebuild has ended
+        if not rebuild:
             raise Fatal(FOREIGN)
-    elif known:
-        checkpoint.update(known)
+    elif known and stored["origin"] != origin:
+        raise Fatal(FOREIGN)
+    if not all(position is None or is_position(position) for position in (planned, None if rebuild else saved)):
+        raise Fatal(FOREIGN)
 
-    if rebuild and (pending is not None or not position):
-        # The position is stored first, and each leader uses the same one. So no change during the rebuild is missed.
-        begin: Document | None = (pending or {}).get("resumeToken")
-        if not begin:
-            begin = source.events(requests, {} if position else source.start).reached
-            checkpoint.update({"rebuild": {"resumeToken": begin}})
-        _log.info("%s rebuilds its results", stream)
+    if rebuild:
+        # A later position would miss the deletion of a document that an interrupted rebuild has copied.
+        first = planned or source.events(requests, source.start if pending is None else {}).reached
+        checkpoint.update({"rebuild": {"resumeToken": first}})
+        _log.info("%s is being rebuilt", stream)
+        leadership._campaign.reports.set_problem(None)
+        leadership._campaign.reports.set_lag(age(first))
         try:
             rebuild(leadership)
         except Exception as error:
@@ -46,13 +52,14 @@ def start(
             raise Fatal(REBUILD, error) from error
         # The hook may have returned early, because it was asked to stop.
         requests.check()
-        checkpoint.update({"resumeToken": begin, **known}, "rebuild", *([] if known else ["origin"]))
-        return begin
+        checkpoint.update({"resumeToken": first, **known}, "rebuild", *([] if known else ["origin"]))
+        _log.info("%s is rebuilt, and follows the changes since the rebuild began", stream)
+        return first
 
     if pending is not None:
         _log.warning("%s should be rebuilt, but this follower has no rebuild hook", stream)
-    if not position:
-        position = source.events(requests, source.start).reached
-        checkpoint.update({"resumeToken": position})
+    if not saved:
+        saved = planned or source.events(requests, source.start).reached
+        checkpoint.update({"resumeToken": saved})
         _log.warning("%s had no checkpoint, so earlier events are not handled", stream)
-    return position
+    return saved
