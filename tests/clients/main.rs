@@ -7,6 +7,7 @@ mod cancellation;
 mod client;
 mod conformance;
 mod copied;
+mod follower;
 mod languages;
 mod protocol;
 mod scripted;

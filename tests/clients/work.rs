@@ -193,7 +193,7 @@ async fn an_outcome_that_gets_no_answer_neither_blocks_nor_hides_the_error() {
     }
 }
 
-fn script(server: &Server, language: &str, code: &str) -> Program {
+pub(crate) fn script(url: &str, language: &str, code: &str) -> Program {
     let folder = installed(language, None);
     let (interpreter, options) = match language {
         "python" => ("python3", ["-B", "-c"]),
@@ -208,11 +208,7 @@ fn script(server: &Server, language: &str, code: &str) -> Program {
     };
     let mut command = command(interpreter);
     command.args(options).arg(format!("{import}\n{code}"));
-    Program::start(
-        command
-            .env("PYTHONPATH", folder)
-            .env("LEASEWARDEN_URL", &server.url),
-    )
+    Program::start(command.env("PYTHONPATH", folder).env("LEASEWARDEN_URL", url))
 }
 
 #[tokio::test]
@@ -240,7 +236,7 @@ async fn an_exit_inside_the_work_is_a_failure_only_if_its_code_says_so() {
             None,
         ),
     ] {
-        let work = after(&server, script(&server, language, code), exit).await;
+        let work = after(&server, script(&server.url, language, code), exit).await;
         assert_eq!(work["failure"].as_str(), failure, "{code}");
         assert_ne!(work["outcome"], "finished", "{code} may be a shutdown");
     }
@@ -254,7 +250,7 @@ async fn a_watchdog_of_the_wrong_type_is_an_error() {
         ("python", "with lead('orders', watchdog=True): pass"),
         ("node", "await lead('orders', { watchdogMs: '60000' })"),
     ] {
-        script(&server, language, code)
+        script(&server.url, language, code)
             .fails_with("must be a number of")
             .await;
     }

@@ -262,7 +262,8 @@ pub(super) async fn progress(
     app.update_work(stream, progress.instance, |work| {
         work.has_begun = true;
         work.leadership.progress_at(at);
-        work.leadership.set_problem(progress.problem.map(WorkProblem::text));
+        work.leadership
+            .set_problem(progress.problem.map(WorkProblem::text));
         if let Some(lag) = progress.lag_ms {
             work.leadership.set_lag(Duration::from_millis(lag));
         }

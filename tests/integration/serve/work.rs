@@ -243,6 +243,9 @@ async fn a_wrong_report_gets_a_clear_error_and_costs_no_lock() {
     server
         .report("progress", json!({"instance": instance, "age_ms": u64::MAX}))
         .await;
+    server
+        .report("progress", json!({"instance": instance, "lag_ms": u64::MAX}))
+        .await;
     server.report("outcome", failed(10_000)).await;
     server
         .report("outcome", json!({"instance": instance, "outcome": "finished"}))

@@ -10,9 +10,8 @@ whether it is written in Python or in Rust.
 try:
     import pymongo  # noqa: F401
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "leasewarden.change_stream needs pymongo. Install it with: pip install 'leasewarden[mongodb]'", name=error.name
-    ) from error
+    _ADVICE = "Run `pip install pymongo`, or install leasewarden[mongodb]: pip install 'CLONE/clients/python[mongodb]'"
+    raise ModuleNotFoundError(f"leasewarden.change_stream needs pymongo. {_ADVICE}", name=error.name) from error
 
 from ._dead_letters import DeadLetters
 from ._errors import FollowError

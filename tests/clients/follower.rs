@@ -1,0 +1,79 @@
+//! What the Python follower needs from the rest of its package. `tests/change_streams` has the cases with MongoDB.
+
+use leasewarden_harness::{Signal, eventually, output};
+
+use crate::{client::LONG, scripted::Scripted, server::Server, work::script};
+
+/// Reports as a follower does that is an hour behind and fails on an event, until SIGUSR1 lets it catch up.
+const BEHIND: &str = "
+import signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+with lead('orders', ttl=9) as leadership:
+    reports = leadership._campaign.reports
+    reports.progress()
+    reports.set_lag(3600)
+    reports.set_problem('failing-events')
+    signal.sigwait([signal.SIGUSR1])
+    reports.set_problem(None)
+    reports.set_lag(0)
+    leadership.lost.wait()
+";
+
+#[tokio::test]
+async fn the_lag_and_a_lasting_problem_of_a_python_leader_reach_its_lock() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let program = script(&server.url, "python", BEHIND);
+    let status = async || output(&mut server.namespace().command(&["status"])).await.stdout;
+    eventually("the stream shows as failing", async || {
+        status().await.contains("Failing")
+    })
+    .await;
+    let work = server.work("orders").await;
+    assert!(work.to_string().contains("fails on its events"), "{work}");
+    assert!(work["lag_s"].as_u64() >= Some(3600), "{work}");
+
+    program.signal(Signal::USR1);
+    eventually("it has caught up", async || {
+        let work = server.work("orders").await;
+        work["lag_s"].as_u64().is_some_and(|lag| lag < 60) && !status().await.contains("Failing")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_server_that_refuses_the_lag_still_gets_the_progress() {
+    let server = Scripted::start().await;
+    let _program = script(&server.url, "python", BEHIND);
+    let mut lead = server.reply(200).await;
+    let line = format!(r#"{{"event":"leading","sent_ms":0,"token":1,"valid_ms":{LONG},"instance":"a"}}"#);
+    lead.send(&(line + "\n")).await;
+    let _begun = server.reply(204).await;
+
+    let mut report = server.reply(400).await;
+    assert!(report.request.contains("lag_ms"), "{}", report.request);
+    // A client that was too slow for the answer asks again.
+    for _ in 0..10 {
+        let problem = r#"{"status":400,"code":"bad-request","detail":"unknown field `lag_ms`"}"#;
+        report.end_with(problem).await;
+        report = server.reply(400).await;
+        if !report.request.contains("lag_ms") {
+            break;
+        }
+    }
+    let request = report.request;
+    let is_plain = !request.contains("lag_ms") && !request.contains("problem");
+    assert!(request.contains("age_ms") && is_plain, "{request}");
+}
+
+#[tokio::test]
+async fn only_the_follower_needs_pymongo_and_says_how_to_install_it() {
+    let code = "
+assert 'pymongo' not in sys.modules
+sys.modules['pymongo'] = None
+import leasewarden.change_stream
+";
+    script("", "python", code)
+        .fails_with("clients/python[mongodb]")
+        .await;
+}
