@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mongodb::{
-    bson::Document,
+    bson::{Document, Utf8Lossy, deserialize_from_document},
     error::{self as driver, Error, ErrorKind},
 };
 
@@ -111,11 +111,21 @@ pub enum FollowError {
 
 impl From<Error> for FollowError {
     fn from(error: Error) -> Self {
+        let error = with_valid_text(&error).unwrap_or(error);
         match code(&error) {
             Some(CHANGE_STREAM_HISTORY_LOST | CAPPED_POSITION_LOST) => Self::HistoryLost(error),
             _ => Self::Mongo(error),
         }
     }
+}
+
+/// The server may quote a document in its error. If that text is invalid, the driver reports only that it cannot read the reply.
+fn with_valid_text(error: &Error) -> Option<Error> {
+    let ErrorKind::InvalidResponse { .. } = *error.kind else {
+        return None;
+    };
+    let reply = Utf8Lossy::<Document>::try_from(&**error.server_response()?).ok()?;
+    Some(ErrorKind::Command(deserialize_from_document(reply.0).ok()?).into())
 }
 
 impl FollowError {
