@@ -19,6 +19,8 @@ pub(super) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
 
 /// An event can be larger than a document may be.
 const PART_SIZE: usize = 8_000_000;
+/// A larger key might be too large or too deeply nested for the letter. Its event has it anyway.
+const FIELD_MAX: usize = 1000;
 
 /// Failed events, in the collection `_leasewarden_dead_letters` of a database. Pass this to
 /// [`Follower::dead_letters`](super::Follower::dead_letters).
@@ -60,11 +62,13 @@ impl DeadLetters {
                         .map(|name| ("operationType".to_owned(), name.into())),
                 );
                 for field in ["ns", "documentKey"] {
-                    letter.extend(
-                        event
-                            .document(field)
-                            .map(|value| (field.to_owned(), value.into())),
-                    );
+                    let fits = event
+                        .raw
+                        .get_document(field)
+                        .is_ok_and(|raw| raw.as_bytes().len() <= FIELD_MAX);
+                    if let Some(value) = event.document(field).filter(|_| fits) {
+                        letter.insert(field, value);
+                    }
                 }
             }
             letter.insert(
