@@ -15,7 +15,7 @@ use super::run;
 use super::serve;
 use super::{
     cli::{
-        completion, control, crd, history, inherit,
+        checkpoint, completion, control, crd, history, inherit,
         parser::{Cli, Command, definition},
         print, reference, release, selftest, status, values, verify, wait, who,
     },
@@ -61,6 +61,7 @@ pub fn main() -> ExitCode {
         Command::Pause(args) => block_on(control::pause(args)).map(done),
         Command::Resume(args) => block_on(control::resume(args)).map(done),
         Command::Release(args) => block_on(release::run(args)).map(done),
+        Command::Checkpoint(args) => block_on(checkpoint::run(args)).map(done),
         Command::Doctor(args) => block_on(doctor::run(*args)).map(answer),
         Command::Selftest(args) => selftest::run(args).map(done),
         Command::Operator(args) => operator::run(*args).map(done),

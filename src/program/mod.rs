@@ -3,6 +3,7 @@
 //! `entry` starts the subcommand. `ARCHITECTURE.md` says what each folder does.
 
 mod admin;
+mod checkpoint;
 mod cli;
 mod dashboard;
 mod doctor;

@@ -8,6 +8,7 @@
 // --help prints these comments, and backticks and brackets would make its text harder to read.
 #![allow(clippy::doc_markdown, rustdoc::bare_urls)]
 
+pub(crate) mod checkpoint;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod control;

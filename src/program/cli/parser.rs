@@ -5,8 +5,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 #[cfg(unix)]
 use super::serve;
 use super::{
-    completion, control, crd, dashboard, doctor, history, operator, release, selftest, status, verify, wait,
-    who,
+    checkpoint, completion, control, crd, dashboard, doctor, history, operator, release, selftest, status,
+    verify, wait, who,
 };
 #[cfg(target_os = "linux")]
 use {super::run, crate::program::run::supervisor};
@@ -41,6 +41,7 @@ pub(crate) enum Command {
     Pause(control::Pause),
     Resume(control::Resume),
     Release(release::Args),
+    Checkpoint(checkpoint::Args),
     Doctor(Box<doctor::Args>),
     Selftest(selftest::Args),
     Operator(Box<operator::Args>),

@@ -25,7 +25,16 @@ pub(crate) fn note(text: impl Display) {
     );
 }
 
-/// Prints a step of a check. The check goes on if the reader has gone, as in `doctor | head -1`, because its exit code still counts.
+/// Asks a question on standard error. Only a yes counts.
+pub(crate) fn is_confirmed(question: &str) -> Result<bool, String> {
+    let mut answer = String::new();
+    write!(io::stderr(), "{question} [y/N] ")
+        .and_then(|()| io::stdin().read_line(&mut answer))
+        .map_err(|error| format!("cannot ask for confirmation: {error}"))?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// Prints a step of a check or a change. That goes on if the reader has gone, as in `doctor | head -1`, because its exit code still counts.
 pub(crate) fn step(text: &str) -> io::Result<()> {
     match writeln!(io::stdout(), "{}", printable(text)) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

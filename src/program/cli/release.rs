@@ -2,13 +2,13 @@
 
 use std::{
     error::Error,
-    io::{self, BufRead, IsTerminal, Write},
+    io::{self, IsTerminal, Write},
     ops::ControlFlow,
     time::Duration,
 };
 
 use super::{
-    print::{note, short},
+    print::{is_confirmed, note, short},
     store::Store,
 };
 use crate::{
@@ -103,17 +103,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     note(format!(
         "{holder} {doubt} it may still be running. If it is, two instances will work at the same time"
     ));
-    if !args.yes && !is_confirmed(&holder).map_err(|error| format!("cannot ask for confirmation: {error}"))? {
+    if !args.yes && !is_confirmed(&format!("Are you sure that {holder} no longer runs?"))? {
         return Err("the lock was not released, because you did not confirm it".into());
     }
     release.write().await?;
     writeln!(io::stdout(), "released the lock of {holder}")?;
     Ok(())
-}
-
-fn is_confirmed(holder: &str) -> io::Result<bool> {
-    write!(io::stderr(), "Are you sure that {holder} no longer runs? [y/N] ")?;
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer)?;
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }

@@ -83,13 +83,7 @@ impl Store {
 
     /// Returns `None` if the locks are in Kubernetes.
     pub(crate) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
-        let store = match self.store.strip_prefix('@') {
-            Some(file) => fs::read_to_string(file)
-                .map_err(|error| format!("cannot read the store's URL from {file}: {error}"))?,
-            None => self.store.clone(),
-        };
-        // Editors on Windows begin a file with a byte order mark.
-        let store = store.trim_start_matches('\u{feff}').trim();
+        let store = &*read_url(&self.store, "the store's URL")?;
         let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
         let is_kubernetes = matches!(kind, "" | "kubernetes");
         if !is_kubernetes && self.locks.has_namespace() {
@@ -148,6 +142,18 @@ impl Store {
             }
         })
     }
+}
+
+/// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
+pub(super) fn read_url(given: &str, what: &str) -> Result<String, String> {
+    let url = match given.strip_prefix('@') {
+        Some(file) => {
+            fs::read_to_string(file).map_err(|error| format!("cannot read {what} from {file}: {error}"))?
+        }
+        None => given.to_owned(),
+    };
+    // Editors on Windows begin a file with a byte order mark.
+    Ok(url.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
 /// Opens the file of `local`, or of `local:FILE`, and keeps its path in `opened`.

@@ -1,0 +1,121 @@
+//! The four changes of a checkpoint: the update of each, and what the user should know before it is written.
+
+use mongodb::bson::{Bson, Document, doc};
+
+use super::{Checkpoint, time_of};
+use crate::program::cli::print::between;
+
+/// A change that is not written yet.
+pub(crate) struct Change {
+    /// What will be lost or repeated.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) question: &'static str,
+    /// What to say once it is written.
+    pub(crate) result: &'static str,
+    set: Document,
+    unset: &'static [&'static str],
+}
+
+impl Change {
+    /// Moves the position past the event, the drop or the rename that blocks the stream.
+    pub(crate) fn skip(checkpoint: &Checkpoint) -> Result<Self, &'static str> {
+        let error = checkpoint.last_error().ok_or(
+            "nothing to skip: no follower has recorded an error. Followers of version 0.1.1 record none, so upgrade those first",
+        )?;
+        if !error.blocks {
+            return Err("nothing to skip: the stream has gone on since its last error");
+        }
+        let position = error
+            .skip_to
+            .ok_or("nothing to skip: no event has caused the last error. Follow the advice in that error")?;
+        let warning = match error.event {
+            Some(event) => format!("this event will never be handled: {event}"),
+            None => "the documents of the dropped or renamed collection went without delete events, so your results may still have them. \
+                     All events since then will be handled"
+                .to_owned(),
+        };
+        Ok(Self {
+            warnings: vec![warning],
+            question: "Skip it?",
+            result: "goes on after the skipped event",
+            set: doc! { "resumeToken": position },
+            unset: &[],
+        })
+    }
+
+    /// Sets the position. If it were only removed, a starting point in the follower's options would apply again.
+    pub(crate) fn from_now(checkpoint: &Checkpoint, now: &Document) -> Self {
+        let from = checkpoint.position().or(checkpoint.rebuild_position());
+        let span = match (from.and_then(time_of), time_of(now)) {
+            (Some(from), Some(to)) if from <= to => format!("from {from} to {to} ({})", between(from, to)),
+            (_, Some(to)) => format!("before {to}"),
+            (_, None) => "until now".to_owned(),
+        };
+        let mut warnings = vec![format!(
+            "the events {span} will never be handled. Repair your results from the current data afterwards"
+        )];
+        if checkpoint.has_pending_rebuild() {
+            warnings.push("the pending rebuild will be cancelled".to_owned());
+        }
+        Self {
+            warnings,
+            question: "Go on without these events?",
+            result: "goes on from now",
+            set: doc! { "resumeToken": now },
+            unset: &["rebuild", "origin"],
+        }
+    }
+
+    /// Asks for a rebuild. The position stays, for a follower without a rebuild hook.
+    pub(crate) fn rebuild(checkpoint: &Checkpoint) -> Self {
+        let since = checkpoint.position().and_then(time_of);
+        let since = since.map(|time| format!(" from {time}")).unwrap_or_default();
+        let mut set = doc! { "rebuild": {} };
+        // Such a follower must still refuse a foreign position.
+        if checkpoint.is_foreign() == Some(true) {
+            set.insert("origin", Bson::Null);
+        }
+        Self {
+            warnings: vec![
+                format!(
+                    "the events{since} until the rebuild begins will never be handled. The rebuild hook runs instead"
+                ),
+                "a follower without a rebuild hook keeps its position, and any error with it".to_owned(),
+            ],
+            question: "Rebuild?",
+            result: "will be rebuilt",
+            set,
+            unset: &[],
+        }
+    }
+
+    /// Lets any leader have the position, whatever its fencing token is and wherever the checkpoint came from.
+    pub(crate) fn keep_position(checkpoint: &Checkpoint) -> Self {
+        let mut warnings = vec![
+            "the position stays, but a former leader that still runs can claim the checkpoint again. If the locks have moved, stop all \
+             replicas that use the old store first"
+                .to_owned(),
+        ];
+        if checkpoint.is_foreign() == Some(true) {
+            warnings.push(
+                "this checkpoint is a copy. If the followed data was copied too, its documents come again as inserts, and other events \
+                 are lost. Then use --rebuild or --from-now instead"
+                    .to_owned(),
+            );
+        }
+        Self {
+            warnings,
+            question: "Keep the position?",
+            result: "keeps its position, and accepts the next leader",
+            set: doc! { "token": 0_i64 },
+            unset: &["origin"],
+        }
+    }
+
+    /// Each update removes `session`, so that the running follower cannot save its own position over it.
+    pub(super) fn update(&self) -> Document {
+        let unset = self.unset.iter().chain(&["session"]);
+        let unset: Document = unset.map(|&field| (field.to_owned(), true.into())).collect();
+        doc! { "$set": &self.set, "$unset": unset, "$currentDate": { "time": true } }
+    }
+}

@@ -1,0 +1,159 @@
+//! The requests to MongoDB. They use the connection of the lock store, which has time limits, reads and writes with a majority, and keeps
+//! passwords out of its errors.
+
+use std::{error::Error, time::Duration};
+
+use futures_util::TryStreamExt;
+use jiff::Timestamp;
+use mongodb::{
+    Collection,
+    bson::{Document, doc, serialize_to_document},
+    error::{self as driver, ErrorKind},
+    options::ReturnDocument,
+};
+
+use super::{Change, Checkpoint};
+use crate::{
+    LockError, StreamName,
+    change_stream::{CHECKPOINTS, abort_transaction, origin},
+    program::admin::Admin,
+    stores::MongoLockService,
+};
+
+/// A write that waits for this long is taken to be blocked by a transaction.
+const WRITE_LIMIT: Duration = Duration::from_secs(2);
+/// A follower may begin another transaction before the write gets its turn.
+const WRITE_ATTEMPTS: usize = 5;
+/// How many streams an error names.
+const NAMES_MAX: u8 = 20;
+
+const MAX_TIME_EXPIRED: i32 = 50;
+const NO_REPLICA_SET: i32 = 40573;
+
+/// The checkpoints in one database.
+pub(crate) struct Checkpoints {
+    server: MongoLockService,
+    database: String,
+}
+
+impl Checkpoints {
+    /// This sends no request yet.
+    pub(crate) fn new(url: &str) -> Result<Self, Box<dyn Error>> {
+        // The URL is usually the follower's. Its options for reads and writes are not meant for us, so they need no warning.
+        let server = MongoLockService::with_warnings(url, |_| {})?;
+        let database = server
+            .database()
+            .ok_or("the URL names no database. Write mongodb://HOST/DATABASE")?
+            .to_owned();
+        Ok(Self { server, database })
+    }
+
+    async fn call<T>(
+        &self,
+        requests: impl AsyncFnOnce(Collection<Document>) -> Result<T, driver::Error>,
+    ) -> Result<T, LockError> {
+        let connection = &self.server.connection;
+        connection
+            .call(|store| requests(store.database.collection(CHECKPOINTS)))
+            .await
+    }
+
+    /// The server's time.
+    pub(crate) async fn now(&self) -> Result<Timestamp, Box<dyn Error>> {
+        Ok(self.server.now().await?.try_into()?)
+    }
+
+    pub(crate) async fn read(&self, stream: &StreamName) -> Result<Checkpoint, Box<dyn Error>> {
+        let find = self.call(async |all| all.find_one(doc! { "_id": stream.as_str() }).await);
+        let Some(document) = find.await? else {
+            let (database, others) = (&self.database, self.others().await?);
+            return Err(format!("the database {database} has no checkpoint of {stream}. {others}").into());
+        };
+        let origin = self.call(async |all| origin(&all).await).await?;
+        Ok(Checkpoint { document, origin })
+    }
+
+    /// Says which streams have a checkpoint.
+    async fn others(&self) -> Result<String, LockError> {
+        let find = self.call(async |all| {
+            let first = all.find(doc! {}).sort(doc! { "_id": 1 });
+            first.limit(i64::from(NAMES_MAX) + 1).await?.try_collect().await
+        });
+        let found: Vec<Document> = find.await?;
+        let mut names: Vec<_> = found.iter().flat_map(|found| found.get_str("_id")).collect();
+        if let Some(beyond) = names.get_mut(usize::from(NAMES_MAX)) {
+            *beyond = "and more";
+        }
+        Ok(if names.is_empty() {
+            "It has none at all. If the follower keeps its checkpoint in another database, name that in the URL".to_owned()
+        } else {
+            format!("These streams have one: {}", names.join(", "))
+        })
+    }
+
+    /// The position of a change stream that begins now.
+    pub(crate) async fn current_position(&self) -> Result<Document, Box<dyn Error>> {
+        let watch = self.server.connection.call(|store| async {
+            // Only an empty batch tells the position before the first event.
+            match store.database.watch().batch_size(0).await {
+                Ok(events) => Ok(events.resume_token()),
+                Err(error) if has_code(&error, NO_REPLICA_SET) => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        let position = watch
+            .await?
+            .ok_or("this server has no change streams, so it cannot tell the current position. Name the followed database with --source")?;
+        Ok(serialize_to_document(&position)?)
+    }
+
+    /// Writes the change, unless the checkpoint has moved since it was read. Returns the new checkpoint.
+    pub(crate) async fn write(
+        &self,
+        read: Checkpoint,
+        change: &Change,
+    ) -> Result<Checkpoint, Box<dyn Error>> {
+        for _ in 0..WRITE_ATTEMPTS {
+            let write = self.call(async |all| {
+                let update = all.find_one_and_update(read.unmoved(), change.update());
+                let update = update.return_document(ReturnDocument::After);
+                match update.max_time(WRITE_LIMIT).await {
+                    Err(error) if has_code(&error, MAX_TIME_EXPIRED) => Ok(Written::Blocked),
+                    answer => Ok(answer?.map_or(Written::Moved, Written::Done)),
+                }
+            });
+            match write.await {
+                Ok(Written::Done(document)) => return Ok(Checkpoint { document, ..read }),
+                Ok(Written::Moved) => {
+                    return Err("nothing was changed, because the position has moved since it was shown. Look at it again. To stop a \
+                                follower that still works, use `leasewarden pause`"
+                        .into());
+                }
+                Ok(Written::Blocked) => {
+                    self.call(async |all| abort_transaction(&all, read.unmoved()).await)
+                        .await?;
+                }
+                Err(LockError::Unknown(why)) => {
+                    return Err(format!(
+                        "{why}. The change may have been written, so look at the checkpoint again"
+                    )
+                    .into());
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err("nothing was changed, because an open transaction blocks the checkpoint. To end it, log in as the same user as the follower. \
+             Or stop the follower, and try again after a minute"
+            .into())
+    }
+}
+
+enum Written {
+    Done(Document),
+    Moved,
+    Blocked,
+}
+
+fn has_code(error: &driver::Error, code: i32) -> bool {
+    matches!(&*error.kind, ErrorKind::Command(error) if error.code == code)
+}

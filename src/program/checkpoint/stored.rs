@@ -1,0 +1,89 @@
+//! What a stored checkpoint means. Any field may be missing or have another type, because older followers and people write it too.
+
+use jiff::Timestamp;
+use mongodb::bson::{Bson, Document, doc};
+
+use crate::change_stream::Position;
+
+/// A checkpoint as it was read.
+pub(crate) struct Checkpoint {
+    pub(super) document: Document,
+    /// The id of its collection. `None` if the user may not list collections.
+    pub(super) origin: Option<Bson>,
+}
+
+/// The last error that a follower has recorded.
+pub(crate) struct LastError<'a> {
+    pub(crate) time: Option<Timestamp>,
+    pub(crate) message: &'a str,
+    /// The name of the event, if one has caused the error.
+    pub(crate) event: Option<&'a str>,
+    /// Whether the stream has not moved since.
+    pub(crate) blocks: bool,
+    /// The position after the event, the drop or the rename.
+    pub(crate) skip_to: Option<&'a Document>,
+}
+
+impl Checkpoint {
+    pub(crate) fn position(&self) -> Option<&Document> {
+        self.document.get_document("resumeToken").ok()
+    }
+
+    pub(crate) fn saved_at(&self) -> Option<Timestamp> {
+        date(&self.document)
+    }
+
+    pub(crate) fn token(&self) -> Option<&Bson> {
+        self.document.get("token")
+    }
+
+    pub(crate) fn has_pending_rebuild(&self) -> bool {
+        self.document.contains_key("rebuild")
+    }
+
+    /// Where the stream goes on after the pending rebuild. `None` until a leader has begun that.
+    pub(crate) fn rebuild_position(&self) -> Option<&Document> {
+        let rebuild = self.document.get_document("rebuild").ok()?;
+        rebuild.get_document("resumeToken").ok()
+    }
+
+    /// Whether it was copied from another collection. `None` if that cannot be checked.
+    pub(crate) fn is_foreign(&self) -> Option<bool> {
+        match self.document.get("origin")? {
+            Bson::Null => Some(true),
+            stored => Some(stored != self.origin.as_ref()?),
+        }
+    }
+
+    pub(crate) fn last_error(&self) -> Option<LastError<'_>> {
+        let error = self.document.get_document("lastError").ok()?;
+        Some(LastError {
+            time: date(error),
+            message: error.get_str("message").unwrap_or_default(),
+            event: error.get_str("event").ok(),
+            blocks: error.get_document("after").ok() == self.position(),
+            skip_to: error.get_document("skipTo").ok(),
+        })
+    }
+
+    /// Matches the document while its position and its rebuild are these.
+    pub(super) fn unmoved(&self) -> Document {
+        let same = |field: &str| {
+            let condition = match self.document.get(field) {
+                Some(value) => doc! { "$eq": value },
+                None => doc! { "$exists": false },
+            };
+            (field.to_owned(), condition.into())
+        };
+        ["_id", "resumeToken", "rebuild"].into_iter().map(same).collect()
+    }
+}
+
+/// The time in the oplog at which a position is.
+pub(crate) fn time_of(position: &Document) -> Option<Timestamp> {
+    Timestamp::from_second(Position::new(position.clone())?.time().time.into()).ok()
+}
+
+fn date(document: &Document) -> Option<Timestamp> {
+    Timestamp::from_millisecond(document.get_datetime("time").ok()?.timestamp_millis()).ok()
+}

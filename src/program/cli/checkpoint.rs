@@ -1,0 +1,232 @@
+//! `leasewarden checkpoint`: shows where a change stream is, and helps it past an error.
+
+use std::{
+    error::Error,
+    io::{self, IsTerminal},
+};
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::{
+    print::{NONE, between, is_confirmed, note, step, without_secrets},
+    store::read_url,
+};
+use crate::{
+    StreamName,
+    program::checkpoint::{Change, Checkpoint, Checkpoints, time_of},
+};
+
+/// Show the checkpoint of a change stream, or help the stream past an error.
+///
+///   leasewarden checkpoint orders --mongodb mongodb://localhost/shop
+///
+/// This shows the position of the follower and its last error. That error blocks
+/// the stream if the position has not moved since. Its text says which option helps:
+///
+///   leasewarden checkpoint orders --skip
+///
+/// Each change first says what will be lost, and asks. It is written only if the
+/// position is still the one that was shown. A running follower cannot overwrite it,
+/// and starts again from the new checkpoint. Its open transaction is aborted.
+///
+/// This command needs no Kubernetes. It always uses the primary and a majority. For
+/// a change, log in as the same user as the follower.
+///
+/// Exit codes: 0 for success, also if an error blocks the stream. 1 for a failure,
+/// if there is no such checkpoint, or if a change was refused. 2 for wrong usage.
+#[derive(Debug, clap::Args)]
+#[command(verbatim_doc_comment)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct Args {
+    /// The stream.
+    #[arg(value_name = "STREAM")]
+    stream: StreamName,
+
+    /// Skip the event that blocks the stream, or go on after a drop or a rename.
+    #[arg(long, group = "change")]
+    skip: bool,
+
+    /// Go on from now. All events since the position are lost.
+    #[arg(long, group = "change")]
+    from_now: bool,
+
+    /// Make the follower run its rebuild hook, and go on from the time at which that begins.
+    #[arg(long, group = "change")]
+    rebuild: bool,
+
+    /// Keep the position, but forget the fencing token and where the checkpoint was created. Use this after you have moved the locks to
+    /// another store, or the checkpoint to another database.
+    #[arg(long, group = "change")]
+    keep_position: bool,
+
+    /// Do not ask for confirmation. Scripts need this, because they have no terminal.
+    #[arg(long, short = 'y')]
+    yes: bool,
+
+    /// The output format. After a change, json prints only the new checkpoint.
+    #[arg(long, short = 'o', value_enum, value_name = "FORMAT", default_value = "text")]
+    output: Output,
+
+    /// The database with the checkpoint: mongodb://HOST/DATABASE. If the URL has a password, use the variable, or write the URL into a
+    /// file, and use @FILE. Default: the database of --store.
+    #[arg(long, env = "MONGODB_URL", hide_env_values = true, value_name = "URL")]
+    mongodb: Option<String>,
+
+    /// Where the locks are. If that is MongoDB, it stands in for --mongodb.
+    #[arg(long, env = "LEASEWARDEN_STORE", hide_env_values = true, value_name = "STORE")]
+    store: Option<String>,
+
+    /// The followed database, if the checkpoint is on other servers. --from-now then takes the current position from there. Write it like
+    /// --mongodb.
+    #[arg(long, value_name = "URL")]
+    source: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Output {
+    Text,
+    Json,
+}
+
+impl Args {
+    fn url(&self) -> Result<String, String> {
+        if let Some(given) = &self.mongodb {
+            return read_url(given, "the URL of --mongodb");
+        }
+        let store = read_url(self.store.as_deref().unwrap_or_default(), "the store's URL")?;
+        if !store.starts_with("mongodb") {
+            return Err("name the database with the checkpoint: use --mongodb mongodb://HOST/DATABASE, or set MONGODB_URL".to_owned());
+        }
+        Ok(store)
+    }
+
+    async fn change(
+        &self,
+        database: &Checkpoints,
+        shown: &Checkpoint,
+    ) -> Result<Option<Change>, Box<dyn Error>> {
+        Ok(if self.skip {
+            Some(Change::skip(shown)?)
+        } else if self.from_now {
+            let source = match &self.source {
+                Some(given) => &Checkpoints::new(&read_url(given, "the URL of --source")?)?,
+                None => database,
+            };
+            // Before the question, so that no more is lost than it says.
+            Some(Change::from_now(shown, &source.current_position().await?))
+        } else if self.rebuild {
+            Some(Change::rebuild(shown))
+        } else {
+            self.keep_position.then(|| Change::keep_position(shown))
+        })
+    }
+}
+
+pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
+    let url = args.url()?;
+    let database = Checkpoints::new(&url)?;
+    let mut checkpoint = database.read(&args.stream).await?;
+    let (place, now) = (without_secrets(&url), database.now().await?);
+    if args.output == Output::Text {
+        step(&format!("{:14}{}", "Stream:", args.stream))?;
+        for (name, value) in [("Database:", Some(place.clone()))]
+            .into_iter()
+            .chain(fields(&checkpoint, now))
+        {
+            step(&format!("{name:14}{}", value.as_deref().unwrap_or(NONE)))?;
+        }
+    }
+    if let Some(change) = args.change(&database, &checkpoint).await? {
+        change.warnings.iter().for_each(note);
+        if !args.yes {
+            confirm(change.question)?;
+        }
+        checkpoint = database.write(checkpoint, &change).await?;
+        if args.output == Output::Text {
+            step(&format!("{} {}", args.stream, change.result))?;
+        }
+    }
+    if args.output == Output::Json {
+        let document = document(&args.stream, &place, &checkpoint, now);
+        format!("{document:#}").split('\n').try_for_each(step)?;
+    }
+    Ok(())
+}
+
+fn confirm(question: &str) -> Result<(), String> {
+    if !io::stdin().is_terminal() {
+        return Err("cannot ask for confirmation, because standard input is not a terminal. If you are sure, add --yes".to_owned());
+    }
+    if !is_confirmed(question)? {
+        return Err("nothing was changed, because you did not confirm it".to_owned());
+    }
+    Ok(())
+}
+
+/// The name and the value of each line.
+fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
+    let ago = |time: Timestamp| format!("{time:.0} ({} ago)", between(time, now));
+    let position = checkpoint.position();
+    let rebuild = match checkpoint.rebuild_position().and_then(time_of) {
+        Some(time) => format!("pending. The stream then goes on from {}", ago(time)),
+        None => "pending. No leader has begun it".to_owned(),
+    };
+    let foreign = match checkpoint.is_foreign() {
+        Some(true) => "yes, from another database",
+        Some(false) => "no",
+        None => "<unknown>",
+    };
+    let mut fields = vec![
+        ("Position:", position.map(ToString::to_string)),
+        ("  Time:", position.and_then(time_of).map(ago)),
+        ("Saved:", checkpoint.saved_at().map(ago)),
+        ("Token:", checkpoint.token().map(ToString::to_string)),
+        ("Rebuild:", checkpoint.has_pending_rebuild().then_some(rebuild)),
+        ("Foreign copy:", Some(foreign.to_owned())),
+    ];
+    let error = checkpoint.last_error();
+    fields.push((
+        "Last error:",
+        error.as_ref().map(|error| error.message.to_owned()),
+    ));
+    if let Some(error) = error {
+        let blocks = if error.blocks {
+            "yes"
+        } else {
+            "no, the position has moved since"
+        };
+        fields.extend([
+            ("  Time:", error.time.map(ago)),
+            ("  Event:", error.event.map(str::to_owned)),
+            ("  Blocks:", Some(blocks.to_owned())),
+        ]);
+    }
+    fields
+}
+
+/// Scripts rely on this shape.
+fn document(stream: &StreamName, place: &str, checkpoint: &Checkpoint, now: Timestamp) -> Value {
+    let position = |position| {
+        let time = time_of(position);
+        let age = time.map(|time| now.duration_since(time).as_secs().max(0));
+        json!({"resumeToken": position, "time": time, "ageSeconds": age})
+    };
+    let rebuild = json!({"position": checkpoint.rebuild_position().map(position)});
+    json!({
+        "stream": stream.as_str(),
+        "database": place,
+        "position": checkpoint.position().map(position),
+        "savedAt": checkpoint.saved_at(),
+        "token": checkpoint.token(),
+        "rebuild": checkpoint.has_pending_rebuild().then_some(rebuild),
+        "foreign": checkpoint.is_foreign(),
+        "lastError": checkpoint.last_error().map(|error| json!({
+            "time": error.time,
+            "message": error.message,
+            "event": error.event,
+            "blocks": error.blocks,
+            "skippable": error.blocks && error.skip_to.is_some(),
+        })),
+    })
+}
