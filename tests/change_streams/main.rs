@@ -9,6 +9,7 @@ mod delivery;
 mod faults;
 mod forms;
 mod guide;
+mod lag;
 mod moves;
 mod proof;
 mod recovery;

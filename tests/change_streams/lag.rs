@@ -1,0 +1,205 @@
+//! What users see of a follower that is behind or stuck, with a real API server and operator.
+
+use std::time::{Duration, Instant};
+
+use leasewarden::{
+    LeaderElector, Leadership, Ttl,
+    change_stream::Decision,
+    crd::{ChangeStreamLeader, WORKING},
+};
+use leasewarden_controlplane::ControlPlane;
+use leasewarden_harness::{Namespace, Process, eventually, http, install_crd, kubectl, output};
+use mongodb::bson::{Document, doc};
+use serde_json::Value;
+use tokio::{join, select, sync::Semaphore, time::sleep};
+
+use crate::shop::{STREAM, Shop, replica_set};
+
+/// A renewal carries the lag. With this TTL, one comes soon, and a busy machine does not cost the lock.
+const TTL_SECONDS: u64 = 12;
+
+/// A namespace with an operator and a dashboard.
+struct Stage {
+    ns: Namespace,
+    operator: Process,
+    dashboard: String,
+    _dashboard: Process,
+}
+
+impl Stage {
+    async fn new(name: &str) -> Self {
+        let ns = Namespace::new(name).await;
+        install_crd(&ns.client).await;
+        let operator = Process::start(ns.command(&["operator", "--namespace", ns.name()]).args([
+            "--log-format=json",
+            "--leader-election=false",
+            "--metrics-bind-address=127.0.0.1:0",
+            "--health-probe-bind-address=",
+        ]));
+        let mut dashboard = Process::start(&mut ns.command(&["dashboard", "--listen=127.0.0.1:0"]));
+        Self {
+            ns,
+            operator,
+            dashboard: dashboard.line().await,
+            _dashboard: dashboard,
+        }
+    }
+
+    async fn lead(&self) -> Leadership {
+        let elector = LeaderElector::new(self.ns.locks()).ttl(Ttl::from_secs(TTL_SECONDS).unwrap());
+        elector.lead(STREAM).await.unwrap()
+    }
+
+    async fn object(&self) -> Option<ChangeStreamLeader> {
+        self.ns.api().get_opt(STREAM).await.ok()?
+    }
+
+    async fn wide_table(&self) -> String {
+        let get = ["get", "csleaders", "-owide", "-n", self.ns.name()];
+        output(&mut kubectl(ControlPlane::shared().await, &get))
+            .await
+            .success()
+    }
+
+    async fn status_table(&self) -> String {
+        output(&mut self.ns.command(&["status", "-owide"]))
+            .await
+            .success()
+    }
+
+    async fn on_dashboard(&self) -> Value {
+        let url = format!("{}/view.json", self.dashboard.trim_end_matches('/'));
+        http::get(&url).await.json()["streams"][0]["work"].take()
+    }
+
+    /// The operator's series with this name.
+    async fn metric(&self, name: &str) -> Option<String> {
+        let page = http::get(&format!("http://{}/metrics", self.operator.address().await)).await;
+        let start = format!("leasewarden_{name}{{");
+        page.body
+            .lines()
+            .find(|line| line.starts_with(&start))
+            .map(str::to_owned)
+    }
+}
+
+/// The first word of a column in the first row.
+fn cell<'a>(table: &'a str, column: &str) -> Option<&'a str> {
+    let (header, row) = table.split_once('\n')?;
+    row.get(header.find(&format!(" {column}"))?..)?
+        .split_whitespace()
+        .next()
+}
+
+/// Leaves a checkpoint that accepts the tokens of a Lease, with these orders after it.
+async fn backlog(shop: &Shop, orders: impl IntoIterator<Item = Document>) {
+    shop.follow(shop.orders()).await.stop().await;
+    shop.edit_checkpoint(doc! { "$set": { "token": 0_i64 } }).await;
+    shop.collection("orders").insert_many(orders).await.unwrap();
+}
+
+#[tokio::test]
+async fn w12_a_follower_of_mongodb_shows_its_lag_and_its_failure_everywhere() {
+    let mongo = replica_set(&[]).await;
+    let (behind, stuck) = (
+        Shop::new(&mongo, "behind").await,
+        Shop::new(&mongo, "stuck").await,
+    );
+    join!(
+        the_lag_shows(behind),
+        a_hook_that_retries_for_ever_shows_as_failing(stuck)
+    );
+}
+
+async fn the_lag_shows(shop: Shop) {
+    let before = Instant::now();
+    backlog(&shop, (0..3).map(|id| doc! { "_id": id })).await;
+    // The lag counts from the change, and not from the start of the leadership.
+    let (stage, ()) = join!(Stage::new("lag"), sleep(Duration::from_secs(3)));
+    let (leadership, follower, gate) = (stage.lead().await, shop.orders(), Semaphore::new(0));
+    let following = follower.run(&leadership, |_| async {
+        let _permit = gate.acquire().await?;
+        Ok(())
+    });
+    let lag_in_status = async || {
+        cell(&stage.status_table().await, "LAG")?
+            .strip_suffix('s')?
+            .parse()
+            .ok()
+    };
+    let watching = async {
+        // The first renewal comes a third of the TTL after the start.
+        let range = || 3 + TTL_SECONDS / 3 - 1..=before.elapsed().as_secs() + 2;
+        let fits = |lag: Option<u64>| lag.filter(|lag| range().contains(lag)).ok_or(lag);
+        let in_object = async || stage.object().await?.status?.work?.lag_seconds?.try_into().ok();
+        eventually("the object", async || fits(in_object().await)).await;
+        let in_table = async || cell(&stage.wide_table().await, "LAG")?.parse().ok();
+        eventually("kubectl", async || fits(in_table().await)).await;
+        eventually("status", async || fits(lag_in_status().await)).await;
+        let on_dashboard = async || stage.on_dashboard().await["lagSeconds"].as_u64();
+        eventually("the dashboard", async || fits(on_dashboard().await)).await;
+        let in_metric = async || {
+            stage
+                .metric("stream_lag_seconds")
+                .await?
+                .rsplit(' ')
+                .next()?
+                .parse()
+                .ok()
+        };
+        eventually("the metric", async || fits(in_metric().await)).await;
+        assert_eq!(stage.on_dashboard().await["state"], "Leading");
+
+        gate.add_permits(1);
+        eventually("it has caught up", async || {
+            on_dashboard().await.is_some_and(|lag| lag < 3)
+        })
+        .await;
+    };
+    select! {
+        ended = following => panic!("{ended:?}"),
+        () = watching => {}
+    }
+}
+
+async fn a_hook_that_retries_for_ever_shows_as_failing(shop: Shop) {
+    const SECRET: &str = "card-of-kim";
+    backlog(&shop, [doc! { "_id": SECRET }]).await;
+    let stage = Stage::new("stuck").await;
+    let leadership = stage.lead().await;
+    let follower = shop
+        .orders()
+        .on_failure(async |_| Ok(Decision::Retry(Duration::from_millis(200))));
+    let following = follower.run(&leadership, |_| async { Err(SECRET.into()) });
+    let watching = async {
+        let object = eventually("the object is failing", async || {
+            let object = stage.object().await?;
+            (object.status.as_ref()?.condition(WORKING)?.reason == "Failing").then_some(object)
+        })
+        .await;
+        let tables = [stage.wide_table().await, stage.status_table().await];
+        for table in &tables {
+            assert_eq!(cell(table, "STATE"), Some("Failing"), "{table}");
+        }
+        let work = eventually("the dashboard", async || {
+            Some(stage.on_dashboard().await).filter(|work| work["state"] == "Failing")
+        })
+        .await;
+        let metric = eventually("the metric", async || stage.metric("stream_failure_info").await).await;
+        let lease = stage.ns.lease(STREAM).await;
+        for shown in
+            tables
+                .into_iter()
+                .chain([format!("{object:?}"), work.to_string(), metric, lease.to_string()])
+        {
+            assert!(
+                shown.contains("fails on its events") && !shown.contains(SECRET),
+                "{shown}"
+            );
+        }
+    };
+    select! {
+        ended = following => panic!("{ended:?}"),
+        () = watching => assert!(leadership.is_valid()),
+    }
+}
