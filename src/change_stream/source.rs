@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use mongodb::{
     Collection, Database,
-    bson::{Document, RawDocument, Timestamp, doc, serialize_to_document},
+    bson::{Bson, Document, RawDocument, Timestamp, doc, serialize_to_document},
     error::{Error, ErrorKind},
     options::{AggregateOptions, ChangeStreamOptions, ReadConcern},
     raw_batch_cursor::{RawBatch, RawBatchCursor},
@@ -56,8 +56,8 @@ impl Span<'_> {
         }
     }
 
-    /// The server applies this before it looks up images, so it cannot fail on an event outside the span.
-    fn filter(self) -> Option<Document> {
+    /// An expression that is true for the events inside the span, if its start does not say that.
+    fn bounds(self) -> Option<Document> {
         let Self::Between(first, last) = self else {
             return None;
         };
@@ -65,7 +65,27 @@ impl Span<'_> {
         let order = |other: &Position| doc! { "$strcasecmp": ["$_id._data", other.data()] };
         let mut bounds = vec![doc! { "$gt": [order(first), 0] }];
         bounds.extend(last.map(|last| doc! { "$lte": [order(last), 0] }));
-        Some(doc! { "$match": { "$expr": { "$and": bounds } } })
+        Some(doc! { "$and": bounds })
+    }
+}
+
+/// The server applies an expression on a field such as `documentKey` to the oplog, ahead of all stages. There it would fail on events
+/// outside the `bounds`, and another one would be blamed. A stage in between would stop that too, but then images are looked up first.
+fn confine_expressions(filter: &mut Document, bounds: &Document) {
+    for (name, value) in filter.iter_mut() {
+        match (name.as_str(), value) {
+            ("$expr", value) => {
+                // An earlier stage may have moved `_id` away.
+                let applies = doc! { "$or": [{ "$not": ["$_id._data"] }, bounds] };
+                *value = doc! { "$cond": [applies, value.clone(), false] }.into();
+            }
+            ("$and" | "$or" | "$nor", Bson::Array(filters)) => {
+                for filter in filters.iter_mut().filter_map(Bson::as_document_mut) {
+                    confine_expressions(filter, bounds);
+                }
+            }
+            _ => {}
+        }
     }
 }
 
@@ -150,7 +170,7 @@ impl Source {
         &self,
         mut spec: Document,
         span: Option<Span<'_>>,
-        stages: Vec<Document>,
+        mut stages: Vec<Document>,
         options: AggregateOptions,
         deadline: Duration,
     ) -> Result<Cursor, FollowError> {
@@ -159,7 +179,16 @@ impl Source {
             spec.extend(span.start());
         }
         let mut pipeline = vec![doc! { "$changeStream": spec }];
-        pipeline.extend(span.and_then(Span::filter));
+        if let Some(bounds) = span.and_then(Span::bounds) {
+            for filter in stages
+                .iter_mut()
+                .filter_map(|stage| stage.get_document_mut("$match").ok())
+            {
+                confine_expressions(filter, &bounds);
+            }
+            // The server applies this before it looks up images, so it cannot fail on an event outside the span.
+            pipeline.push(doc! { "$match": { "$expr": bounds } });
+        }
         let aggregate = match &self.collection {
             Some(collection) => collection.aggregate([pipeline, stages].concat()),
             None => {

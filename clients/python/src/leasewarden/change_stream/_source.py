@@ -64,10 +64,10 @@ class Source:
 
     def only(self, requests: Requests, positions: list[Document]) -> "Cursor":
         """Runs the user's stages for these events alone."""
-        stages: list[Document] = [{"$match": {"_id._data": {"$in": list(map(order, positions))}}}]
+        chosen = list(map(order, positions))
+        stages: list[Document] = [{"$match": {"_id._data": {"$in": chosen}}}]
         for stage in self._pipeline:
-            # The server would move an expression ahead of our filter, where it fails on other events.
-            stages += [{"$redact": "$$KEEP"}, stage] if b"$expr" in bytes(encode(stage)) else [stage]
+            stages.append({**stage, "$match": _confined(stage["$match"], chosen)} if "$match" in stage else stage)
         options = {"startAtOperationTime": cluster_time(positions[0]), **self._images}
         return self._open(requests, options, stages, 1, _SHORT_WAIT_MS)
 
@@ -84,6 +84,22 @@ class Source:
         cursor = requests.send(lambda: self._target.aggregate(pipeline, batchSize=0, **command))
         cursor._batch_size = size  # the method `batch_size` would turn 1 into 2
         return Cursor(requests, cursor)
+
+
+def _confined(query: Document, chosen: list[str]) -> Document:
+    """The same query, but its expressions run only on the chosen events.
+
+    The server applies an expression on a field such as `documentKey` to the oplog, ahead of all stages. There it would
+    fail on other events. A stage in between would stop that too, but then images are looked up first.
+    """
+    confined = dict(query)
+    for name in confined.keys() & {"$and", "$or", "$nor"}:
+        confined[name] = [_confined(part, chosen) for part in confined[name]]
+    if "$expr" in confined:
+        # An earlier stage may have moved `_id` away.
+        applies = {"$or": [{"$not": ["$_id._data"]}, {"$in": ["$_id._data", chosen]}]}
+        confined["$expr"] = {"$cond": [applies, confined["$expr"], False]}
+    return confined
 
 
 class Cursor:
