@@ -177,10 +177,23 @@ impl Checkpoint {
             Err(FollowError::Mongo(error))
                 if code(&error).is_some() && !error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT) =>
             {
-                Ok(Err(error))
+                // The error may be that of the driver's second try, or of a `mongos` that was interrupted while its shards commit.
+                if !self.is_at(position).await? {
+                    return Ok(Err(error));
+                }
             }
-            result => result.map(|()| Ok(self.note_saved(position))),
+            result => result?,
         }
+        self.note_saved(position);
+        Ok(Ok(()))
+    }
+
+    async fn is_at(&mut self, position: &Position) -> Result<bool, FollowError> {
+        // Unlike a read, a write waits for the end of the transaction.
+        self.update(Document::new()).await?;
+        let filter = doc! { "_id": self.fence.get("_id"), "resumeToken": position.token() };
+        let stored = within(WRITE_DEADLINE, self.collection.find_one(filter)).await?;
+        Ok(stored.is_some())
     }
 
     /// Ends the open transaction, if there is one. If that fails, the session's next request or the next claim ends it.

@@ -113,10 +113,24 @@ class Checkpoint:
         self.session.start_transaction(write_concern=_MAJORITY, read_preference=ReadPreference.PRIMARY)
         self.update({"resumeToken": position})
 
-    def commit(self, position: Document) -> None:
-        with pymongo.timeout(DEADLINE):
-            self.session.commit_transaction()
+    def commit(self, position: Document) -> PyMongoError | None:
+        """After a returned error, the transaction has had no effect. After a raised one, only a claim can tell."""
+        try:
+            with pymongo.timeout(DEADLINE):
+                self.session.commit_transaction()
+        except PyMongoError as error:
+            if error.timeout or error.has_error_label("UnknownTransactionCommitResult"):
+                raise
+            # The error may be that of pymongo's second try, or of an interrupted `mongos` whose shards commit.
+            if not self._is_at(position):
+                return error
         self._position = position
+        return None
+
+    def _is_at(self, position: Document) -> bool:
+        self.update({})  # unlike a read, a write waits for the end of the transaction
+        with pymongo.timeout(DEADLINE):
+            return self._collection.find_one({"_id": self._stream, "resumeToken": position}) is not None
 
     def abort(self) -> None:
         """If this fails, the next transaction or claim does it."""

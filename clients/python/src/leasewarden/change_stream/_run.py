@@ -188,13 +188,8 @@ class Run:
         if not self._in_transactions:
             self._unsaved = event.position
             return None
-        try:
-            self._checkpoint.commit(event.position)
-        except PyMongoError as error:
-            # Only the checkpoint can tell whether the event has taken effect.
-            if error.timeout or error.has_error_label("UnknownTransactionCommitResult"):
-                raise
-            return errors.HANDLER, explained(error) if isinstance(error, OperationFailure) else error
+        if refusal := self._checkpoint.commit(event.position):
+            return errors.HANDLER, explained(refusal) if isinstance(refusal, OperationFailure) else refusal
         self._saved_at = time.monotonic()
         return None
 
