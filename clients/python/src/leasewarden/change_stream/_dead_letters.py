@@ -10,7 +10,7 @@ from bson import decode
 from pymongo.database import Database
 
 from ._checkpoint import own_collection
-from ._errors import check_function, describe
+from ._errors import check_function, check_result, describe
 from ._events import RAW, Document, Event, order
 from ._failures import Failure
 from ._requests import DEADLINE
@@ -78,7 +78,7 @@ class DeadLetters:
         with pymongo.timeout(DEADLINE):
             parts = [letter, *filter(None, map(self._letters.find_one, ids[1:]))]
         try:
-            handler(decode(b"".join(part["event"] for part in parts), self._codec_options))
+            check_result(handler(decode(b"".join(part["event"] for part in parts), self._codec_options)))
         except Exception as error:
             _log.warning("a dead letter of %s has failed again: %s", stream, describe(error))
             with pymongo.timeout(DEADLINE):

@@ -124,3 +124,10 @@ def check_function(name: str, function: object) -> None:
     """Nobody would await a coroutine, so each event would count as handled."""
     if not callable(function) or inspect.iscoroutinefunction(function):
         raise TypeError(f"{name} must be a function that is not async, but is {function!r}")
+
+
+def check_result(result: object) -> None:
+    """A lambda around an async function passes `check_function`."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("your function returned a coroutine, which nobody awaits. Run it, for example with asyncio.run")

@@ -16,7 +16,7 @@ from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeou
 from .._leadership import Leadership
 from . import _errors as errors
 from ._checkpoint import Checkpoint
-from ._errors import Changed, Fatal, FollowError, Stopped, describe, explained, is_passing
+from ._errors import Changed, Fatal, FollowError, Stopped, check_result, describe, explained, is_passing
 from ._events import RAW, Document, Event, age
 from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
 from ._reader import Reader
@@ -181,7 +181,7 @@ class Run:
             self._save()
             self._checkpoint.start_transaction(event.position)
         try:
-            self._handler(decoded, self._checkpoint.session)
+            check_result(self._handler(decoded, self._checkpoint.session))
         except Exception as error:
             self._checkpoint.abort()
             return errors.HANDLER, error

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from .._leadership import Leadership
 from ._checkpoint import Checkpoint
-from ._errors import FOREIGN, REBUILD, Fatal
+from ._errors import FOREIGN, REBUILD, Fatal, check_result
 from ._events import Document, age, is_position
 from ._requests import Requests
 from ._source import Source
@@ -46,7 +46,7 @@ def start(
         leadership._campaign.reports.set_problem(None)
         leadership._campaign.reports.set_lag(age(first))
         try:
-            rebuild(leadership)
+            check_result(rebuild(leadership))
         except Exception as error:
             requests.check()
             raise Fatal(REBUILD, error) from error
