@@ -23,14 +23,13 @@ pub(super) async fn start(
 ) -> Result<Option<Position>, FollowError> {
     let stream = leadership.stream();
     let rebuild = stored.get_document("rebuild").ok();
-    let (saved, planned) = (
-        position_in(stored)?,
-        rebuild.map(position_in).transpose()?.flatten(),
-    );
+    let planned = rebuild.map(position_in).transpose()?.flatten();
+    // A rebuild also replaces a position that is not valid.
+    let saved = position_in(stored);
     let hook = settings
         .rebuild
         .as_ref()
-        .filter(|_| rebuild.is_some() || saved.is_none());
+        .filter(|_| rebuild.is_some() || matches!(saved, Ok(None)));
 
     let here = within(WRITE_DEADLINE, origin(&checkpoint.collection)).await?;
     match (stored.get("origin"), &here) {
@@ -49,8 +48,8 @@ pub(super) async fn start(
         if rebuild.is_some() {
             tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} should be rebuilt, but this follower has no rebuild hook");
         }
-        if saved.is_some() {
-            return Ok(saved);
+        if let Some(saved) = saved? {
+            return Ok(Some(saved));
         }
         let first = match planned {
             Some(planned) => planned,
