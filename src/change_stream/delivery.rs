@@ -136,7 +136,8 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         // If these writes fail too, some events are only repeated.
         let saved = match &error {
             FollowError::Fenced => Err(FollowError::Fenced),
-            _ if error.is_transient() => checkpoint.save().await,
+            // Another search for a server would keep the lock from a replica that may reach one.
+            _ if error.is_transient() || error.is_unreachable() => checkpoint.save().await,
             _ => checkpoint.record(summarize(&error), None, skip_to).await,
         };
         if matches!(saved, Err(FollowError::Fenced)) && checkpoint.was_edited().await {

@@ -147,6 +147,10 @@ impl FollowError {
         })
     }
 
+    pub(super) fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Mongo(error) if matches!(*error.kind, ErrorKind::ServerSelection { .. }))
+    }
+
     /// False if the driver finds no server in time: then the leader should make way for a replica that may reach one.
     pub(super) fn is_transient(&self) -> bool {
         let Self::Mongo(error) = self else {
