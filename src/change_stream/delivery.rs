@@ -1,7 +1,13 @@
 //! The loop that passes events to a handler, saves the checkpoint, and asks the failure hook. It recovers from every passing fault of
 //! MongoDB in one way: it starts again from the checkpoint.
 
-use std::{marker::PhantomData, panic::AssertUnwindSafe, slice, sync::Arc, time::Duration};
+use std::{
+    marker::PhantomData,
+    panic::{AssertUnwindSafe, catch_unwind},
+    slice,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::FutureExt;
 use mongodb::bson::Document;
@@ -225,14 +231,18 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         if let Some(error) = &first.unreadable {
             return Ok(Err(Fault::of_server(error)));
         }
-        let decoded = match events.iter().map(|event| decode(&event.raw)).collect() {
-            Ok(decoded) => decoded,
-            Err(error) => {
+        // The user's `Deserialize` can panic on a document as a handler can.
+        let decoded = match catch_unwind(AssertUnwindSafe(|| {
+            events.iter().map(|event| decode(&event.raw)).collect()
+        })) {
+            Ok(Ok(decoded)) => decoded,
+            Ok(Err(error)) => {
                 return Ok(Err(Fault {
                     error: Box::new(error),
                     stage: Stage::Decoding,
                 }));
             }
+            Err(panic) => return Ok(Err(Fault::of_panic(panic))),
         };
         if H::NEEDS_TRANSACTION {
             checkpoint.start_transaction(&last.position).await?;
@@ -286,6 +296,8 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             attempt,
         };
         let decision = match &self.settings.on_failure {
+            // The handler may have failed because of the stop. That must not cost the event.
+            _ if leadership.is_stop_requested() => Ok(Decision::Retry(Duration::ZERO)),
             Some(hook) => hook.call(failure).await,
             None => Ok({ failure }.retry_or_stop()),
         };

@@ -20,7 +20,7 @@ fn ids(events: &[ChangeStreamEvent<Document>]) -> Vec<i32> {
 }
 
 /// Skips each event at its first failure, and notes its key and its error.
-fn skipping(follower: Follower) -> (Follower, Arc<Mutex<Vec<String>>>) {
+pub(crate) fn skipping(follower: Follower) -> (Follower, Arc<Mutex<Vec<String>>>) {
     let notes = Arc::new(Mutex::new(Vec::new()));
     let shared = notes.clone();
     let follower = follower.on_failure(async move |failure| {

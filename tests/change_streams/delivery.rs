@@ -17,7 +17,7 @@ use mongodb::{
 use tokio::time::timeout;
 
 use crate::{
-    batches, forms,
+    batches, blame, forms,
     shop::{PATIENCE, Running, STREAM, Shop, replica_set, with_open_transaction},
 };
 
@@ -42,11 +42,23 @@ async fn a_follower_of_mongodb_keeps_its_promises() {
         batches::each_batch_is_saved_before_the_next(shop("batches").await).boxed_local(),
         batches::a_failed_batch_is_tried_event_by_event(shop("singly").await).boxed_local(),
         batches::a_panic_reaches_the_hook_and_then_the_caller(shop("panic").await).boxed_local(),
+        blame::an_expression_that_fails_on_one_key_costs_no_other_event(shop("expression").await)
+            .boxed_local(),
+        blame::an_event_that_fails_during_a_stop_is_not_skipped(shop("stopping").await).boxed_local(),
+        blame::a_huge_key_and_a_panic_in_decoding_give_a_dead_letter(shop("key").await).boxed_local(),
     ];
     timeout(PATIENCE, Box::pin(join_all(cases)))
         .await
         .expect("all cases end");
     // These would disturb the others.
+    timeout(
+        PATIENCE,
+        Box::pin(blame::a_commit_whose_second_try_is_refused_is_not_repeated(
+            shop("refused").await,
+        )),
+    )
+    .await
+    .expect("it ends");
     timeout(
         PATIENCE,
         Box::pin(an_unconfirmed_commit_is_not_repeated(shop("commit").await)),

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
 mod batches;
+mod blame;
 mod command_line;
 mod delivery;
 mod faults;
