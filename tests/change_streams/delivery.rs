@@ -5,7 +5,7 @@ use std::{future::ready, time::Duration};
 use futures_util::{FutureExt, StreamExt, future::join_all};
 use leasewarden::{
     LeaderElector, Ttl,
-    change_stream::{FollowError, Follower},
+    change_stream::{Decision, FollowError, Follower},
     lock::NoopLockService,
     stores::MongoLockService,
 };
@@ -143,7 +143,10 @@ async fn a_former_leader_cannot_move_the_checkpoint(shop: Shop) {
     let (follower, former) = (shop.orders(), shop.lead().await);
     let overtaken = follower.run(&former, |_| async {
         // The next leader claims the checkpoint, and leaves the position as it is.
-        let next = follower
+        // It does not retry, because the former one notices its loss after five seconds.
+        let next = shop
+            .orders()
+            .on_failure(async |_| Ok(Decision::Stop))
             .run(&shop.lead().await, |_| ready(Err("no".into())))
             .await;
         assert!(matches!(next, Err(FollowError::Handler(_))));
