@@ -16,8 +16,14 @@ mod proof;
 mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
+mod scenarios;
 mod shop;
 mod watchdog;
+
+#[tokio::test]
+async fn rust_passes_the_scenarios_on_mongodb() {
+    scenarios::run(scenarios::Language::Rust, "rust_passes_the_scenarios_on_mongodb").await;
+}
 
 #[test]
 fn the_guides_show_the_tested_programs() {

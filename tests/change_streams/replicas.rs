@@ -23,6 +23,24 @@ pub(crate) enum Program {
     Test(&'static str),
 }
 
+/// Runs the test with this name again, with [`REPLICA`] set.
+pub(crate) fn test_as_replica(test: &str) -> Command {
+    let mut command = command(std::env::current_exe().unwrap());
+    command.args([test, "--exact", "--nocapture"]).env(REPLICA, "1");
+    command
+}
+
+/// Runs a script with our package, and with `leasewarden serve` at this address.
+pub(crate) fn python(script: &str, address: &str) -> Command {
+    require("python-with-pymongo");
+    let mut command = command("python-with-pymongo");
+    command
+        .args(["-B", script])
+        .env("PYTHONPATH", "clients/python/src")
+        .env("LEASEWARDEN_URL", format!("http://{address}"));
+    command
+}
+
 pub(crate) struct Deployment {
     program: Program,
     url: String,
@@ -48,21 +66,13 @@ impl Deployment {
         let mut sidecar = None;
         let program = match self.program {
             Program::Rust => spawn(&mut command(built("examples/follow"))),
-            Program::Test(test) => {
-                let mut command = command(std::env::current_exe().unwrap());
-                spawn(command.args([test, "--exact", "--nocapture"]).env(REPLICA, "1"))
-            }
+            Program::Test(test) => spawn(&mut test_as_replica(test)),
             Program::Python => {
-                require("python-with-pymongo");
                 let address = format!("127.0.0.1:{}", free_port());
                 sidecar = Some(spawn(&mut leasewarden(&[
                     "serve", "--spread", "--listen", &address,
                 ])));
-                let mut command = command("python-with-pymongo");
-                command
-                    .args(["-B", "examples/follow.py"])
-                    .env("PYTHONPATH", "clients/python/src");
-                spawn(command.env("LEASEWARDEN_URL", format!("http://{address}")))
+                spawn(&mut python("examples/follow.py", &address))
             }
         };
         Replica {

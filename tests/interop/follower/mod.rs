@@ -1,10 +1,12 @@
-//! `examples/follow.py`: the follower of a change stream in Python, also on a checkpoint of the library.
+//! The follower of a change stream in Python: the table of scenarios, and `examples/follow.py`, also on a checkpoint of the library.
 
 #[path = "../../change_streams/faults.rs"]
 mod faults;
 #[path = "../../change_streams/replicas.rs"]
 #[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
 mod replicas;
+#[path = "../../change_streams/scenarios/mod.rs"]
+mod scenarios;
 #[path = "../../change_streams/shop.rs"]
 #[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
 mod shop;
@@ -15,8 +17,14 @@ use mongodb::bson::doc;
 use self::{
     faults::miss_no_event,
     replicas::{Deployment, Program},
-    shop::{PATIENCE, SMALL_OPLOG, Shop, replica_set, with_open_transaction},
+    shop::{PATIENCE, Shop, replica_set, with_open_transaction},
 };
+
+#[tokio::test]
+async fn python_passes_the_scenarios_on_mongodb() {
+    let this = "follower::python_passes_the_scenarios_on_mongodb";
+    scenarios::run(scenarios::Language::Python, this).await;
+}
 
 #[tokio::test]
 async fn python_misses_no_event_of_mongodb_under_faults() {
@@ -25,11 +33,10 @@ async fn python_misses_no_event_of_mongodb_under_faults() {
 
 #[tokio::test]
 async fn python_never_skips_events_of_mongodb_in_silence() {
-    let mongo = replica_set(SMALL_OPLOG).await;
+    let mongo = replica_set(&[]).await;
     let shop = async |name| Shop::new(&mongo, name).await;
     python_takes_over_from_rust(shop("mixed").await).await;
     python_loses_no_event_and_handles_none_late(shop("python").await).await;
-    a_position_outside_the_oplog_is_an_error(shop("old").await).await;
 }
 
 async fn audits(shop: &Shop, count: i32) {
@@ -72,7 +79,9 @@ async fn python_loses_no_event_and_handles_none_late(shop: Shop) {
     former.terminate().await;
     audits(&shop, 10).await;
 
-    let checkpoint = shop.checkpoint(doc! {}).await;
+    let mut checkpoint = shop.checkpoint(doc! {}).await;
+    // With this field, it would be refused as a copy.
+    checkpoint.remove("origin");
     shop.database.drop().await.unwrap();
     shop.collection("_leasewarden_checkpoints")
         .insert_one(checkpoint)
@@ -81,10 +90,4 @@ async fn python_loses_no_event_and_handles_none_late(shop: Shop) {
     let deployment = Deployment::new(&shop, Program::Python).await;
     deployment.start("last").logs("dropped or renamed").await;
     assert_eq!(shop.audited().await, [10]);
-}
-
-async fn a_position_outside_the_oplog_is_an_error(shop: Shop) {
-    shop.lose_history().await;
-    let deployment = Deployment::new(&shop, Program::Python).await;
-    deployment.start("late").logs("has left the oplog").await;
 }

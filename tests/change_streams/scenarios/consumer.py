@@ -1,0 +1,91 @@
+"""The consumer in Python. It does the same as `consumer.rs`, which explains the settings."""
+
+import itertools
+import json
+import logging
+import os
+import signal
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from threading import Event
+from typing import Any
+
+from leasewarden import Leadership, lead
+from leasewarden.change_stream import DeadLetters, Failure, Follower, FollowError, Retry, Skip, Stop
+from pymongo import MongoClient
+from pymongo.client_session import ClientSession
+from pymongo.database import Database
+from pymongo.errors import DuplicateKeyError
+
+STREAM = "audit"
+DECISIONS: dict[str, Retry | Skip | Stop] = {"retry": Retry(0.1), "wait": Retry(3600), "skip": Skip(), "stop": Stop()}
+
+
+def connect(url: str) -> Database[dict[str, Any]]:
+    return MongoClient[dict[str, Any]](url).get_default_database()
+
+
+settings = json.loads(os.environ["SETTINGS"])
+shop = connect(settings["url"])
+home = connect(settings["checkpoint_url"]) if "checkpoint_url" in settings else shop
+records = home.client[f"{home.name}-records"]
+calls = itertools.count(1)
+
+
+def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> None:
+    order = event["documentKey"]["_id"] if "documentKey" in event else 0
+    if order == settings.get("refuse") or ("fail_every" in settings and next(calls) % settings["fail_every"] == 0):
+        raise ValueError(f"refused by process {os.getpid()}")
+    if "updateDescription" in event:
+        records.updates.insert_one(event["updateDescription"]["updatedFields"], session=session)
+    inserted = records.handler.insert_one({"order": order, "document": event.get("fullDocument")}, session=session)
+    if order == settings.get("duplicate"):
+        with suppress(DuplicateKeyError):
+            records.handler.insert_one({"_id": inserted.inserted_id}, session=session)
+
+
+def decide(failure: Failure) -> Retry | Skip | Stop:
+    step = settings["hook"][: failure.attempt][-1]
+    if step == "store":
+        DeadLetters(home).store(failure)
+        return Skip()
+    record = {name: getattr(failure, name) for name in ("stream", "attempt", "key", "position", "complete")}
+    records.hook.insert_one(record | {"error": str(failure.error), "event": bytes(failure.event.raw[:10_000])})
+    return DECISIONS[step]
+
+
+def rebuild(leadership: Leadership) -> None:
+    records.rebuild.insert_one({"checkpoint": home["_leasewarden_checkpoints"].find_one()})
+    if settings["rebuild"] == "hang":
+        Event().wait()
+
+
+def main() -> str:
+    if settings.get("replay"):
+        return f"{DeadLetters(home).replay(STREAM, handle)} left"
+    follower = Follower(
+        shop if settings.get("database") else shop.orders,
+        settings.get("pipeline", ()),
+        checkpoint_in=home if "checkpoint_url" in settings else None,
+        on_failure=decide if "hook" in settings else None,
+        dead_letters=DeadLetters(home) if settings.get("dead_letters") else None,
+        rebuild=rebuild if "rebuild" in settings else None,
+        rebuild_when_lost=settings.get("rebuild_when_lost", False),
+        **{name: value for name, value in settings.items() if name.startswith("full_document")},
+    )
+    shutdown = Event()
+    signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
+    with lead(STREAM, ttl=600, shutdown=shutdown) as leadership:
+        if settings["transactions"]:
+            follower.run_in_transactions(leadership, handle)
+        else:
+            follower.run(leadership, handle)
+    return "stopped"
+
+
+logging.basicConfig(level=logging.INFO)
+try:
+    print("outcome:", main(), file=sys.stderr)
+except FollowError as error:
+    sys.exit(f"outcome: {error}")

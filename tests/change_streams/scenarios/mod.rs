@@ -1,0 +1,105 @@
+//! One table of scenarios for the followers of both languages. `tests/change_streams` runs it with Rust, and `tests/interop` with Python.
+//!
+//! A row gets a [`Scene`], and starts consumers in it: `consumer.rs` and `consumer.py` are the same program, with the same settings.
+//! To run only some rows, set `LEASEWARDEN_TEST_ROWS` to a part of their names.
+
+mod consumer;
+mod failures;
+mod positions;
+mod proxy;
+mod reading;
+mod scene;
+
+use std::{env, panic::AssertUnwindSafe, time::Instant};
+
+use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
+
+pub(crate) use self::scene::Language;
+use self::{
+    Variant::{Plain, Swapped, Transactions},
+    failures::*,
+    positions::*,
+    reading::*,
+    scene::{Scene, Servers},
+};
+use super::{replicas, shop};
+
+/// Rows mostly wait. More of them would starve each other on two processors.
+const ROWS_AT_ONCE: usize = 6;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Variant {
+    /// Consumers use `run`.
+    Plain,
+    /// They use `run_in_transactions`.
+    Transactions,
+    /// Like `Transactions`, but Rust begins, and the language of the run is the other one.
+    Swapped,
+}
+
+type Row = (&'static str, Variant, fn(Scene<'_>) -> LocalBoxFuture<'_, ()>);
+
+macro_rules! table {
+    ($($row:ident: $($variant:ident),+;)+) => {
+        &[$($((stringify!($row), $variant, |scene| $row(scene).boxed_local()),)+)+]
+    };
+}
+
+/// The slowest rows come first.
+const TABLE: &[Row] = table! {
+    c2_a_frozen_connection_is_given_up: Plain;
+    c8_a_handler_that_fails_now_and_then_keeps_its_lock: Plain, Transactions;
+    a_lost_position_is_rebuilt_only_on_request: Plain;
+    c9_the_copy_of_a_quiet_database_is_refused: Plain;
+    c9_the_copy_of_a_busy_database_is_refused: Transactions;
+    c6_an_aborted_transaction_is_not_repeated_without_end: Transactions;
+    c5_without_the_stage_the_error_names_it: Plain;
+    c5_a_split_event_arrives_whole: Plain, Transactions;
+    c5_a_checkpoint_inside_a_split_event_repeats_it_whole: Plain;
+    c1_it_goes_on_if_the_last_event_no_longer_passes: Plain;
+    c1_it_goes_on_inside_the_events_of_a_transaction: Plain, Transactions;
+    c3_documents_arrive_as_they_are_stored: Plain;
+    c4_what_cannot_be_decoded_reaches_the_hook: Plain;
+    c7_required_images_work_on_a_database: Transactions;
+    c10_a_projection_and_a_local_read_concern_work: Plain, Transactions;
+    c12_it_goes_on_after_skip_and_from_now: Plain;
+    a_missing_image_reaches_the_hook: Plain;
+    an_expression_that_throws_reaches_the_hook: Transactions;
+    the_hook_retries_stops_and_skips: Plain, Transactions;
+    the_checkpoint_waits_for_the_dead_letter: Plain, Transactions;
+    dead_letters_are_replayed_by_both_languages: Plain, Swapped;
+    a_dead_letter_holds_more_than_16_mb: Plain, Swapped;
+    a_dead_letter_holds_invalid_text: Plain;
+    only_the_first_start_rebuilds: Transactions;
+    a_killed_rebuild_is_repeated_at_the_same_position: Plain, Swapped;
+    the_checkpoint_can_be_on_another_client: Plain, Transactions;
+    the_languages_hand_over_to_each_other: Plain, Swapped;
+};
+
+/// Runs the table. `test` is the name of the calling test, which is run again as the consumer in Rust.
+pub(crate) async fn run(language: Language, test: &'static str) {
+    if env::var_os(replicas::REPLICA).is_some() {
+        return consumer::main().await;
+    }
+    let servers = Servers::start(test).await;
+    let part = env::var("LEASEWARDEN_TEST_ROWS").unwrap_or_default();
+    let rows = TABLE.iter().enumerate().filter(|(_, (name, variant, _))| {
+        name.contains(&part) && (*variant, language) != (Swapped, Language::Rust)
+    });
+    let outcomes = stream::iter(rows).map(async |(number, &(name, variant, row))| {
+        let languages = match variant {
+            Swapped => [Language::Rust, language],
+            _ => [language, Language::Rust],
+        };
+        let begun = Instant::now();
+        let scene = Scene::new(&servers, number, languages, variant != Plain).await;
+        let has_failed = AssertUnwindSafe(row(scene)).catch_unwind().await.is_err();
+        let outcome = if has_failed { "FAILED" } else { "ok" };
+        eprintln!("{outcome}: {name} ({variant:?}, {:.1?})", begun.elapsed());
+        has_failed.then_some((name, variant))
+    });
+    let outcomes: Vec<_> = outcomes.buffer_unordered(ROWS_AT_ONCE).collect().await;
+    assert!(!outcomes.is_empty(), "no row has {part:?} in its name");
+    let failed: Vec<_> = outcomes.into_iter().flatten().collect();
+    assert!(failed.is_empty(), "these rows fail in {language:?}: {failed:?}");
+}
