@@ -1,9 +1,16 @@
 //! Followers of the latest release and of this version continue at each other's checkpoint. Both are the example `follow`.
+//! Dead letters of format 1 stay readable.
 
 use std::fs;
 
 use futures_util::TryStreamExt;
-use leasewarden::mongodb::bson::doc;
+use leasewarden::{
+    change_stream::DeadLetters,
+    mongodb::{
+        bson::{Binary, DateTime, Document, Timestamp, doc, rawdoc, spec::BinarySubtype},
+        change_stream::event::ChangeStreamEvent,
+    },
+};
 use leasewarden_harness::{Mongo, Namespace, Process, Release, Signal, built, command, eventually};
 use serde_json::Value;
 
@@ -50,11 +57,80 @@ async fn each_version_continues_at_the_checkpoint_in_mongodb() {
     .await;
     orders.insert_one(doc! { "_id": 0 }).await.unwrap();
     has_handled(0).await;
+    let new_fields = async || {
+        let fields = doc! { "origin": 1, "rebuild": 1, "lastError": 1 };
+        let checkpoint = checkpoints.find_one(doc! {}).projection(fields).await;
+        checkpoint.unwrap().unwrap()
+    };
+    let mut before = Document::new();
     for turn in 1..=2 {
         assert!(follower.ends_after(Signal::TERM).await.success());
+        if turn == 2 {
+            // This version has written `origin`. A failure and `leasewarden checkpoint --rebuild` add the others.
+            let error = doc! { "time": "$$NOW", "message": "failed", "after": "$resumeToken", "skipTo": "$resumeToken" };
+            let add = doc! { "$set": { "lastError": error, "rebuild": { "$literal": {} } } };
+            checkpoints.update_one(doc! {}, vec![add]).await.unwrap();
+            before = new_fields().await;
+            assert!(before.contains_key("origin"), "{before}");
+        }
         // Only the checkpoint can lead the next follower to this order.
         orders.insert_one(doc! { "_id": turn }).await.unwrap();
         follower = start(turn);
         has_handled(turn).await;
     }
+    assert_eq!(new_fields().await, before);
+}
+
+#[tokio::test]
+async fn dead_letters_of_format_1_are_replayed_from_mongodb() {
+    let mongo = Mongo::start().await;
+    let letters = mongo.collection("_leasewarden_dead_letters").await;
+    // A small event, one in two parts, and one that the server could not deliver.
+    for (order, length, is_complete) in [(1, 1, true), (2, 8_000_000, true), (3, 0, false)] {
+        let position = format!("8265A0000{order}00000001");
+        let event = rawdoc! {
+            "_id": { "_data": position.as_str() },
+            "operationType": "insert",
+            "clusterTime": Timestamp { time: 0x65a0_0000 + order as u32, increment: 1 },
+            "fullDocument": { "_id": order, "text": "x".repeat(length) },
+            "ns": { "db": "shop", "coll": "orders" },
+            "documentKey": { "_id": order },
+        };
+        let parts = event.as_bytes().chunks(8_000_000);
+        let first = doc! {
+            "stream": "audit", "time": DateTime::from_millis(1_705_000_000_000), "error": "refused", "attempts": 5,
+            "operationType": "insert", "ns": { "db": "shop", "coll": "orders" }, "documentKey": { "_id": order },
+            "complete": is_complete, "parts": parts.len() as i32,
+        };
+        for (part, bytes) in (0..).zip(parts) {
+            let mut letter = if part == 0 {
+                first.clone()
+            } else {
+                doc! {}
+            };
+            letter.insert(
+                "_id",
+                doc! { "stream": "audit", "position": &position, "part": part },
+            );
+            letter.insert(
+                "event",
+                Binary {
+                    subtype: BinarySubtype::Generic,
+                    bytes: bytes.to_vec(),
+                },
+            );
+            letters.insert_one(letter).await.unwrap();
+        }
+    }
+
+    let shop = letters.client().database(&letters.namespace().db);
+    let mut replayed = Vec::new();
+    let handler = async |event: ChangeStreamEvent<Document>| {
+        let order = event.full_document.unwrap();
+        replayed.push((order.get_i32("_id")?, order.get_str("text")?.len()));
+        Ok(())
+    };
+    assert_eq!(DeadLetters::new(&shop).replay("audit", handler).await.unwrap(), 1);
+    assert_eq!(replayed, [(1, 1), (2, 8_000_000)]);
+    assert_eq!(letters.count_documents(doc! {}).await.unwrap(), 1);
 }
