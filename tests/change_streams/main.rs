@@ -16,6 +16,7 @@ mod proof;
 mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
+mod reports;
 mod scenarios;
 mod shop;
 mod watchdog;
