@@ -128,6 +128,8 @@ impl Source {
     ) -> Result<Vec<Event>, FollowError> {
         let mut spec = self.spec()?;
         remove(&mut spec, &["fullDocument", "fullDocumentBeforeChange"]);
+        // The position may be that of such an event, from before the options were changed.
+        spec.insert("showExpandedEvents", true);
         let stub = doc! { "$project": { "operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1 } };
         let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
         let mut cursor = self.open(spec, Some(span), vec![stub], options, deadline).await?;

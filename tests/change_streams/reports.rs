@@ -11,6 +11,7 @@ async fn a_follower_of_mongodb_copes_with_what_others_have_reported() {
     let mongo = replica_set(&[]).await;
     let shop = async |name| Shop::new(&mongo, name).await;
     each_kind_of_key_fits_a_dead_letter(shop("keys").await).await;
+    expanded_events_can_be_turned_off(shop("expanded").await).await;
 }
 
 /// https://github.com/airbytehq/airbyte/issues/34640
@@ -36,4 +37,13 @@ async fn each_kind_of_key_fits_a_dead_letter(shop: Shop) {
     });
     assert_eq!(replay.await.unwrap(), 0);
     assert!(replayed == keys, "{error}");
+}
+
+/// https://github.com/PeerDB-io/peerdb/issues/3246
+async fn expanded_events_can_be_turned_off(shop: Shop) {
+    shop.stop_at_an_expanded_event().await;
+    shop.insert([0]).await;
+    let mut running = shop.follow(shop.orders()).await;
+    running.handles([0]).await;
+    running.stop().await;
 }

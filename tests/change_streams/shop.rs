@@ -16,7 +16,7 @@ use leasewarden_harness::{Mongo, eventually_within, within};
 use mongodb::{
     Client, Collection, Database,
     bson::{Document, doc},
-    options::ReadConcern,
+    options::{ChangeStreamOptions, ReadConcern},
 };
 use tokio::{
     sync::{Notify, mpsc},
@@ -128,6 +128,28 @@ impl Shop {
     pub(crate) async fn backlog(&self, ids: impl IntoIterator<Item = i32>) {
         self.follow(self.orders()).await.stop().await;
         self.insert(ids).await;
+    }
+
+    /// Leaves a checkpoint at an event that only a follower with expanded events gets: the creation of the collection `orders`.
+    pub(crate) async fn stop_at_an_expanded_event(&self) {
+        let options = ChangeStreamOptions::builder().show_expanded_events(true).build();
+        let follower = self.orders().options(options);
+        self.follow(follower.clone()).await.stop().await;
+        self.database.create_collection("orders").await.unwrap();
+        let (leadership, handled) = (self.lead().await, Notify::new());
+        let running = follower.run_each(&leadership, async |_| {
+            handled.notify_one();
+            leadership.stop_requested().await;
+            Ok(())
+        });
+        let mut running = pin!(running);
+        tokio::select! {
+            ended = &mut running => panic!("{ended:?}"),
+            () = within("the event comes", handled.notified()) => {}
+        }
+        // The release itself would wait for this clone of the leadership.
+        tokio::spawn(leadership.clone().release());
+        within("it stops", running).await.unwrap();
     }
 
     /// Leaves a checkpoint whose position has left the oplog. The server needs [`SMALL_OPLOG`].

@@ -37,6 +37,7 @@ async fn python_never_skips_events_of_mongodb_in_silence() {
     let shop = async |name| Shop::new(&mongo, name).await;
     python_takes_over_from_rust(shop("mixed").await).await;
     python_loses_no_event_and_handles_none_late(shop("python").await).await;
+    expanded_events_can_be_turned_off(shop("expanded").await).await;
 }
 
 async fn audits(shop: &Shop, count: i32) {
@@ -90,4 +91,14 @@ async fn python_loses_no_event_and_handles_none_late(shop: Shop) {
     let deployment = Deployment::new(&shop, Program::Python).await;
     deployment.start("last").logs("dropped or renamed").await;
     assert_eq!(shop.audited().await, [10]);
+}
+
+/// https://github.com/PeerDB-io/peerdb/issues/3246
+async fn expanded_events_can_be_turned_off(shop: Shop) {
+    shop.stop_at_an_expanded_event().await;
+    shop.edit_checkpoint(doc! { "$set": { "token": 0 } }).await;
+    shop.insert([0]).await;
+    let deployment = Deployment::new(&shop, Program::Python).await;
+    let _replica = deployment.start("plain");
+    audits(&shop, 1).await;
 }

@@ -73,13 +73,14 @@ class Source:
 
     def stubs(self, requests: Requests, after: Document, size: int) -> "Cursor":
         """Names all events. Without images and the user's stages, the server can send each of them."""
-        return self._open(requests, {"startAfter": after}, [_STUB], size)
+        # The position may be that of an expanded event, from before the options were changed.
+        return self._open(requests, {"startAfter": after, "showExpandedEvents": True}, [_STUB], size)
 
     def _open(
         self, requests: Requests, options: Document, stages: Iterable[Document], size: int, wait_ms: int = 0
     ) -> "Cursor":
         command = {**self._command, "maxAwaitTimeMS": wait_ms or self._wait_ms}
-        pipeline = [{"$changeStream": {**options, **self._kinds}}, *stages]
+        pipeline = [{"$changeStream": {**self._kinds, **options}}, *stages]
         # An empty first batch tells the position before the first event, and no error of it is about an event.
         cursor = requests.send(lambda: self._target.aggregate(pipeline, batchSize=0, **command))
         cursor._batch_size = size  # the method `batch_size` would turn 1 into 2
