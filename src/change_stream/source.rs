@@ -48,6 +48,13 @@ pub(super) enum Span<'a> {
 }
 
 impl Span<'_> {
+    fn time(self) -> Timestamp {
+        match self {
+            Self::After(position) | Self::Between(position, _) => position.time(),
+            Self::From(time) => time,
+        }
+    }
+
     fn start(self) -> Document {
         match self {
             Self::After(position) => doc! { "startAfter": position.token() },
@@ -135,9 +142,14 @@ impl Source {
         let mut cursor = self.open(spec, Some(span), vec![stub], options, deadline).await?;
         let search = async {
             let mut batch = cursor.next().await?;
-            // `mongos` holds events back until it has heard from every shard.
             let opened = batch.0.as_raw_document().get_timestamp("operationTime").ok();
-            while batch.events()?.is_empty() && !batch.is_last() && Some(batch.end()?.time()) < opened {
+            let may_have_more = |searched| match opened {
+                // A secondary that lags does not have the start yet.
+                Some(opened) if opened < span.time() => searched <= span.time(),
+                // `mongos` holds events back until it has heard from every shard.
+                _ => Some(searched) < opened,
+            };
+            while batch.events()?.is_empty() && !batch.is_last() && may_have_more(batch.end()?.time()) {
                 batch = cursor.next().await?;
             }
             batch

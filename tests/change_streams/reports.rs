@@ -1,8 +1,16 @@
 //! Situations from public reports about other tools that follow change streams.
 
-use leasewarden::change_stream::{DeadLetters, Decision};
-use leasewarden_harness::within;
-use mongodb::bson::{Bson, Document, doc};
+use std::sync::Arc;
+
+use leasewarden::change_stream::{DeadLetters, Decision, Follower};
+use leasewarden_harness::{Mongo, eventually, within};
+use mongodb::{
+    Client, ServerType,
+    bson::{Bson, Document, doc},
+    event::{EventHandler, command::CommandEvent},
+    options::{ChangeStreamOptions, ClientOptions, SelectionCriteria},
+};
+use tokio::sync::watch;
 
 use crate::shop::{STREAM, Shop, replica_set};
 
@@ -12,6 +20,7 @@ async fn a_follower_of_mongodb_copes_with_what_others_have_reported() {
     let shop = async |name| Shop::new(&mongo, name).await;
     each_kind_of_key_fits_a_dead_letter(shop("keys").await).await;
     expanded_events_can_be_turned_off(shop("expanded").await).await;
+    a_secondary_that_lags_is_not_another_source(&mongo, shop("lagging").await).await;
 }
 
 /// https://github.com/airbytehq/airbyte/issues/34640
@@ -46,4 +55,69 @@ async fn expanded_events_can_be_turned_off(shop: Shop) {
     let mut running = shop.follow(shop.orders()).await;
     running.handles([0]).await;
     running.stop().await;
+}
+
+/// https://github.com/debezium/debezium/pull/4071
+async fn a_secondary_that_lags_is_not_another_source(mongo: &Mongo, shop: Shop) {
+    let second = Mongo::start_with(&["--replSet=shop"]).await;
+    let (primary, secondary) = (&mongo.members[0], &second.members[0]);
+    let members = [
+        doc! { "_id": 0, "host": primary.address() },
+        doc! { "_id": 1, "host": secondary.address(), "votes": 0, "priority": 0 },
+    ];
+    let config = doc! { "_id": "shop", "version": 2, "members": members.as_slice() };
+    eventually("the member is added", async || {
+        primary
+            .run_command(doc! { "replSetReconfig": &config })
+            .await
+            .ok()
+    })
+    .await;
+    eventually("it is a secondary", async || {
+        let hello = secondary.run_command(doc! { "hello": 1 }).await.ok()?;
+        hello.get_bool("secondary").ok()?.then_some(())
+    })
+    .await;
+    let pause = |mode| doc! { "configureFailPoint": "rsSyncApplyStop", "mode": mode };
+    secondary.run_command(pause("alwaysOn")).await.unwrap();
+    let mut running = shop.follow(shop.orders()).await;
+    shop.insert([0]).await;
+    running.handles([0]).await;
+    running.stop().await;
+    shop.insert([1]).await;
+
+    // The primary refuses to resume at an event that the pipeline drops. The next request goes to the secondary.
+    let (refusal, has_refused) = watch::channel(false);
+    let (reply, mut has_replied) = watch::channel(false);
+    let mut options = ClientOptions::parse(format!("{}?replicaSet=shop", shop.url))
+        .await
+        .unwrap();
+    options.command_event_handler = Some(EventHandler::callback(move |event| match event {
+        CommandEvent::Failed(_) => _ = refusal.send_replace(true),
+        CommandEvent::Succeeded(event) if event.command_name == "aggregate" && *refusal.borrow() => {
+            _ = reply.send_replace(true)
+        }
+        _ => {}
+    }));
+    let choice = SelectionCriteria::Predicate(Arc::new(move |server| {
+        let role = if *has_refused.borrow() {
+            ServerType::RsSecondary
+        } else {
+            ServerType::RsPrimary
+        };
+        server.server_type() == role
+    }));
+    let orders = Client::with_options(options)
+        .unwrap()
+        .database("lagging")
+        .collection("orders");
+    let follower = Follower::collection(&orders)
+        .pipeline([doc! { "$match": { "documentKey._id": 1 } }])
+        .options(ChangeStreamOptions::builder().selection_criteria(choice).build());
+    let mut running = shop.follow(follower).await;
+    within("the secondary replies", has_replied.wait_for(|yes| *yes))
+        .await
+        .unwrap();
+    secondary.run_command(pause("off")).await.unwrap();
+    running.handles([1]).await;
 }
