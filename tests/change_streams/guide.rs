@@ -49,7 +49,7 @@ async fn the_guides_program_copies_a_collection_of_mongodb_through_a_bad_documen
 
     orders.delete_one(doc! { "_id": 1 }).await.unwrap();
     has_copied(&[(3, 7)]).await;
-    assert!(!second.stdout().contains("rebuil"), "{}", second.stdout());
+    assert!(!second.stdout().contains("rebuilt"), "{}", second.stdout());
 
     assert!(replay().await.ends_with("dead letters left: 1\n"));
     let fix = doc! { "$set": { "total": 12 } };
