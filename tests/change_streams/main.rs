@@ -13,6 +13,7 @@ mod guide;
 mod lag;
 mod moves;
 mod proof;
+mod random;
 mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
