@@ -148,7 +148,10 @@ async fn the_lag_shows(shop: Shop) {
                 .ok()
         };
         eventually("the metric", async || fits(in_metric().await)).await;
-        assert_eq!(stage.on_dashboard().await["state"], "Leading");
+        eventually("it is leading", async || {
+            stage.on_dashboard().await["state"] == "Leading"
+        })
+        .await;
 
         gate.add_permits(1);
         eventually("it has caught up", async || {
@@ -177,10 +180,15 @@ async fn a_hook_that_retries_for_ever_shows_as_failing(shop: Shop) {
             (object.status.as_ref()?.condition(WORKING)?.reason == "Failing").then_some(object)
         })
         .await;
-        let tables = [stage.wide_table().await, stage.status_table().await];
-        for table in &tables {
-            assert_eq!(cell(table, "STATE"), Some("Failing"), "{table}");
-        }
+        // After a stall, it is overdue for a moment.
+        let failing = |table: String| match cell(&table, "STATE") {
+            Some("Failing") => Ok(table),
+            _ => Err(table),
+        };
+        let tables = [
+            eventually("kubectl", async || failing(stage.wide_table().await)).await,
+            eventually("status", async || failing(stage.status_table().await)).await,
+        ];
         let work = eventually("the dashboard", async || {
             Some(stage.on_dashboard().await).filter(|work| work["state"] == "Failing")
         })

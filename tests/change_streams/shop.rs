@@ -48,6 +48,22 @@ pub(crate) async fn replica_set(arguments: &[&str]) -> Mongo {
     mongo
 }
 
+/// Leads with the next token of `locks`. The lock is in a store of its own, so no former leader notices, as if its clock were wrong.
+pub(crate) async fn overtake(locks: &InMemoryLockService, stream: &str) -> Leadership {
+    let name = StreamName::new(stream).unwrap();
+    let lead = async |locks: &InMemoryLockService| {
+        locks.delete(&name);
+        let elector = LeaderElector::new(locks.peer()).ttl(Ttl::from_secs(3600).unwrap());
+        elector.lead(stream).await.unwrap()
+    };
+    let (next, own) = (lead(locks).await, InMemoryLockService::new());
+    for token in 1..next.token().unwrap().get() {
+        own.take_over(&name, &token.to_string());
+    }
+    next.release().await;
+    lead(&own).await
+}
+
 pub(crate) struct Shop {
     pub(crate) url: String,
     pub(crate) database: Database,
@@ -109,11 +125,8 @@ impl Shop {
             .unwrap();
     }
 
-    /// Takes the lock. A former leader does not notice, as if its clock were wrong.
     pub(crate) async fn lead(&self) -> Leadership {
-        self.locks.delete(&StreamName::new(STREAM).unwrap());
-        let elector = LeaderElector::new(self.locks.peer()).ttl(Ttl::from_secs(3600).unwrap());
-        elector.lead(STREAM).await.unwrap()
+        overtake(&self.locks, STREAM).await
     }
 
     /// Starts a new leader, and waits until it has the checkpoint.

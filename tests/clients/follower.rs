@@ -8,7 +8,7 @@ use crate::{client::LONG, scripted::Scripted, server::Server, work::script};
 const BEHIND: &str = "
 import signal
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
-with lead('orders', ttl=9) as leadership:
+with lead('orders', ttl=12) as leadership:
     reports = leadership._campaign.reports
     reports.progress()
     reports.set_lag(3600)
@@ -55,7 +55,7 @@ async fn a_server_that_refuses_the_lag_still_gets_the_progress() {
     // A client that was too slow for the answer asks again.
     for _ in 0..10 {
         let problem = r#"{"status":400,"code":"bad-request","detail":"unknown field `lag_ms`"}"#;
-        report.end_with(problem).await;
+        let _ = report.try_end_with(problem).await;
         report = server.reply(400).await;
         if !report.request.contains("lag_ms") {
             break;

@@ -67,9 +67,13 @@ impl Exchange {
         self.send(&(line + "\n")).await;
     }
 
-    pub(crate) async fn end_with(mut self, line: &str) {
+    pub(crate) async fn end_with(self, line: &str) {
+        self.try_end_with(line).await.unwrap();
+    }
+
+    pub(crate) async fn try_end_with(mut self, line: &str) -> std::io::Result<()> {
         let chunks = format!("{:x}\r\n{line}\n\r\n0\r\n\r\n", line.len() + 1);
-        self.connection.write_all(chunks.as_bytes()).await.unwrap();
+        self.connection.write_all(chunks.as_bytes()).await
     }
 
     pub(crate) async fn stays_open(&mut self) {

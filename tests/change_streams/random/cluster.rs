@@ -1,7 +1,7 @@
 //! The servers of these tests, and users that have only the permissions that `docs/checkpoints.md` lists.
 
 use futures_util::FutureExt;
-use leasewarden::{LeaderElector, Leadership, StreamName, Ttl, lock::InMemoryLockService};
+use leasewarden::{Leadership, lock::InMemoryLockService};
 use leasewarden_harness::SecuredMongo;
 use mongodb::{
     Client, Database,
@@ -9,6 +9,7 @@ use mongodb::{
 };
 
 use super::documents::MIDDLE;
+use crate::shop::overtake;
 
 pub(super) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 pub(super) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
@@ -109,9 +110,7 @@ impl Cluster {
 
     /// Takes the lock. A former leader does not notice.
     pub(super) async fn lead(&self, stream: &str) -> Leadership {
-        self.locks.delete(&StreamName::new(stream).unwrap());
-        let elector = LeaderElector::new(self.locks.peer()).ttl(Ttl::from_secs(3600).unwrap());
-        elector.lead(stream).await.unwrap()
+        overtake(&self.locks, stream).await
     }
 
     /// The position in a checkpoint.

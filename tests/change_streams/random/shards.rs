@@ -147,5 +147,5 @@ pub(super) async fn a_copied_checkpoint_is_refused(cluster: &Cluster) {
     let (follower, leadership) = (follower.checkpoint_in(&state), cluster.lead("copied").await);
     let running = follower.run_each(&leadership, async |_| Ok(()));
     let error = within("it fails", running).await.unwrap_err();
-    assert!(matches!(error, FollowError::ForeignCheckpoint { .. }), "{error}");
+    assert!(matches!(error, FollowError::ForeignCheckpoint), "{error}");
 }
