@@ -27,6 +27,7 @@ const WRITE_ATTEMPTS: usize = 5;
 /// How many streams an error names.
 const NAMES_MAX: u8 = 20;
 
+const UNAUTHORIZED: i32 = 13;
 const MAX_TIME_EXPIRED: i32 = 50;
 const NO_REPLICA_SET: i32 = 40573;
 
@@ -96,15 +97,18 @@ impl Checkpoints {
         let watch = self.server.connection.call(|store| async {
             // Only an empty batch tells the position before the first event.
             match store.database.watch().batch_size(0).await {
-                Ok(events) => Ok(events.resume_token()),
-                Err(error) if has_code(&error, NO_REPLICA_SET) => Ok(None),
+                Ok(events) => Ok(events.resume_token().ok_or("this server does not tell its position")),
+                Err(error) if has_code(&error, NO_REPLICA_SET) => Ok(Err(
+                    "this server has no change streams, so it cannot tell the current position. Name the followed database with --source",
+                )),
+                Err(error) if has_code(&error, UNAUTHORIZED) => Ok(Err(
+                    "this user may not watch the whole database, so it cannot tell the current position. Give --source a URL whose user \
+                     has `find` and `changeStream` on that database",
+                )),
                 Err(error) => Err(error),
             }
         });
-        let position = watch
-            .await?
-            .ok_or("this server has no change streams, so it cannot tell the current position. Name the followed database with --source")?;
-        Ok(serialize_to_document(&position)?)
+        Ok(serialize_to_document(&watch.await??)?)
     }
 
     /// Writes the change, unless the checkpoint has moved since it was read. Returns the new checkpoint.
