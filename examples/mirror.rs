@@ -79,7 +79,7 @@ async fn copy_all(shop: &Database, leadership: &Leadership) -> Result<(), Handle
                 _ = totals
                     .replace_one(doc! { "_id": &order.id }, order)
                     .upsert(true)
-                    .await?
+                    .await?;
             }
             Err(error) => tracing::warn!("left out {:?}: {}", orders.current().get("_id")?, error.kind),
         }

@@ -38,6 +38,7 @@ async fn a_follower_of_mongodb_keeps_its_promises() {
         our_own_collections_are_filtered_out(shop("own").await).boxed_local(),
         the_checkpoint_wins_over_a_starting_point(shop("options").await).boxed_local(),
         a_leadership_without_a_token_is_refused(shop("noop").await).boxed_local(),
+        forms::the_guides_hook_waits_for_its_target(shop("outage").await).boxed_local(),
         forms::c11_each_form_of_a_closure_works(shop("forms").await).boxed_local(),
         batches::each_batch_is_saved_before_the_next(shop("batches").await).boxed_local(),
         batches::a_failed_batch_is_tried_event_by_event(shop("singly").await).boxed_local(),
@@ -143,7 +144,6 @@ async fn a_former_leader_cannot_move_the_checkpoint(shop: Shop) {
     let (follower, former) = (shop.orders(), shop.lead().await);
     let overtaken = follower.run(&former, |_| async {
         // The next leader claims the checkpoint, and leaves the position as it is.
-        // It does not retry, because the former one notices its loss after five seconds.
         let next = shop
             .orders()
             .on_failure(async |_| Ok(Decision::Stop))

@@ -1,18 +1,21 @@
 //! C11: the forms of handlers and hooks that people write compile, also in a task of their own, and each gets its event.
 
-use std::{future::ready, io::Write, sync::Arc};
+use std::{future::ready, io::Write, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use leasewarden::{
     Leadership,
-    change_stream::{Decision, Failure, FollowError, Follower, HandlerError},
+    change_stream::{DeadLetters, Decision, Failure, FollowError, Follower, HandlerError},
 };
+use leasewarden_harness::within;
 use mongodb::{
-    ClientSession, Collection,
+    Client, ClientSession, Collection, Database,
     bson::{Document, doc},
     change_stream::event::ChangeStreamEvent,
+    error::ErrorKind,
 };
 use serde::de::DeserializeOwned;
+use tokio::net::TcpSocket;
 
 use crate::shop::Shop;
 
@@ -116,4 +119,53 @@ pub(crate) async fn c11_each_form_of_a_closure_works(shop: Shop) {
     }
     assert_eq!(std::fs::read_to_string(path).unwrap(), "Insert\n".repeat(3));
     assert_eq!(shop.audited().await, [0]);
+}
+
+#[rustfmt::skip]
+#[allow(clippy::let_and_return, reason = "it is the text of the guide")]
+fn with_the_guides_hook(follower: Follower, shop: Database) -> Follower {
+    let letters = DeadLetters::new(&shop);
+    let follower = follower.on_failure(async move |failure| {
+        let kind = failure.error().downcast_ref::<mongodb::error::Error>().map(|error| &*error.kind);
+        let is_outage = matches!(kind, Some(ErrorKind::Io(_) | ErrorKind::ServerSelection { .. }));
+        // Your own hook replaces the default's retries, which get past a failover or a write conflict.
+        if is_outage || failure.attempt() < 5 {
+            return Ok(Decision::Retry(Duration::from_secs(1)));
+        }
+        letters.store(&failure).await?;
+        Ok(Decision::Skip)
+    });
+    follower
+}
+
+pub(crate) async fn the_guides_hook_waits_for_its_target(shop: Shop) {
+    let guide = include_str!("../../docs/change-streams.md");
+    let (_, hook) = guide.split_once("```rust\nlet letters").unwrap();
+    let hook = hook.split_once("\n```").unwrap().0.replace('\n', "\n    ");
+    assert!(include_str!("forms.rs").contains(&hook), "{hook}");
+
+    // The port is ours, and nothing listens on it.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let url = format!(
+        "mongodb://{}/?serverSelectionTimeoutMS=50",
+        socket.local_addr().unwrap()
+    );
+    let target = Client::with_uri_str(url).await.unwrap().database("target");
+    shop.backlog([0]).await;
+    let (leadership, mut calls) = (shop.lead().await, 0);
+    let follower = with_the_guides_hook(shop.orders(), shop.database.clone());
+    let following = follower.run_each(&leadership, async |_| {
+        calls += 1;
+        if calls <= 5 {
+            target.run_command(doc! { "ping": 1 }).await?;
+        }
+        let _ = leadership.clone().release().now_or_never();
+        Ok(())
+    });
+    within("the event is handled after the outage", following)
+        .await
+        .unwrap();
+    let letters = shop.collection("_leasewarden_dead_letters");
+    assert_eq!(letters.count_documents(doc! {}).await.unwrap(), 0);
 }

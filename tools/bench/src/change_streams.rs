@@ -108,7 +108,7 @@ async fn main() -> Result<()> {
                 reader,
                 events,
             });
-            take_turns(&Vec::from_iter(readings), cli.rounds)?;
+            take_turns(&readings.collect::<Vec<_>>(), cli.rounds)?;
         }
         Result::Ok(())
     };
@@ -139,7 +139,7 @@ async fn main() -> Result<()> {
 
 /// Prints the medians of each reading. The first is the baseline.
 fn take_turns(readings: &[Reading], rounds: u32) -> Result<()> {
-    let mut samples = Vec::from_iter(readings.iter().map(|_| Vec::new()));
+    let mut samples: Vec<_> = readings.iter().map(|_| Vec::new()).collect();
     for _ in 0..rounds {
         for (reading, samples) in readings.iter().zip(&mut samples) {
             samples.push(reading.measure_in_child()?);
@@ -223,11 +223,11 @@ impl Reading {
                 handled.set(wanted);
             }
             Reader::Run => {
-                let handler = |event| {
+                let count_one = |event| {
                     black_box(event);
                     count(1)
                 };
-                follower.run(leadership, handler).await?;
+                follower.run(leadership, count_one).await?;
             }
             Reader::Batches => {
                 let following =
