@@ -71,7 +71,7 @@ impl Checkpoint {
                     Some(DUPLICATE_KEY) => return Err(FollowError::StaleToken),
                     _ if leadership.is_stop_requested() => return Err(error.into()),
                     Some(MAX_TIME_EXPIRED) => {
-                        within(WRITE_DEADLINE, abort_transaction(&collection, not_newer.clone())).await?
+                        within(WRITE_DEADLINE, abort_transaction(&collection, not_newer.clone())).await?;
                     }
                     // The limit also ends the wait for slow secondaries.
                     _ if is_unconfirmed(&error) => {

@@ -42,7 +42,7 @@ impl DeadLetters {
     /// Stores the event and its error, for a failure hook of your own. Storing an event again replaces its letter.
     pub async fn store(&self, failure: &Failure) -> Result<(), FollowError> {
         let (event, stream) = (&failure.event, failure.stream.as_str());
-        let parts = Vec::from_iter((0_i32..).zip(event.raw.as_bytes().chunks(PART_SIZE)));
+        let parts: Vec<_> = (0_i32..).zip(event.raw.as_bytes().chunks(PART_SIZE)).collect();
         let count = parts.last().map_or(0, |(part, _)| part + 1);
         // The first part is the letter, so it is written last.
         for (part, bytes) in parts.into_iter().rev() {

@@ -63,6 +63,12 @@ struct Streak {
     has_requested_rebuild: bool,
 }
 
+impl Streak {
+    fn deadline(&self) -> Duration {
+        READ_DEADLINE * (1 << self.timeouts.min(10))
+    }
+}
+
 /// How following ends before a stop is requested.
 enum End {
     Error(FollowError),
@@ -106,10 +112,10 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
                 return Err(error);
             }
             tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} starts again from its checkpoint");
-            let streak = &mut this.streak;
-            streak.restarts = streak.restarts.saturating_add(1);
-            streak.timeouts += u32::from(matches!(error, FollowError::Timeout));
-            let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), streak.restarts);
+            let restarts = this.streak.restarts.saturating_add(1);
+            this.streak.restarts = restarts;
+            this.streak.timeouts += u32::from(matches!(error, FollowError::Timeout));
+            let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), restarts);
             leadership.run(sleep(pause)).await?;
         }
     }
@@ -155,13 +161,14 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
 
     async fn follow(&mut self, checkpoint: &mut Checkpoint, stored: &Document) -> Result<(), End> {
         let (settings, leadership) = (self.settings, self.leadership);
-        let deadline = READ_DEADLINE * (1 << self.streak.timeouts.min(10));
+        let deadline = self.streak.deadline();
         let Some(position) = start(settings, leadership, checkpoint, stored, deadline).await? else {
             return Ok(());
         };
         let mut reader = Reader::new(&settings.source, position, deadline);
         let size = if H::TAKES_BATCHES { LARGEST_BATCH } else { 1 };
         while !leadership.is_stop_requested() {
+            reader.set_deadline(self.streak.deadline());
             let events = tokio::select! {
                 biased;
                 events = reader.read() => events?,

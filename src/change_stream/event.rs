@@ -39,7 +39,7 @@ impl Event {
             let parts = ["db", "coll"].map(|part| ns.get_str(part).ok());
             words.push(format!(
                 "in {}",
-                Vec::from_iter(parts.into_iter().flatten()).join(".")
+                parts.into_iter().flatten().collect::<Vec<_>>().join(".")
             ));
         }
         words.push(match self.document("documentKey") {

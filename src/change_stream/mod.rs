@@ -6,6 +6,11 @@
 //!
 //! [The guide](https://github.com/leasewarden/leasewarden/blob/main/docs/change-streams.md) has a whole program.
 
+#![allow(
+    clippy::result_large_err,
+    reason = "`FollowError` is released as it is, and one occurs at most once for each batch"
+)]
+
 mod checkpoint;
 mod dead_letters;
 mod decode;

@@ -43,6 +43,12 @@ impl Position {
         self.data() > other.data()
     }
 
+    /// False if it only says how far the server has searched.
+    pub(super) fn is_event(&self) -> bool {
+        // The type comes after the time and the version.
+        self.data().get(22..28) == Some("2C0100")
+    }
+
     /// The earliest cluster time that a later event can have. A stream that included an `invalidate` event would end there again.
     pub(super) fn next_time(&self) -> Timestamp {
         // After the time and the version: "an event", "the first of its transaction", "an invalidation".

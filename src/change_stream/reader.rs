@@ -63,6 +63,11 @@ impl<'a> Reader<'a> {
         &self.position
     }
 
+    /// For each request from now on.
+    pub(super) fn set_deadline(&mut self, deadline: Duration) {
+        self.deadline = deadline;
+    }
+
     /// The events that have arrived. Empty if none came for a second or so. An [unreadable](Event::unreadable) event comes alone, and
     /// comes again until you [skip](Self::skip) it.
     pub(super) async fn read(&mut self) -> Result<Vec<Event>, FollowError> {
@@ -115,7 +120,7 @@ impl<'a> Reader<'a> {
             Some(cursor) => cursor,
             None => self.open().await?,
         };
-        let batch = cursor.next().await?;
+        let batch = cursor.next(self.deadline).await?;
         self.cursor = Some(cursor).filter(|_| !batch.is_last());
         Ok(batch)
     }
@@ -163,7 +168,9 @@ impl<'a> Reader<'a> {
             _ => return Err(error),
         };
         match (code, &self.window) {
-            (Some(CHANGE_STREAM_FATAL_ERROR), _) if self.resume == Resume::ByToken => {
+            (Some(CHANGE_STREAM_FATAL_ERROR), _)
+                if self.resume == Resume::ByToken && self.position.is_event() =>
+            {
                 // In another cluster's oplog, the same time would mean other events.
                 let time = self.position.time();
                 let first = self.source.stubs(Span::From(time), 1, self.deadline).await?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use mongodb::{
     Collection, Database,
-    bson::{Bson, Document, RawDocument, Timestamp, doc, serialize_to_document},
+    bson::{Bson, Document, RawBsonRef, RawDocument, Timestamp, doc, serialize_to_document},
     error::{Error, ErrorKind},
     options::{AggregateOptions, ChangeStreamOptions, ReadConcern},
     raw_batch_cursor::{RawBatch, RawBatchCursor},
@@ -112,7 +112,7 @@ impl Source {
         let mut cursor = self
             .open(spec, None, self.pipeline.clone(), options, deadline)
             .await?;
-        cursor.next().await?.end()
+        cursor.next(deadline).await?.end()
     }
 
     /// The events as the user has asked for them.
@@ -141,7 +141,7 @@ impl Source {
         let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
         let mut cursor = self.open(spec, Some(span), vec![stub], options, deadline).await?;
         let search = async {
-            let mut batch = cursor.next().await?;
+            let mut batch = cursor.next(deadline).await?;
             let opened = batch.0.as_raw_document().get_timestamp("operationTime").ok();
             let may_have_more = |searched| match opened {
                 // A secondary that lags does not have the start yet.
@@ -150,7 +150,7 @@ impl Source {
                 _ => Some(searched) < opened,
             };
             while batch.events()?.is_empty() && !batch.is_last() && may_have_more(batch.end()?.time()) {
-                batch = cursor.next().await?;
+                batch = cursor.next(deadline).await?;
             }
             batch
                 .events()?
@@ -214,7 +214,7 @@ impl Source {
             }
         };
         let batches = within(deadline, aggregate.with_options(options).batch()).await?;
-        Ok(Cursor { batches, deadline })
+        Ok(Cursor(batches))
     }
 }
 
@@ -236,15 +236,12 @@ fn missing_position() -> FollowError {
     FollowError::Mongo(ErrorKind::MissingResumeToken.into())
 }
 
-pub(super) struct Cursor {
-    batches: RawBatchCursor,
-    deadline: Duration,
-}
+pub(super) struct Cursor(RawBatchCursor);
 
 impl Cursor {
     /// The first call returns the reply that opened the cursor. Do not call this after the [last](Batch::is_last) batch.
-    pub(super) async fn next(&mut self) -> Result<Batch, FollowError> {
-        let batch = within(self.deadline, self.batches.try_next()).await?;
+    pub(super) async fn next(&mut self, deadline: Duration) -> Result<Batch, FollowError> {
+        let batch = within(deadline, self.0.try_next()).await?;
         batch.map(Batch).ok_or_else(missing_position)
     }
 }
@@ -256,7 +253,7 @@ impl Batch {
     pub(super) fn events(&self) -> Result<Vec<&RawDocument>, Error> {
         let values = self.0.doc_slices()?.into_iter();
         Ok(values
-            .filter_map(|value| value.map(|value| value.as_document()).transpose())
+            .filter_map(|value| value.map(RawBsonRef::as_document).transpose())
             .collect::<Result<_, _>>()?)
     }
 

@@ -79,7 +79,11 @@ pub(super) async fn start(
     leadership.set_lag(age(&first));
     tokio::select! {
         biased;
-        result = hook.call(leadership.clone()) => result.map_err(FollowError::Rebuild)?,
+        // The hook may have returned early, because it was asked to stop.
+        result = hook.call(leadership.clone()) => match result {
+            _ if leadership.is_stop_requested() => return Ok(None),
+            result => result.map_err(FollowError::Rebuild)?,
+        },
         () = leadership.stop_requested() => return Ok(None),
     }
     let (mut set, mut unset) = (doc! { "resumeToken": first.token() }, doc! { "rebuild": true });

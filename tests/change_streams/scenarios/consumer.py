@@ -59,6 +59,8 @@ def rebuild(leadership: Leadership) -> None:
     records.rebuild.insert_one({"checkpoint": home["_leasewarden_checkpoints"].find_one()})
     if settings["rebuild"] == "hang":
         Event().wait()
+    if settings["rebuild"] == "give-up":
+        leadership.stopping.wait()
 
 
 def main() -> str:

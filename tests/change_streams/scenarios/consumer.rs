@@ -71,11 +71,13 @@ enum Step {
     Stop,
 }
 
-#[derive(Clone, Copy, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 enum Rebuild {
     Finish,
     Hang,
+    /// Return without an error when a stop is requested.
+    GiveUp,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -190,7 +192,7 @@ impl Consumer {
             follower = follower.dead_letters(DeadLetters::new(&self.home));
         }
         if settings.rebuild.is_some() {
-            follower = follower.rebuild(async move |_: Leadership| self.rebuild().await);
+            follower = follower.rebuild(async move |leadership: Leadership| self.rebuild(&leadership).await);
         }
         if settings.rebuild_when_lost {
             follower = follower.rebuild_when_lost();
@@ -205,7 +207,9 @@ impl Consumer {
     ) -> Result<(), HandlerError> {
         let order = event.document_key.map_or(Ok(0), |key| key.get_i32("_id"))?;
         let call = self.calls.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.settings.refuse == Some(order) || self.settings.fail_every.is_some_and(|n| call % n == 0) {
+        if self.settings.refuse == Some(order)
+            || self.settings.fail_every.is_some_and(|n| call.is_multiple_of(n))
+        {
             return Err(format!("refused by process {}", std::process::id()).into());
         }
         if let Some(update) = event.update_description {
@@ -256,12 +260,14 @@ impl Consumer {
         Ok(decision)
     }
 
-    async fn rebuild(&self) -> Result<(), HandlerError> {
+    async fn rebuild(&self, leadership: &Leadership) -> Result<(), HandlerError> {
         let checkpoints = self.home.collection::<Document>("_leasewarden_checkpoints");
         let record = doc! { "checkpoint": checkpoints.find_one(doc! {}).await? };
         self.records.collection("rebuild").insert_one(record).await?;
-        if self.settings.rebuild == Some(Rebuild::Hang) {
-            pending::<()>().await;
+        match self.settings.rebuild {
+            Some(Rebuild::Hang) => pending().await,
+            Some(Rebuild::GiveUp) => leadership.stop_requested().await,
+            _ => {}
         }
         Ok(())
     }

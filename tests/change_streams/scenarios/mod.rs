@@ -72,6 +72,8 @@ const TABLE: &[Row] = table! {
     a_dead_letter_holds_invalid_text: Plain;
     only_the_first_start_rebuilds: Transactions;
     a_killed_rebuild_is_repeated_at_the_same_position: Plain, Swapped;
+    a_rebuild_that_returns_at_a_stop_is_repeated: Plain;
+    a_pipeline_without_the_position_is_no_reason_to_rebuild: Plain;
     the_checkpoint_can_be_on_another_client: Plain, Transactions;
     the_languages_hand_over_to_each_other: Plain, Swapped;
 };

@@ -126,6 +126,25 @@ pub(super) async fn a_killed_rebuild_is_repeated_at_the_same_position(mut scene:
     assert_eq!(scene.shop.checkpoint(doc! {}).await.get("rebuild"), None);
 }
 
+pub(super) async fn a_rebuild_that_returns_at_a_stop_is_repeated(scene: Scene<'_>) {
+    let stopped = scene.spawn(&json!({"rebuild": "give-up"})).await;
+    scene.recorded("rebuild", 1).await;
+    stopped.stop().await;
+    let _next = scene.start(&json!({"rebuild": "finish"})).await;
+    scene.recorded("rebuild", 2).await;
+}
+
+/// The server's code is the same as for a position that it does not find.
+pub(super) async fn a_pipeline_without_the_position_is_no_reason_to_rebuild(scene: Scene<'_>) {
+    let pipeline = json!([{"$project": {"_id": 0}}]);
+    let settings = json!({"pipeline": pipeline, "rebuild": "finish", "rebuild_when_lost": true});
+    let consumer = scene.start(&settings).await;
+    scene.recorded("rebuild", 1).await;
+    scene.shop.insert([1]).await;
+    consumer.fails("modified").await;
+    assert_eq!(scene.recorded("rebuild", 1).await.len(), 1);
+}
+
 pub(super) async fn the_checkpoint_can_be_on_another_client(source: Scene<'_>) {
     let home = source.elsewhere().await;
     let settings = json!({"url": source.shop.url, "checkpoint_url": home.shop.url});

@@ -1,12 +1,13 @@
 """Reads whole events after a position, also where the server will not resume, or cannot send an event."""
 
+import time
 from collections.abc import Iterator
 
-from pymongo.errors import OperationFailure
+from pymongo.errors import NetworkTimeout, OperationFailure
 
 from ._errors import FOREIGN, HISTORY_LOST, INVALIDATED, Fatal, code, explained, is_passing
 from ._events import Document, Event, cluster_time, order, unsplit
-from ._requests import Requests
+from ._requests import DEADLINE, Requests
 from ._source import Cursor, Source
 
 _CANNOT_RESUME = 280
@@ -95,8 +96,10 @@ class Reader:
         try:
             cursor = self._source.stubs(self._requests, unsplit(self.position), size)
             # `mongos` holds events back until it has heard from every shard.
+            end = time.monotonic() + DEADLINE
             while not (stubs := cursor.batch()) and cursor.is_alive and order(cursor.reached) <= order(self.position):
-                pass
+                if time.monotonic() > end:
+                    raise NetworkTimeout("the server has not reached the position of the checkpoint")
             return stubs, cursor.reached
         except OperationFailure as error:
             if error.code == _CANNOT_RESUME:

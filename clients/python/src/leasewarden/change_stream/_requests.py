@@ -43,15 +43,17 @@ class Requests:
         return reply.result()
 
     def read(self, request: Callable[[], T]) -> T:
-        """The deadline doubles after each timeout in a row, because a selective filter may scan the oplog for long."""
+        """The deadline doubles after each timeout, because a selective filter may scan the oplog for long."""
         try:
-            reply = self.send(request, self._read_deadline)
+            return self.send(request, self._read_deadline)
         except PyMongoError as error:
             if error.timeout and not isinstance(error, ServerSelectionTimeoutError):
                 self._read_deadline = min(2 * self._read_deadline, _DEADLINE_MAX)
             raise
+
+    def got_on(self) -> None:
+        """One reply is not enough for this: to resume can take two long searches, with a quick request between them."""
         self._read_deadline = DEADLINE
-        return reply
 
     def check(self) -> None:
         if not self._leadership.is_valid():

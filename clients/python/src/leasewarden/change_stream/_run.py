@@ -117,6 +117,7 @@ class Run:
                 self._reports.progress()
                 self._reports.set_problem("skipping-events" if self._skips >= _SKIPS_AS_PROBLEM else None)
                 self._faults, self._has_requested_rebuild = 0, False
+                self._requests.got_on()
                 if time.monotonic() - self._saved_at >= _SAVE_INTERVAL:
                     self._save()
         finally:
