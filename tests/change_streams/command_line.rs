@@ -143,6 +143,11 @@ async fn it_shows_each_field_safely(shop: Shop) {
     run(&shop, &["--from-now", "--yes"])
         .await
         .assert(0, "the pending rebuild will be cancelled");
+    let begun = doc! { "rebuild": { "resumeToken": stored.get("resumeToken") } };
+    shop.edit_checkpoint(doc! { "$set": begun }).await;
+    run(&shop, &["--from-now", "--yes"])
+        .await
+        .assert(0, "its results may be incomplete");
     shop.insert([1]).await;
     shop.follow(shop.orders()).await.handles([1]).await;
 }

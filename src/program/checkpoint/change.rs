@@ -31,7 +31,8 @@ impl Change {
         let warning = match error.event {
             Some(event) => format!("this event will never be handled: {event}"),
             None => "the documents of the dropped or renamed collection went without delete events, so your results may still have them. \
-                     All events since then will be handled"
+                     Those that a rename or $out has brought have no insert events. All events since then will be handled. If the \
+                     follower has a rebuild hook, use --rebuild instead"
                 .to_owned(),
         };
         Ok(Self {
@@ -54,7 +55,12 @@ impl Change {
         let mut warnings = vec![format!(
             "the events {span} will never be handled. Repair your results from the current data afterwards"
         )];
-        if checkpoint.has_pending_rebuild() {
+        if checkpoint.rebuild_position().is_some() {
+            warnings.push(
+                "the pending rebuild will be cancelled. It has begun, so its results may be incomplete"
+                    .to_owned(),
+            );
+        } else if checkpoint.has_pending_rebuild() {
             warnings.push("the pending rebuild will be cancelled".to_owned());
         }
         Self {

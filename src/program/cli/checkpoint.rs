@@ -142,9 +142,16 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         if !args.yes {
             confirm(change.question)?;
         }
+        let was_blocked = checkpoint.last_error().is_some_and(|error| error.blocks);
         checkpoint = database.write(checkpoint, &change).await?;
         if args.output == Output::Text {
             step(&format!("{} {}", args.stream, change.result))?;
+            if was_blocked {
+                note(
+                    "a replica that has failed may pause for a minute before it tries again. The stream then shows as Failing for \
+                     another minute",
+                );
+            }
         }
     }
     if args.output == Output::Json {

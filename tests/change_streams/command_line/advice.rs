@@ -199,7 +199,14 @@ async fn a_drop(shop: Shop, stage: Option<Document>) {
     let follower = shop.orders().pipeline(stage);
     let error = fails(&shop, &follower, &[0]).await;
     let warnings = follow_advice(&shop, &error, "--skip").await;
-    assert!(warnings.contains("without delete events"), "{warnings}");
+    for text in [
+        "without delete events",
+        "no insert events",
+        "use --rebuild instead",
+        "may pause for a minute",
+    ] {
+        assert!(warnings.contains(text), "{warnings}");
+    }
     goes_on(&shop, &follower, &[1]).await;
 }
 
