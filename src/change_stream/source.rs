@@ -17,7 +17,7 @@ use mongodb::{
 use super::{
     checkpoint::CHECKPOINTS,
     dead_letters::DEAD_LETTERS,
-    error::{FollowError, within},
+    error::{FollowError, code, within},
     event::Event,
     position::Position,
 };
@@ -28,6 +28,7 @@ const STARTING_POINTS: [&str; 3] = ["startAfter", "resumeAfter", "startAtOperati
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// For cursors that look for events which exist already.
 const SHORT_WAIT: Duration = Duration::from_millis(50);
+const API_STRICT_ERROR: i32 = 323;
 
 #[derive(Debug, Clone)]
 pub(super) struct Source {
@@ -135,11 +136,16 @@ impl Source {
     ) -> Result<Vec<Event>, FollowError> {
         let mut spec = self.spec()?;
         remove(&mut spec, &["fullDocument", "fullDocumentBeforeChange"]);
-        // The position may be that of such an event, from before the options were changed.
-        spec.insert("showExpandedEvents", true);
         let stub = doc! { "$project": { "operationType": 1, "ns": 1, "documentKey": 1, "clusterTime": 1 } };
         let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
-        let mut cursor = self.open(spec, Some(span), vec![stub], options, deadline).await?;
+        let open = |spec| self.open(spec, Some(span), vec![stub.clone()], options.clone(), deadline);
+        let mut expanded = spec.clone();
+        // The position may be that of such an event, from before the options were changed.
+        expanded.insert("showExpandedEvents", true);
+        let mut cursor = match open(expanded).await {
+            Err(FollowError::Mongo(error)) if code(&error) == Some(API_STRICT_ERROR) => open(spec).await?,
+            cursor => cursor?,
+        };
         let search = async {
             let mut batch = cursor.next(deadline).await?;
             let opened = batch.0.as_raw_document().get_timestamp("operationTime").ok();

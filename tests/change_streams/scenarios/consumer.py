@@ -17,13 +17,15 @@ from pymongo import MongoClient
 from pymongo.client_session import ClientSession
 from pymongo.database import Database
 from pymongo.errors import DuplicateKeyError
+from pymongo.server_api import ServerApi
 
 STREAM = "audit"
 DECISIONS: dict[str, Retry | Skip | Stop] = {"retry": Retry(0.1), "wait": Retry(3600), "skip": Skip(), "stop": Stop()}
 
 
 def connect(url: str) -> Database[dict[str, Any]]:
-    return MongoClient[dict[str, Any]](url).get_default_database()
+    api = ServerApi("1", strict=True) if settings.get("strict") else None
+    return MongoClient[dict[str, Any]](url, server_api=api).get_default_database()
 
 
 settings = json.loads(os.environ["SETTINGS"])

@@ -20,7 +20,10 @@ use mongodb::{
     action::Action,
     bson::{Binary, Document, doc, spec::BinarySubtype},
     change_stream::event::ChangeStreamEvent,
-    options::{ChangeStreamOptions, FullDocumentBeforeChangeType, FullDocumentType},
+    options::{
+        ChangeStreamOptions, ClientOptions, FullDocumentBeforeChangeType, FullDocumentType, ServerApi,
+        ServerApiVersion,
+    },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::signal::unix::{SignalKind, signal};
@@ -34,6 +37,8 @@ pub(super) struct Settings {
     url: String,
     /// The database for the checkpoint, if it is not the followed one. The records are on the same client.
     checkpoint_url: Option<String>,
+    /// The clients may use only version 1 of the Stable API.
+    strict: bool,
     transactions: bool,
     /// Follow the database instead of its collection `orders`.
     database: bool,
@@ -105,11 +110,10 @@ pub(super) async fn main() {
     log.with_writer(std::io::stderr).init();
     let settings: Settings = serde_json::from_str(&env::var("SETTINGS").unwrap()).unwrap();
     let connect = async |url| {
-        Client::with_uri_str(url)
-            .await
-            .unwrap()
-            .default_database()
-            .unwrap()
+        let mut options = ClientOptions::parse(url).await.unwrap();
+        let api = ServerApi::builder().version(ServerApiVersion::V1).strict(true);
+        options.server_api = settings.strict.then(|| api.build());
+        Client::with_options(options).unwrap().default_database().unwrap()
     };
     let shop = connect(&settings.url).await;
     let home = match &settings.checkpoint_url {

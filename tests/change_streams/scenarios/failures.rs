@@ -117,6 +117,11 @@ pub(super) async fn an_expression_that_throws_reaches_the_hook(scene: Scene<'_>)
     the_server_fails_on_an_event(&scene, json!({"pipeline": [stage]}), "$divide").await;
 }
 
+pub(super) async fn a_client_with_the_strict_api_finds_a_bad_event(scene: Scene<'_>) {
+    let stage = json!({"$set": {"share": {"$divide": [1, "$updateDescription.updatedFields.total"]}}});
+    the_server_fails_on_an_event(&scene, json!({"pipeline": [stage], "strict": true}), "$divide").await;
+}
+
 async fn the_server_fails_on_an_event(scene: &Scene<'_>, settings: Value, text: &str) {
     scene.shop.insert([2]).await;
     scene.save_now().await;

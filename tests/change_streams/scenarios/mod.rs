@@ -65,6 +65,7 @@ const TABLE: &[Row] = table! {
     c12_it_goes_on_after_skip_and_from_now: Plain;
     a_missing_image_reaches_the_hook: Plain;
     an_expression_that_throws_reaches_the_hook: Transactions;
+    a_client_with_the_strict_api_finds_a_bad_event: Transactions;
     the_hook_retries_stops_and_skips: Plain, Transactions;
     the_checkpoint_waits_for_the_dead_letter: Plain, Transactions;
     dead_letters_are_replayed_by_both_languages: Plain, Swapped;

@@ -11,6 +11,7 @@ from bson import encode
 from bson.raw_bson import RawBSONDocument
 from pymongo.collection import Collection
 from pymongo.database import Database
+from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
 
 from ._events import RAW, Document, Event, cluster_time, order
@@ -30,6 +31,7 @@ _OPTIONS = [*_START, *_IMAGES, *_KINDS, *_COMMAND, "batch_size", "max_await_time
 _LONGEST_WAIT_MS = 5000
 # For cursors on events that exist already.
 _SHORT_WAIT_MS = 50
+_API_STRICT_ERROR = 323
 
 
 class Source:
@@ -73,8 +75,13 @@ class Source:
 
     def stubs(self, requests: Requests, after: Document, size: int) -> "Cursor":
         """Names all events. Without images and the user's stages, the server can send each of them."""
-        # The position may be that of an expanded event, from before the options were changed.
-        return self._open(requests, {"startAfter": after, "showExpandedEvents": True}, [_STUB], size)
+        try:
+            # The position may be that of an expanded event, from before the options were changed.
+            return self._open(requests, {"startAfter": after, "showExpandedEvents": True}, [_STUB], size)
+        except OperationFailure as error:
+            if error.code != _API_STRICT_ERROR:
+                raise
+        return self._open(requests, {"startAfter": after}, [_STUB], size)
 
     def _open(
         self, requests: Requests, options: Document, stages: Iterable[Document], size: int, wait_ms: int = 0
