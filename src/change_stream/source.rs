@@ -191,7 +191,7 @@ impl Source {
         mut spec: Document,
         span: Option<Span<'_>>,
         mut stages: Vec<Document>,
-        options: AggregateOptions,
+        mut options: AggregateOptions,
         deadline: Duration,
     ) -> Result<Cursor, FollowError> {
         if let Some(span) = span {
@@ -219,6 +219,8 @@ impl Source {
                 self.database.aggregate([pipeline, stages].concat())
             }
         };
+        // The cluster's `defaultMaxTimeMS` would end each long search. Our deadline comes before this limit, and grows.
+        options.max_time = Some(deadline * 2);
         let batches = within(deadline, aggregate.with_options(options).batch()).await?;
         Ok(Cursor(batches))
     }

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use leasewarden::change_stream::{DeadLetters, Decision, Follower};
-use leasewarden_harness::{Mongo, eventually, within};
+use leasewarden::{
+    change_stream::{DeadLetters, Decision, Follower},
+    lock::InMemoryLockService,
+};
+use leasewarden_harness::{Mongo, SecuredMongo, eventually, within};
 use mongodb::{
     Client, ServerType,
     bson::{Bson, Document, doc},
@@ -21,6 +24,29 @@ async fn a_follower_of_mongodb_copes_with_what_others_have_reported() {
     each_kind_of_key_fits_a_dead_letter(shop("keys").await).await;
     expanded_events_can_be_turned_off(shop("expanded").await).await;
     a_secondary_that_lags_is_not_another_source(&mongo, shop("lagging").await).await;
+}
+
+/// https://github.com/PeerDB-io/peerdb/pull/4166. The limit applies only to a user who has logged in, and not to root.
+#[tokio::test]
+async fn the_default_time_limit_of_mongodb_does_not_end_a_long_search() {
+    let mongo = SecuredMongo::replica_set().await;
+    let actions = ["find", "changeStream", "insert", "update"];
+    let privilege = doc! { "resource": { "db": "shop", "collection": "" }, "actions": actions.as_slice() };
+    let url = mongo.user("follower", &[privilege]).await;
+    let shop = Shop {
+        database: mongo.root.database("shop"),
+        url,
+        locks: InMemoryLockService::new(),
+    };
+    shop.backlog([0]).await;
+    let limit = doc! { "defaultMaxTimeMS": { "readOperations": 500 } };
+    mongo.admin(doc! { "setClusterParameter": limit }).await;
+
+    let client = Client::with_uri_str(&shop.url).await.unwrap();
+    let slow = doc! { "body": "function() { sleep(1000); return true }", "args": [], "lang": "js" };
+    let follower = Follower::collection(&client.database("shop").collection("orders"))
+        .pipeline([doc! { "$match": { "$expr": { "$function": slow } } }]);
+    shop.follow(follower).await.handles([0]).await;
 }
 
 /// https://github.com/airbytehq/airbyte/issues/34640
