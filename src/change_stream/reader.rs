@@ -2,7 +2,7 @@
 //!
 //! The server fails a whole batch if it fails on one event, and does not say on which. Then the reader goes on in *windows*: it runs the
 //! user's stream on only the next few events. A window doubles after each success, and shrinks after each failure. An event is blamed
-//! only if a window fails that has no other.
+//! only if a window fails that has no other, and a cursor without events works.
 
 use std::time::Duration;
 
@@ -182,6 +182,7 @@ impl<'a> Reader<'a> {
             // The server may have failed on the event at the position, which is behind us.
             _ if self.resume != Resume::ByTime => {}
             (_, Some(Window { last, size: 1 })) => {
+                self.source.probe(self.deadline).await?;
                 let unreadable = Some(cause.clone());
                 return Ok(Some(Event {
                     unreadable,

@@ -167,6 +167,17 @@ impl Source {
         within(deadline, search).await
     }
 
+    /// Fails if the server refuses to go on with any cursor, even one that has no events.
+    pub(super) async fn probe(&self, deadline: Duration) -> Result<(), FollowError> {
+        let options = self.aggregate_options(Some(0), Some(SHORT_WAIT));
+        let nothing = doc! { "$match": { "_id": 0 } };
+        let mut cursor = self
+            .open(Document::new(), None, vec![nothing], options, deadline)
+            .await?;
+        cursor.next(deadline).await?;
+        cursor.next(deadline).await.map(drop)
+    }
+
     fn spec(&self) -> Result<Document, Error> {
         let mut spec = serialize_to_document(&self.options)?;
         spec.remove("comment");

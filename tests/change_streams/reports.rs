@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasewarden::{
-    change_stream::{DeadLetters, Decision, Follower},
+    change_stream::{DeadLetters, Decision, FollowError, Follower},
     lock::InMemoryLockService,
 };
 use leasewarden_harness::{Mongo, SecuredMongo, eventually, within};
@@ -23,6 +23,7 @@ async fn a_follower_of_mongodb_copes_with_what_others_have_reported() {
     let shop = async |name| Shop::new(&mongo, name).await;
     each_kind_of_key_fits_a_dead_letter(shop("keys").await).await;
     expanded_events_can_be_turned_off(shop("expanded").await).await;
+    a_fault_of_the_server_is_not_that_of_an_event(&mongo, shop("faulty").await).await;
     a_secondary_that_lags_is_not_another_source(&mongo, shop("lagging").await).await;
 }
 
@@ -81,6 +82,19 @@ async fn expanded_events_can_be_turned_off(shop: Shop) {
     let mut running = shop.follow(shop.orders()).await;
     running.handles([0]).await;
     running.stop().await;
+}
+
+/// https://github.com/PeerDB-io/peerdb/pull/4189
+async fn a_fault_of_the_server_is_not_that_of_an_event(mongo: &Mongo, shop: Shop) {
+    shop.backlog(0..10).await;
+    let data = doc! { "failCommands": ["getMore"], "errorCode": 40 };
+    let fault = |mode| doc! { "configureFailPoint": "failCommand", "mode": mode, "data": &data };
+    mongo.members[0].run_command(fault("alwaysOn")).await.unwrap();
+    let (options, leadership) = (ChangeStreamOptions::builder().batch_size(1), shop.lead().await);
+    let follower = shop.orders().options(options.build());
+    let error = within("it fails", follower.run_each(&leadership, async |_| Ok(()))).await;
+    assert!(matches!(error, Err(FollowError::Mongo(_))), "{error:?}");
+    mongo.members[0].run_command(fault("off")).await.unwrap();
 }
 
 /// https://github.com/debezium/debezium/pull/4071
