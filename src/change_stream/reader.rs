@@ -4,7 +4,7 @@
 //! user's stream on only the next few events. A window doubles after each success, and shrinks after each failure. An event is blamed
 //! only if a window fails that has no other, and a cursor without events works.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{
     error::{FollowError, code},
@@ -16,6 +16,8 @@ use super::{
 /// The server does not find the position, or the pipeline changes `_id`.
 const CHANGE_STREAM_FATAL_ERROR: i32 = 280;
 const LARGEST_WINDOW: u32 = 1 << 14;
+/// The position moves even on a quiet stream, because an idle primary writes to its oplog about every 10 seconds.
+const LONGEST_STANDSTILL: Duration = Duration::from_secs(15);
 
 /// How the next cursor finds its start.
 #[derive(Clone, Copy, PartialEq)]
@@ -32,6 +34,13 @@ struct Window {
     size: u32,
 }
 
+/// A position at which the stream was quiet.
+struct Standstill {
+    position: Position,
+    since: Instant,
+    limit: Duration,
+}
+
 pub(super) struct Reader<'a> {
     source: &'a Source,
     deadline: Duration,
@@ -41,6 +50,7 @@ pub(super) struct Reader<'a> {
     cursor: Option<Cursor>,
     fragments: Fragments,
     window: Option<Window>,
+    standstill: Option<Standstill>,
     /// The position after a drop or a rename, once it is the next thing to report.
     invalidated: Option<Position>,
 }
@@ -55,6 +65,7 @@ impl<'a> Reader<'a> {
             cursor: None,
             fragments: Fragments::default(),
             window: None,
+            standstill: None,
             invalidated: None,
         }
     }
@@ -94,7 +105,30 @@ impl<'a> Reader<'a> {
                 Err(error) => self.recover(error).await?.map(|event| vec![event]),
             };
             if let Some(events) = events {
+                if events.is_empty() {
+                    self.leave_a_stale_server();
+                }
                 return Ok(events);
+            }
+        }
+    }
+
+    /// A cursor stays on its server, also if that has stepped down and no longer replicates. A new one follows the read preference.
+    fn leave_a_stale_server(&mut self) {
+        match &mut self.standstill {
+            Some(standstill) if standstill.position == self.position => {
+                if standstill.since.elapsed() >= standstill.limit {
+                    // `mongos` looks the same while a shard searches its oplog. That search must be able to end.
+                    (standstill.since, standstill.limit) = (Instant::now(), standstill.limit * 2);
+                    self.cursor = None;
+                }
+            }
+            other => {
+                *other = Some(Standstill {
+                    position: self.position.clone(),
+                    since: Instant::now(),
+                    limit: LONGEST_STANDSTILL,
+                });
             }
         }
     }

@@ -6,7 +6,7 @@ use leasewarden::{
     change_stream::{DeadLetters, Decision, FollowError, Follower},
     lock::InMemoryLockService,
 };
-use leasewarden_harness::{Mongo, SecuredMongo, eventually, within};
+use leasewarden_harness::{Mongo, SecuredMongo, within};
 use mongodb::{
     Client, ServerType,
     bson::{Bson, Document, doc},
@@ -15,7 +15,7 @@ use mongodb::{
 };
 use tokio::sync::watch;
 
-use crate::shop::{STREAM, Shop, replica_set};
+use crate::shop::{STREAM, Shop, add_secondary, replica_set};
 
 #[tokio::test]
 async fn a_follower_of_mongodb_copes_with_what_others_have_reported() {
@@ -99,25 +99,8 @@ async fn a_fault_of_the_server_is_not_that_of_an_event(mongo: &Mongo, shop: Shop
 
 /// https://github.com/debezium/debezium/pull/4071
 async fn a_secondary_that_lags_is_not_another_source(mongo: &Mongo, shop: Shop) {
-    let second = Mongo::start_with(&["--replSet=shop"]).await;
-    let (primary, secondary) = (&mongo.members[0], &second.members[0]);
-    let members = [
-        doc! { "_id": 0, "host": primary.address() },
-        doc! { "_id": 1, "host": secondary.address(), "votes": 0, "priority": 0 },
-    ];
-    let config = doc! { "_id": "shop", "version": 2, "members": members.as_slice() };
-    eventually("the member is added", async || {
-        primary
-            .run_command(doc! { "replSetReconfig": &config })
-            .await
-            .ok()
-    })
-    .await;
-    eventually("it is a secondary", async || {
-        let hello = secondary.run_command(doc! { "hello": 1 }).await.ok()?;
-        hello.get_bool("secondary").ok()?.then_some(())
-    })
-    .await;
+    let second = add_secondary(mongo).await;
+    let secondary = &second.members[0];
     let pause = |mode| doc! { "configureFailPoint": "rsSyncApplyStop", "mode": mode };
     secondary.run_command(pause("alwaysOn")).await.unwrap();
     let mut running = shop.follow(shop.orders()).await;

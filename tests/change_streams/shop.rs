@@ -12,7 +12,7 @@ use leasewarden::{
     change_stream::{FollowError, Follower},
     lock::InMemoryLockService,
 };
-use leasewarden_harness::{Mongo, eventually_within, within};
+use leasewarden_harness::{Mongo, eventually, eventually_within, within};
 use mongodb::{
     Client, Collection, Database,
     bson::{Document, doc},
@@ -62,6 +62,38 @@ pub(crate) async fn overtake(locks: &InMemoryLockService, stream: &str) -> Leade
     }
     next.release().await;
     lead(&own).await
+}
+
+/// Adds a member without a vote to a [`replica_set`]. It has the tag `use:reads`.
+pub(crate) async fn add_secondary(mongo: &Mongo) -> Mongo {
+    let second = Mongo::start_with(&["--replSet=shop"]).await;
+    tag_a_member(mongo, &second, 1).await;
+    second
+}
+
+/// Gives the tag `use:reads` only to the primary (0) or the secondary (1), and waits until the secondary knows that.
+pub(crate) async fn tag_a_member(mongo: &Mongo, second: &Mongo, tagged: usize) {
+    let (primary, secondary) = (&mongo.members[0], &second.members[0]);
+    let mut members = [
+        doc! { "_id": 0, "host": primary.address() },
+        doc! { "_id": 1, "host": secondary.address(), "votes": 0, "priority": 0 },
+    ];
+    members[tagged].insert("tags", doc! { "use": "reads" });
+    let hello = primary.run_command(doc! { "hello": 1 }).await.unwrap();
+    let version = hello.get_i32("setVersion").unwrap() + 1;
+    let config = doc! { "_id": "shop", "version": version, "members": members.as_slice() };
+    eventually("the members are configured", async || {
+        primary
+            .run_command(doc! { "replSetReconfig": &config })
+            .await
+            .ok()
+    })
+    .await;
+    eventually("it is a secondary", async || {
+        let hello = secondary.run_command(doc! { "hello": 1 }).await.ok()?;
+        (hello.get_bool("secondary").ok()? && hello.get_i32("setVersion").ok()? == version).then_some(())
+    })
+    .await;
 }
 
 pub(crate) struct Shop {

@@ -47,6 +47,7 @@ macro_rules! table {
 
 /// The slowest rows come first.
 const TABLE: &[Row] = table! {
+    a_member_that_stops_replicating_is_left: Plain;
     c2_a_frozen_connection_is_given_up: Plain;
     c8_a_handler_that_fails_now_and_then_keeps_its_lock: Plain, Transactions;
     a_lost_position_is_rebuilt_only_on_request: Plain;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{
     proxy::Proxy,
     scene::{Scene, with},
+    shop::{add_secondary, replica_set, tag_a_member},
 };
 
 fn only_paid() -> Value {
@@ -59,6 +60,26 @@ pub(super) async fn c2_a_frozen_connection_is_given_up(scene: Scene<'_>) {
     scene.shop.insert([2]).await;
     scene.handled([1, 2]).await;
     assert!(consumer.stop().await.contains("starts again"));
+}
+
+/// https://github.com/debezium/debezium/pull/7950. A tag moves here, because the election of another primary needs a third server.
+pub(super) async fn a_member_that_stops_replicating_is_left(scene: Scene<'_>) {
+    let mongo = replica_set(&[]).await;
+    let (second, scene) = (add_secondary(&mongo).await, scene.on(&mongo).await);
+    let preference = "replicaSet=shop&readPreference=nearest&readPreferenceTags=use:reads";
+    let url = format!("{}?{preference}", scene.shop.url);
+    let _consumer = scene.start(&json!({"url": url})).await;
+    scene.shop.insert([1]).await;
+    scene.handled([1]).await;
+
+    tag_a_member(&mongo, &second, 0).await;
+    let pause = doc! { "configureFailPoint": "rsSyncApplyStop", "mode": "alwaysOn" };
+    let paused = doc! { "waitForFailPoint": "rsSyncApplyStop", "timesEntered": 1, "maxTimeMS": 60_000 };
+    for command in [pause, paused] {
+        second.members[0].run_command(command).await.unwrap();
+    }
+    scene.shop.insert([2]).await;
+    scene.handled([1, 2]).await;
 }
 
 pub(super) async fn c3_documents_arrive_as_they_are_stored(scene: Scene<'_>) {

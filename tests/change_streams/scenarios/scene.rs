@@ -88,7 +88,12 @@ impl<'a> Scene<'a> {
 
     /// The same scene on the second replica set.
     pub(super) async fn elsewhere(&self) -> Self {
-        let shop = Shop::new(&self.servers.second().await.0, self.shop.database.name()).await;
+        self.on(&self.servers.second().await.0).await
+    }
+
+    /// The same scene on these servers.
+    pub(super) async fn on(&self, mongo: &Mongo) -> Self {
+        let shop = Shop::new(mongo, self.shop.database.name()).await;
         Self {
             orders: shop.collection("orders"),
             shop,

@@ -14,6 +14,8 @@ _CANNOT_RESUME = 280
 _HISTORY_LOST = (136, 286)
 # How many events are read one by one after a batch has failed, and how many are searched at once for the cause.
 _STEPS = 1000
+# The position moves even on a quiet stream, because an idle primary writes to its oplog about every 10 seconds.
+_LONGEST_STANDSTILL = 15
 
 
 class _BadEvent(Exception):
@@ -27,11 +29,17 @@ class _HalfEvent(Exception):
     """The position is inside a split event, where a follower of an older version may have saved it."""
 
 
+class _Standstill(Exception):
+    """A cursor stays on its server, also if that no longer replicates. A new one follows the read preference."""
+
+
 class Reader:
     def __init__(self, source: Source, requests: Requests, position: Document) -> None:
         self._source, self._requests = source, requests
         self.position = position
         """All events up to here were yielded."""
+        self._quiet_at: Document | None = None
+        self._quiet_since, self._quiet_limit = 0.0, _LONGEST_STANDSTILL
 
     def __iter__(self) -> Iterator[Event | None]:
         """Yields None whenever there is nothing to handle."""
@@ -58,6 +66,8 @@ class Reader:
                     if is_stepping and count >= _STEPS:
                         break
                 is_stepping = False
+            except _Standstill:
+                pass
             except _BadEvent:
                 # The error has cost the whole batch. One by one, the events before the bad one arrive.
                 if is_stepping:
@@ -88,8 +98,19 @@ class Reader:
             elif event:
                 continue
             yield event
+            if not event:
+                self._leave_a_stale_server()
         # If the pipeline hides the event `invalidate`, the cursor just ends.
         raise Fatal(INVALIDATED, skip_to=cursor.reached)
+
+    def _leave_a_stale_server(self) -> None:
+        now = time.monotonic()
+        if self._quiet_at != self.position:
+            self._quiet_at, self._quiet_since, self._quiet_limit = self.position, now, _LONGEST_STANDSTILL
+        elif now - self._quiet_since >= self._quiet_limit:
+            # `mongos` looks the same while a shard searches its oplog. That search must be able to end.
+            self._quiet_since, self._quiet_limit = now, 2 * self._quiet_limit
+            raise _Standstill
 
     def _stubs(self, size: int) -> tuple[list[Event], Document]:
         """The next events, whether or not they pass the pipeline, and the position after them."""
