@@ -93,8 +93,8 @@ pub enum FollowError {
     ForeignCheckpoint,
     /// The collection or database that you follow was dropped or renamed.
     #[error(
-        "the followed collection or database was dropped or renamed. To go on with the events since then, run `leasewarden checkpoint \
-         STREAM --skip`"
+        "the followed collection or database was dropped or renamed. With a rebuild hook, run `leasewarden checkpoint STREAM --rebuild`. \
+         To go on with the events since then instead, run `leasewarden checkpoint STREAM --skip`"
     )]
     #[non_exhaustive]
     Invalidated {

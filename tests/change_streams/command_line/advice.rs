@@ -106,6 +106,7 @@ async fn c12_the_advice_of_each_error_helps_a_stream_of_mongodb() {
             an_event_that_cannot_be_decoded(shop("undecodable").await).await;
             an_event_that_is_too_large(shop("large").await).await;
             a_drop(shop("dropped").await, None).await;
+            a_drop_with_a_rebuild_hook(shop("replaced").await).await;
             a_drop(
                 shop("hidden").await,
                 Some(doc! { "$match": { "operationType": "insert" } }),
@@ -253,6 +254,16 @@ async fn lost_history_with_a_rebuild_hook(shop: Shop) {
     goes_on(&shop, &follower, &[100]).await;
     assert_eq!(*runs.lock().unwrap(), 1);
     assert!(shown(&shop).await["rebuild"].is_null());
+}
+
+async fn a_drop_with_a_rebuild_hook(shop: Shop) {
+    shop.backlog([0]).await;
+    shop.collection("orders").drop().await.unwrap();
+    let (follower, runs) = rebuilding(&shop, shop.orders());
+    let error = fails(&shop, &follower, &[0]).await;
+    follow_advice(&shop, &error, "--rebuild").await;
+    goes_on(&shop, &follower, &[100]).await;
+    assert_eq!(*runs.lock().unwrap(), 1);
 }
 
 async fn a_follower_that_runs_is_rebuilt_on_request(shop: Shop) {

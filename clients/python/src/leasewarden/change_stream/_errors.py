@@ -30,7 +30,8 @@ _TEXTS = {
     FOREIGN: "the checkpoint was made for another source, or copied from another database. If the data was copied too, "
     "run `{command} --from-now` before writes begin, or with a rebuild hook `{command} --rebuild`. If only the "
     "checkpoint has moved, run `{command} --keep-position`",
-    INVALIDATED: INVALIDATED + ". To go on with the events since then, run `{command} --skip`",
+    INVALIDATED: INVALIDATED + ". With a rebuild hook, run `{command} --rebuild`. To go on with the events since then "
+    "instead, run `{command} --skip`",
     HANDLER: "the handler failed on the {event}, and gets the same event again at the next start. Fix it, or run "
     "`{command} --skip`",
     UNREADABLE: "MongoDB cannot send the {event}. Change the pipeline or the options, or run `{command} --skip`",
