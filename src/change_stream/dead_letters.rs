@@ -1,5 +1,8 @@
 //! [`DeadLetters`]: events that have failed, kept in a collection. Their format is a promise: see `docs/checkpoints.md`.
 
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
 use mongodb::{
     Collection, Database,
     bson::{Binary, DateTime, Document, RawDocumentBuf, doc, spec::BinarySubtype},
@@ -12,11 +15,14 @@ use super::{
     decode::decode,
     error::{FollowError, HandlerError, WRITE_DEADLINE, summarize, within},
     failure::Failure,
+    fault::Fault,
 };
-use crate::support::telemetry::CHANGE_STREAM;
+use crate::support::{telemetry::CHANGE_STREAM, text::shorten};
 
 pub(super) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
 
+/// The most bytes of a position in the log. It contains the key, which can be long.
+const POSITION_MAX: usize = 300;
 /// An event can be larger than a document may be.
 const PART_SIZE: usize = 8_000_000;
 /// A larger key might be too large or too deeply nested for the letter. Its event has it anyway.
@@ -105,13 +111,12 @@ impl DeadLetters {
                 continue;
             }
             let bytes = self.bytes(stream, &position, letter.parts).await?;
-            let result = match RawDocumentBuf::from_bytes(bytes).and_then(|raw| decode(&raw)) {
-                Ok(event) => handler(event).await,
-                Err(error) => Err(error.into()),
-            };
-            if let Err(error) = result {
+            // A panic may be why this is a letter, and must not keep the later ones from their turn.
+            let attempt = async { handler(decode(&RawDocumentBuf::from_bytes(bytes)?)?).await };
+            let result = AssertUnwindSafe(attempt).catch_unwind().await;
+            if let Err(error) = result.unwrap_or_else(|panic| Err(Fault::of_panic(panic).error)) {
                 let error = summarize(&*error);
-                tracing::warn!(target: CHANGE_STREAM, %stream, %error, "a dead letter of {stream} has failed again");
+                tracing::warn!(target: CHANGE_STREAM, %stream, %error, "a dead letter of {stream} has failed again, at the position {}", shorten(&position, POSITION_MAX));
                 let update = self
                     .collection
                     .update_one(doc! { "_id": id(0) }, doc! { "$set": { "error": error } });

@@ -6,13 +6,13 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use leasewarden::change_stream::{Decision, FollowError, Follower};
+use leasewarden::change_stream::{DeadLetters, Decision, FollowError, Follower};
 use mongodb::{
     bson::{Document, doc},
     change_stream::event::ChangeStreamEvent,
 };
 
-use crate::shop::Shop;
+use crate::shop::{STREAM, Shop};
 
 fn ids(events: &[ChangeStreamEvent<Document>]) -> Vec<i32> {
     let id = |event: &ChangeStreamEvent<Document>| event.document_key.as_ref().unwrap().get_i32("_id");
@@ -97,5 +97,42 @@ pub(crate) async fn a_panic_reaches_the_hook_and_then_the_caller(shop: Shop) {
     assert_eq!(
         *skipped.lock().unwrap(),
         [r#"{ "_id": 0 }: the handler panicked: not this one"#]
+    );
+}
+
+pub(crate) async fn a_replay_goes_on_after_a_panic(shop: Shop) {
+    shop.backlog(0..3).await;
+    let (leadership, letters) = (shop.lead().await, DeadLetters::new(&shop.database));
+    let stored = letters.clone();
+    let follower = shop.orders().on_failure(async move |failure| {
+        stored.store(&failure).await?;
+        Ok(Decision::Skip)
+    });
+    let following = follower.run_each(&leadership, async |event| {
+        if ids(&[event]) != [2] {
+            return Err("not yet".into());
+        }
+        leadership.clone().release().await;
+        Ok(())
+    });
+    following.await.unwrap();
+
+    let mut replayed = Vec::new();
+    let left = letters.replay(STREAM, async |event| {
+        let id = ids(&[event])[0];
+        assert!(id != 0, "not this one");
+        replayed.push(id);
+        Ok(())
+    });
+    assert_eq!(left.await.unwrap(), 1);
+    assert_eq!(replayed, [1]);
+    let letter = shop
+        .collection("_leasewarden_dead_letters")
+        .find_one(doc! {})
+        .await;
+    let letter = letter.unwrap().unwrap();
+    assert_eq!(
+        letter.get_str("error").unwrap(),
+        "the handler panicked: not this one"
     );
 }

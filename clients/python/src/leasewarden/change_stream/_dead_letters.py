@@ -80,7 +80,8 @@ class DeadLetters:
         try:
             check_result(handler(decode(b"".join(part["event"] for part in parts), self._codec_options)))
         except Exception as error:
-            _log.warning("a dead letter of %s has failed again: %s", stream, describe(error))
+            text = "a dead letter of %s has failed again, at the position %.300s: %s"
+            _log.warning(text, stream, position, describe(error), exc_info=error)
             with pymongo.timeout(DEADLINE):
                 self._letters.update_one(ids[0], {"$set": {"error": describe(error)}})
             return False
