@@ -97,7 +97,6 @@ async fn a_fault_of_the_server_is_not_that_of_an_event(mongo: &Mongo, shop: Shop
     mongo.members[0].run_command(fault("off")).await.unwrap();
 }
 
-/// https://github.com/debezium/debezium/pull/4071
 async fn a_secondary_that_lags_is_not_another_source(mongo: &Mongo, shop: Shop) {
     let second = add_secondary(mongo).await;
     let secondary = &second.members[0];
