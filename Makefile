@@ -127,7 +127,7 @@ bench-spread: bench-programs ## Only measure replicas that spread their streams 
 	@$(dir $(BIN))release/leasewarden-bench --only spread $(ARGS)
 
 .PHONY: bench-change-streams
-bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (4 minutes; ARGS=--help)
+bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (10 minutes; ARGS=--help)
 	@PATH=$$PATH:$(dir $(call tool,mongod)) $(dir $(BIN))release/leasewarden-bench-change-streams $(ARGS)
 
 .PHONY: bench-crash
