@@ -55,7 +55,7 @@ pub(super) struct Delivery<'a, T, H> {
     streak: Streak,
 }
 
-/// What has gone wrong since the stream last got on.
+/// The faults since the stream last got on.
 #[derive(Default)]
 struct Streak {
     restarts: u32,

@@ -1,4 +1,4 @@
-//! What the failure hook gets, what it may decide, and what the default hook decides.
+//! The input and the decisions of a failure hook, and the default hook.
 
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ const WRITE_CONFLICT: i32 = 112;
 /// A busy document can cause many conflicts in a row, although nothing is wrong with the event.
 const CONFLICT_ATTEMPTS: u32 = 20;
 
-/// What a [`Follower`](super::Follower) does about a [`Failure`].
+/// The answer of a failure hook to a [`Failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision {

@@ -1,4 +1,4 @@
-//! What a follower reads, and the server's cursors on it.
+//! The source of a follower, and the server's cursors on it.
 //!
 //! They are plain aggregations, not the driver's `watch`. That hides where a batch ends, decodes before we can see an event, and resumes
 //! by itself without a deadline.

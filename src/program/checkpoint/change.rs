@@ -7,10 +7,10 @@ use crate::program::cli::print::between;
 
 /// A change that is not written yet.
 pub(crate) struct Change {
-    /// What will be lost or repeated.
+    /// Describes the events that will be lost or repeated.
     pub(crate) warnings: Vec<String>,
     pub(crate) question: &'static str,
-    /// What to say once it is written.
+    /// The message after it is written.
     pub(crate) result: &'static str,
     set: Document,
     unset: &'static [&'static str],

@@ -59,7 +59,7 @@ fn text(rng: &mut Rng) -> &'static [u8] {
     if one_in(rng, 25) {
         return pick(
             rng,
-            [b"\xff", b"caf\xe9", b"\xed\xa0\x80", b"\xc0\x80", b"\xf0\x9f"],
+            [b"\xff", b"menu\xe9", b"\xed\xa0\x80", b"\xc0\x80", b"\xf0\x9f"],
         );
     }
     let valid = [

@@ -145,7 +145,7 @@ impl Writer {
         let rng = &mut self.rng;
         let total = match rng.u8(..30) {
             0 => Value::of(0),
-            1 => Value::text(pick(rng, [b"12", b"caf\xe9"])),
+            1 => Value::text(pick(rng, [b"12", b"menu\xe9"])),
             _ => Value::of(rng.i32(1..100)),
         };
         let payload = if self.huge_values_left > 0 && one_in(rng, 8) {

@@ -55,7 +55,7 @@ pub(super) struct Settings {
     /// For this order, it causes a duplicate key, and ignores the error.
     duplicate: Option<i32>,
 
-    /// What the failure hook decides at each attempt. Without any, there is no hook.
+    /// The decision of the failure hook at each attempt. Without any, there is no hook.
     hook: Vec<Step>,
     dead_letters: bool,
     /// Replay the dead letters instead of following.

@@ -1,4 +1,4 @@
-"""What the failure hook gets and decides, and what is decided without one."""
+"""The input and the decisions of a failure hook, and the default hook."""
 
 from dataclasses import dataclass, field
 from threading import TIMEOUT_MAX

@@ -62,7 +62,7 @@ class Run:
         # All events up to here are handled, but the checkpoint does not say so yet.
         self._unsaved: Document | None = None
         self._saved_at = time.monotonic()
-        # What has gone wrong since the stream last got on.
+        # The faults since the stream last got on.
         self._faults, self._first_fault_at, self._has_requested_rebuild = 0, 0.0, False
         # Skipped events since the handler last succeeded.
         self._skips = 0
