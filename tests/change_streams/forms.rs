@@ -17,7 +17,7 @@ use mongodb::{
 use serde::de::DeserializeOwned;
 use tokio::net::TcpSocket;
 
-use crate::shop::Shop;
+use crate::shop::{Shop, request_stop};
 
 type Event = ChangeStreamEvent<Document>;
 type Handled = Result<(), HandlerError>;
@@ -160,7 +160,7 @@ pub(crate) async fn the_guides_hook_waits_for_its_target(shop: Shop) {
         if calls <= 5 {
             target.run_command(doc! { "ping": 1 }).await?;
         }
-        let _ = leadership.clone().release().now_or_never();
+        request_stop(&leadership);
         Ok(())
     });
     within("the event is handled after the outage", following)

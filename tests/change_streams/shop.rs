@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::TryStreamExt;
+use futures_util::{FutureExt, TryStreamExt};
 use leasewarden::{
     LeaderElector, Leadership, StreamName, Ttl,
     change_stream::{FollowError, Follower},
@@ -62,6 +62,11 @@ pub(crate) async fn overtake(locks: &InMemoryLockService, stream: &str) -> Leade
     }
     next.release().await;
     lead(&own).await
+}
+
+/// Requests a stop. The rest of a release would wait for the caller's own clone.
+pub(crate) fn request_stop(leadership: &Leadership) {
+    let _ = leadership.clone().release().now_or_never();
 }
 
 /// Adds a member without a vote to a [`replica_set`]. It has the tag `use:reads`.
@@ -192,8 +197,7 @@ impl Shop {
             ended = &mut running => panic!("{ended:?}"),
             () = within("the event comes", handled.notified()) => {}
         }
-        // The release itself would wait for this clone of the leadership.
-        tokio::spawn(leadership.clone().release());
+        request_stop(&leadership);
         within("it stops", running).await.unwrap();
     }
 

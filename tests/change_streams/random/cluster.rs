@@ -1,6 +1,5 @@
 //! The servers of these tests, and users that have only the permissions that `docs/checkpoints.md` lists.
 
-use futures_util::FutureExt;
 use leasewarden::{Leadership, lock::InMemoryLockService};
 use leasewarden_harness::SecuredMongo;
 use mongodb::{
@@ -124,11 +123,6 @@ impl Cluster {
         let token = checkpoint.get_document("resumeToken").ok()?;
         Some(token.get_str("_data").unwrap().to_owned())
     }
-}
-
-/// Requests a stop. The rest of a release would wait for the caller's own clone.
-pub(super) fn stop(leadership: &Leadership) {
-    let _ = leadership.clone().release().now_or_never();
 }
 
 pub(super) async fn keep_images(shop: &Database, enabled: bool) {

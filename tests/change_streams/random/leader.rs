@@ -22,11 +22,11 @@ use mongodb::{
 use tokio::sync::Notify;
 
 use super::{
-    cluster::stop,
     oracle::position_of,
     plan::Call,
     shapes::{Fields, Shape, delivered},
 };
+use crate::shop::request_stop;
 
 pub(super) enum Seen {
     Handled(Fields),
@@ -80,7 +80,7 @@ impl Leader {
     }
 
     pub(super) fn stop(&self) {
-        stop(&self.leadership);
+        request_stop(&self.leadership);
     }
 
     /// Returns whether it has ended cleanly.

@@ -16,10 +16,11 @@ use mongodb::{
 use tokio::sync::Notify;
 
 use super::{
-    cluster::{CHECKPOINTS, Cluster, keep_images, stop},
+    cluster::{CHECKPOINTS, Cluster, keep_images},
     documents::MIDDLE,
     oracle::just_after,
 };
+use crate::shop::request_stop;
 
 /// Leaves only these orders, and returns options that begin after them.
 async fn begin_with(cluster: &Cluster, ids: &[i32]) -> (Collection<Document>, ChangeStreamOptions) {
@@ -74,7 +75,7 @@ pub(super) async fn only_the_event_on_which_a_shard_fails_reaches_the_hook(clust
             let id = id(event.document_key);
             seen.lock().unwrap().push(Ok(id));
             if id == bad + 4 {
-                stop(&leadership);
+                request_stop(&leadership);
             }
             Ok(())
         });
@@ -102,7 +103,7 @@ pub(super) async fn an_open_transaction_of_a_former_leader_does_not_block_the_ne
                 written.notify_one();
                 pending::<()>().await;
             }
-            stop(&leadership);
+            request_stop(&leadership);
             Ok(())
         });
         running.await
@@ -126,7 +127,7 @@ pub(super) async fn a_copied_checkpoint_is_refused(cluster: &Cluster) {
     cluster.mongo.advance_oplogs().await;
     let (follower, leadership) = (follower(cluster, options), cluster.lead("copied").await);
     let running = follower.run_each(&leadership, async |_| {
-        stop(&leadership);
+        request_stop(&leadership);
         Ok(())
     });
     within("an event comes", running).await.unwrap();
