@@ -84,7 +84,10 @@ pub(crate) async fn tag_a_member(mongo: &Mongo, second: &Mongo, tagged: usize) {
         doc! { "_id": 1, "host": secondary.address(), "votes": 0, "priority": 0 },
     ];
     members[tagged].insert("tags", doc! { "use": "reads" });
-    let hello = primary.run_command(doc! { "hello": 1 }).await.unwrap();
+    let hello = eventually("the primary answers", async || {
+        primary.run_command(doc! { "hello": 1 }).await.ok()
+    })
+    .await;
     let version = hello.get_i32("setVersion").unwrap() + 1;
     let config = doc! { "_id": "shop", "version": version, "members": members.as_slice() };
     eventually("the members are configured", async || {

@@ -14,9 +14,12 @@ use crate::{Process, Signal, eventually, free_port, require};
 const PORT_IN_USE: i32 = 48;
 
 /// Several servers run at once. The cache of each could grow to half of the memory, and its journal would take 200 MB.
+///
+/// Changes may fill only a part of the cache. If a busy server cannot write them out in time, it rolls transactions back
+/// (`TransactionTooLargeForCache`). So the cache has room for all the events of 16 MB that a test writes at once.
 const STORAGE: &[&str] = &[
     "--dbpath=.",
-    "--wiredTigerCacheSizeGB=0.25",
+    "--wiredTigerCacheSizeGB=2",
     "--wiredTigerEngineConfigString=log=(file_max=10MB)",
 ];
 
