@@ -16,9 +16,6 @@ use crate::{
     streams::{Group, Turns},
 };
 
-/// After a fault, a process may wait up to 5 s until it opens its watch again.
-const WATCHES_AGAIN_WITHIN: Duration = Duration::from_secs(8);
-
 fn is_watch(seen: &Seen) -> bool {
     seen.path.contains("watch=true")
 }
@@ -230,12 +227,11 @@ impl Cluster {
             return Ok(false);
         };
         let lease = self.lease(&stream);
-        let read = http::Request::get(&lease).body(Vec::new())?;
-        let request = http::Request::patch(lease).header("content-type", "application/merge-patch+json");
+        let request = http::Request::patch(&lease).header("content-type", "application/merge-patch+json");
         let request = request.body(serde_json::to_vec(patch)?)?;
         let is = |lease: &Value| lease.pointer(field).cloned().unwrap_or_default();
-        let (Ok(before), Ok(after)) = (
-            self.client.request::<Value>(read).await,
+        let (Some(before), Ok(after)) = (
+            self.read(&lease).await,
             self.client.request::<Value>(request).await,
         ) else {
             return Ok(false);
@@ -243,24 +239,58 @@ impl Cluster {
         Ok(is(&before) != becomes && is(&after) == becomes)
     }
 
-    /// Deletes a Lease, and waits until it was created again.
+    /// Deletes a held Lease, and waits until it was created again.
     ///
     /// Other processes then wait for the TTL of the holder that they saw. A process that did not see the holder cannot do that, so
-    /// all of them must be able to see the Lease when it is deleted.
+    /// all of them must watch, and the holder must not be new.
     async fn delete(&self, random: &mut fastrand::Rng) -> Result<bool, Error> {
         let Some(stream) = self.turns.take(&Group::ALL, random) else {
             return Ok(false);
         };
-        tokio::time::sleep(WATCHES_AGAIN_WITHIN).await;
         let lease = self.lease(&stream);
-        let delete = http::Request::delete(&lease).body(Vec::new())?;
+        let mut version = None;
+        let is_ready = self.all_watch().await
+            && happens_within(EFFECT_WITHIN, async || {
+                version = self.version_of_a_lasting_holder(&lease).await;
+                version.is_some()
+            })
+            .await;
+        if !is_ready {
+            return Ok(false);
+        }
+        let options = json!({"preconditions": {"resourceVersion": version}});
+        let delete = http::Request::delete(&lease).header("content-type", "application/json");
+        let delete = delete.body(serde_json::to_vec(&options)?)?;
         if self.client.request::<Value>(delete).await.is_err() {
             return Ok(false);
         }
-        let is_back = async || match http::Request::get(&lease).body(Vec::new()) {
-            Ok(read) => self.client.request::<Value>(read).await.is_ok(),
-            Err(_) => false,
-        };
+        let is_back = async || self.read(&lease).await.is_some();
         Ok(happens_within(EFFECT_WITHIN + 3 * self.ttl, is_back).await)
+    }
+
+    /// Whether each process has a watch. After a fault or a start that can take long, and only a new watch shows in its proxy.
+    async fn all_watch(&self) -> bool {
+        for proxy in &self.proxies {
+            proxy.forget_seen();
+            proxy.cut_connections();
+        }
+        let is_open = |seen: &Seen| is_watch(seen) && seen.status() == Some(StatusCode::OK);
+        let watches = |proxy: &FaultProxy| proxy.count(is_open) > 0;
+        happens_within(EFFECT_WITHIN, async || self.proxies.iter().all(watches)).await
+    }
+
+    /// The version of the Lease after half a TTL, if it had the same holder all that time.
+    async fn version_of_a_lasting_holder(&self, lease: &str) -> Option<Value> {
+        let before = self.read(lease).await?;
+        let holder = before["spec"]["holderIdentity"].as_str();
+        let holder = holder.filter(|holder| !holder.is_empty())?;
+        tokio::time::sleep(self.ttl / 2).await;
+        let after = self.read(lease).await?;
+        (after["spec"]["holderIdentity"] == holder).then(|| after["metadata"]["resourceVersion"].clone())
+    }
+
+    async fn read(&self, lease: &str) -> Option<Value> {
+        let request = http::Request::get(lease).body(Vec::new()).ok()?;
+        self.client.request(request).await.ok()
     }
 }

@@ -172,6 +172,9 @@ impl Target<'_> {
         let paused = happens_within(Duration::from_secs(1), async || is_stopped(pid.as_raw_nonzero())).await;
         let from = now();
         tokio::time::sleep(lasts).await;
+        if lasts > self.ttl {
+            self.wait_for_successors(node).await;
+        }
         let to = now();
         kill_process(pid, Signal::CONT)?;
         if paused && lasts > self.ttl {
@@ -183,6 +186,15 @@ impl Target<'_> {
             });
         }
         Ok(paused)
+    }
+
+    /// On a busy machine, a takeover can take longer than the pause. The late writes of the process would then do no damage.
+    async fn wait_for_successors(&self, node: &Node) {
+        let is_replaced = async || {
+            self.output
+                .checker(|checker| checker.led_by(node.id()).is_empty())
+        };
+        happens_within(2 * self.ttl, is_replaced).await;
     }
 
     /// Lets the next work of the process hang. Returns whether the watchdog ended that leadership, and another one followed. For a

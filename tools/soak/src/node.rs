@@ -29,6 +29,7 @@ use tokio::{
 use crate::{
     Error,
     faults::part_of,
+    process::END_WITHIN,
     released,
     store::Client,
     streams::{Group, Streams},
@@ -158,7 +159,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
     try_join_all(
         coordinators
             .iter()
-            .map(|coordinator| coordinator.shutdown(Duration::from_secs(25))),
+            .map(|coordinator| coordinator.shutdown(END_WITHIN / 2)),
     )
     .await?;
     while let Some(ended) = streams.join_next().await {

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use leasewarden_harness::happens_within;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
@@ -22,6 +23,9 @@ use crate::{
     released,
     work::{Line, Stall},
 };
+
+/// How long a process may take to end. Its work may be stalled, and its releases may have to wait for a busy API server.
+pub(crate) const END_WITHIN: Duration = Duration::from_secs(120);
 
 /// The output of the processes so far.
 #[derive(Debug, Clone, Default)]
@@ -188,13 +192,15 @@ impl Node {
     pub(crate) async fn end(&mut self) -> Result<(), Error> {
         if self.options.released.is_some() {
             self.clients.shutdown().await;
+            // If it has just been started, SIGTERM would kill it.
+            happens_within(END_WITHIN, async || released::is_serving(&self.options).await).await;
             kill_process(self.pid()?, Signal::TERM)?;
         }
         let Some(mut child) = self.child.take() else {
             return Ok(());
         };
         drop(child.stdin.take());
-        let Ok(status) = tokio::time::timeout(Duration::from_secs(30), child.wait()).await else {
+        let Ok(status) = tokio::time::timeout(END_WITHIN, child.wait()).await else {
             child.kill().await?;
             return Err(format!("{} did not end when it was asked to", self.name()).into());
         };

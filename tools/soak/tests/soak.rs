@@ -28,7 +28,11 @@ async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() 
     for file in fs::read_dir(kept.path()).unwrap() {
         println!("{}", fs::read_to_string(file.unwrap().path()).unwrap());
     }
-    let report = output.success();
+    // The cause comes first, because a summary of CI shows only the beginning.
+    let cause = output.stdout.split_once("FAILED:").map(|(_, failures)| failures);
+    let cause = cause.or_else(|| output.stderr.lines().last());
+    assert!(output.status.success(), "{}", cause.unwrap_or_default().trim());
+    let report = output.stdout;
     for what in [
         "work stalled in a future that never wakes",
         "work stalled in a thread that wakes late",
