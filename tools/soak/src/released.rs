@@ -17,11 +17,11 @@ use leasewarden::FencingToken;
 use leasewarden_harness::now;
 use serde::Deserialize;
 use tokio::{
-    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::UnixStream,
     sync::oneshot,
     task::JoinSet,
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 use crate::{
@@ -50,15 +50,9 @@ fn socket(options: &Options) -> PathBuf {
     options.folder.join(format!("{}.sock", options.seed))
 }
 
-/// Whether it has answered a request.
+/// Whether it listens. It handles SIGTERM by then.
 pub(crate) async fn is_serving(options: &Options) -> bool {
-    let Ok(mut connection) = UnixStream::connect(socket(options)).await else {
-        return false;
-    };
-    let request = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    let answered =
-        async { connection.write_all(request).await.is_ok() && connection.read_u8().await.is_ok() };
-    timeout(Duration::from_secs(5), answered).await.unwrap_or(false)
+    UnixStream::connect(socket(options)).await.is_ok()
 }
 
 /// Replaces this process with `program`, which then ends with the driver too. Returns only if that fails.
