@@ -34,7 +34,7 @@ rules:
     verbs: [get, list, watch]
   - apiGroups: [leasewarden.dev]
     resources: [changestreamleaders]
-    verbs: [list, watch, create, delete]
+    verbs: [list, watch, create, patch, delete]
   - apiGroups: [leasewarden.dev]
     resources: [changestreamleaders/status]
     verbs: [update]

@@ -124,8 +124,8 @@ annotations:
   verbs: [get, list, watch{{ if .Values.operator.deleteUnusedLeasesAfter }}, delete{{ end }}]
 - apiGroups: [leasewarden.dev]
   resources: [changestreamleaders]
-  {{- /* Without discovery, the operator still deletes objects that it has created before. */}}
-  verbs: [list, watch{{ if .Values.operator.discovery }}, create{{ end }}, delete]
+  {{- /* Without discovery, the operator still hands over or deletes objects that it has created before. */}}
+  verbs: [list, watch{{ if .Values.operator.discovery }}, create{{ end }}, patch, delete]
 - apiGroups: [leasewarden.dev]
   resources: [changestreamleaders/status]
   verbs: [update]

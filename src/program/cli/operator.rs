@@ -24,7 +24,7 @@ use crate::{
 /// that it watches, or with a ClusterRole:
 ///
 ///   leases.coordination.k8s.io                   get, list, watch
-///   changestreamleaders.leasewarden.dev          list, watch, create, delete
+///   changestreamleaders.leasewarden.dev          list, watch, create, patch, delete
 ///   changestreamleaders/status.leasewarden.dev   update
 ///   events.events.k8s.io                         create, patch
 ///

@@ -27,16 +27,44 @@ use crate::{
 
 /// The label of objects that the operator created.
 pub(crate) const DISCOVERED: (&str, &str) = ("leasewarden.dev/discovered", "true");
+/// Their second label.
+pub(crate) const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "leasewarden");
 
 /// Below this TTL, a status has no `expirationTime`. It would have to be written every second or two.
 const SHORTEST_TTL: Duration = Duration::from_secs(3);
 
-/// Whether the operator created this object. Such an object has the label, or an empty `generateName` once the operator's cache has
-/// removed its labels. A map with a single label would need half a kilobyte for each of thousands of objects. The API server never sends
-/// an empty name.
+/// Whether the operator created this object, and no person has [adopted](is_adopted) it. Such an object has the label, or an empty
+/// `generateName` once the operator's cache has removed its labels. A map with a single label would need half a kilobyte for each of
+/// thousands of objects. The API server never sends an empty name.
 pub(crate) fn is_discovered(object: &ChangeStreamLeader) -> bool {
-    let label = object.labels().get(DISCOVERED.0);
-    label.is_some_and(|value| value == DISCOVERED.1) || object.metadata.generate_name.as_deref() == Some("")
+    object.metadata.generate_name.as_deref() == Some("")
+        || (has_label(object, DISCOVERED) && !is_adopted(object))
+}
+
+pub(crate) fn has_label(object: &ChangeStreamLeader, (key, value): (&str, &str)) -> bool {
+    object.labels().get(key).is_some_and(|found| found == value)
+}
+
+/// Whether somebody has changed the spec of an object or has applied one, even the same. The operator does neither. Labels, annotations and
+/// finalizers alone do not count, because some controllers add them to all objects.
+fn is_adopted(object: &ChangeStreamLeader) -> bool {
+    let metadata = &object.metadata;
+    // A deletion that waits for a finalizer counts as a generation too.
+    let is_changed = metadata.generation > Some(1 + i64::from(metadata.deletion_timestamp.is_some()));
+    let is_applied_by_server = object.managed_fields().iter().any(|owner| {
+        let fields = owner.fields_v1.as_ref();
+        owner.operation.as_deref() == Some("Apply")
+            && fields.is_some_and(|fields| fields.0.get("f:spec").is_some())
+    });
+    let is_applied_by_client = object
+        .annotations()
+        .contains_key("kubectl.kubernetes.io/last-applied-configuration");
+    // Helm 3 applies in neither way.
+    let has_other_manager = object
+        .labels()
+        .get(MANAGED_BY.0)
+        .is_some_and(|manager| manager != MANAGED_BY.1);
+    is_changed || is_applied_by_server || is_applied_by_client || has_other_manager
 }
 
 /// The name of the Lease that an object is about.

@@ -12,8 +12,9 @@ use kube::{
 };
 
 use super::{
+    adoption,
     context::write_params,
-    names::{DISCOVERED, fallback_name, is_discovered},
+    names::{DISCOVERED, MANAGED_BY, fallback_name, is_discovered},
     scope::Scope,
 };
 use crate::{
@@ -54,6 +55,9 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
     if args.discovery && !is_shown {
         create(&lease, &scope).await?;
     }
+    for object in objects.iter().filter(|object| adoption::is_pending(object)) {
+        adoption::complete(object, scope.api(&**object)).await?;
+    }
     let wait = delete_at.and_then(|at| Duration::try_from(at.duration_since(now)).ok());
     Ok(wait.map_or_else(Action::await_change, Action::requeue))
 }
@@ -88,7 +92,7 @@ async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
     let mut spec = ChangeStreamLeaderSpec::new(stream);
     spec.lease_name.clone_from(&lease.meta().name);
     let mut object = ChangeStreamLeader::new(&name, spec);
-    let labels = [DISCOVERED, ("app.kubernetes.io/managed-by", "leasewarden")];
+    let labels = [DISCOVERED, MANAGED_BY];
     object.metadata = ObjectMeta {
         namespace: lease.namespace(),
         labels: Some(

@@ -6,6 +6,7 @@
 //! | `status` | **decides when a status is written** |
 //! | `overdue` | notices leaders that have missed their renewals |
 //! | `discovery` | creates an object for each Lease, and deletes unused Leases |
+//! | `adoption` | hands a discovered object over to the person who has applied or changed it |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
 //! | `names` | names discovered objects |
@@ -23,6 +24,7 @@
 //! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
 //! operator grants no locks, so your leaders keep running if it is down.
 
+mod adoption;
 mod budget;
 mod change;
 mod collector;

@@ -1,6 +1,6 @@
 //! Says how the operator names and recognises the objects that it creates.
 
-pub(crate) use crate::program::observe::resource::{DISCOVERED, is_discovered};
+pub(crate) use crate::program::observe::resource::{DISCOVERED, MANAGED_BY, has_label, is_discovered};
 
 /// The longest name of an object.
 const NAME_MAX: usize = 253;

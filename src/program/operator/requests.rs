@@ -75,14 +75,14 @@ impl Requests {
         connection.client(move |connection, request| Arc::clone(&requests).send(connection, request))
     }
 
-    /// Which kinds of requests fail, and why. This leaves out Events, because nothing else depends on them.
+    /// Which kinds of requests fail, and why. This leaves out Events and adoptions, because no status depends on them.
     pub(crate) fn failing(&self) -> Vec<(Action, Problem)> {
         let mut failing = lock(&self.failing);
         // Some kinds are rare. If nobody has tried again, the request is no longer needed.
         failing.retain(|_, failure| failure.at.elapsed() < 2 * LONGEST_PAUSE);
         let needed = failing
             .iter()
-            .filter(|(action, _)| !action.resource.starts_with("events."));
+            .filter(|(action, _)| !action.resource.starts_with("events.") && action.verb != "patch");
         needed
             .map(|(action, failure)| (action.clone(), failure.problem.clone()))
             .collect()

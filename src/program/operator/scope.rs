@@ -24,6 +24,7 @@ use kube::{
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::{
+    adoption,
     context::{MANAGER, Operator},
     names::{SUFFIX, is_discovered},
     overdue,
@@ -287,6 +288,10 @@ fn queue<T>(mut receiver: UnboundedReceiver<T>) -> impl Stream<Item = Result<T, 
 
 /// Removes the metadata that the operator does not need, to save memory.
 fn strip(object: &mut ChangeStreamLeader) {
+    // Until its label is gone, the rest of the metadata may be the only sign that somebody has adopted it.
+    if adoption::is_pending(object) {
+        return;
+    }
     // If a status is written without somebody's label, Kubernetes 1.34 keeps the label, but forgets its owner. Server-side apply
     // can then no longer remove it. So the metadata stays if others have written to the object.
     let owners = object.metadata.managed_fields.take().unwrap_or_default();

@@ -1,5 +1,6 @@
 //! The operator as a program, with a real API server. The leaders are real `LeaseLockService`s.
 
+mod adoption;
 mod bad_input;
 mod blindness;
 mod budget;

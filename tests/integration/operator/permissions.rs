@@ -13,7 +13,7 @@ const RULES: [(&str, &str, &[&str]); 3] = [
     (
         "leasewarden.dev",
         "changestreamleaders",
-        &["list", "watch", "create", "delete"],
+        &["list", "watch", "create", "patch", "delete"],
     ),
     ("leasewarden.dev", "changestreamleaders/status", &["update"]),
 ];

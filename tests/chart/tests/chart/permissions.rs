@@ -140,7 +140,7 @@ fn product(groups: Option<&Vec<String>>, resources: Option<&Vec<String>>) -> Vec
 
 const OPERATOR: [&str; 4] = [
     "get,list,watch leases.coordination.k8s.io",
-    "list,watch,create,delete changestreamleaders.leasewarden.dev",
+    "list,watch,create,patch,delete changestreamleaders.leasewarden.dev",
     "update changestreamleaders/status.leasewarden.dev",
     "create,patch events.events.k8s.io",
 ];
@@ -206,7 +206,7 @@ async fn features_that_are_off_need_no_permissions() {
     let own = installed.own.name();
     let less = [
         "get,list,watch leases.coordination.k8s.io",
-        "list,watch,delete changestreamleaders.leasewarden.dev",
+        "list,watch,patch,delete changestreamleaders.leasewarden.dev",
         "update changestreamleaders/status.leasewarden.dev",
     ];
     installed.may_exactly(FULLNAME, own, own, &less).await;

@@ -1,0 +1,53 @@
+//! Removes the operator's labels and its owner reference from a discovered object that a person has adopted. [`is_discovered`] decides
+//! whether somebody has.
+//!
+//! Otherwise, Kubernetes would delete the object with its Lease, and a label selector would still take it for a discovered one.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::{
+    Api, ResourceExt,
+    api::{Patch, PatchParams},
+};
+use serde_json::{Map, Value, json};
+
+use super::{
+    context::MANAGER,
+    names::{DISCOVERED, MANAGED_BY, has_label, is_discovered},
+};
+use crate::{crd::ChangeStreamLeader, program::targets};
+
+/// Whether this is a person's object that still looks like the operator's.
+pub(crate) fn is_pending(object: &ChangeStreamLeader) -> bool {
+    // Removing the label by hand adopts an object too. But a person may also let a Lease own an object on purpose.
+    let is_owned = has_label(object, MANAGED_BY) && object.owner_references().iter().any(is_lease);
+    !is_discovered(object) && (has_label(object, DISCOVERED) || is_owned)
+}
+
+pub(crate) async fn complete(object: &ChangeStreamLeader, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
+    let labels: Map<_, _> = [DISCOVERED, MANAGED_BY]
+        .into_iter()
+        .filter(|label| has_label(object, *label))
+        .map(|(key, _)| (key.to_owned(), Value::Null))
+        .collect();
+    let owners: Vec<_> = object
+        .owner_references()
+        .iter()
+        .filter(|owner| !is_lease(owner))
+        .collect();
+    // The patch replaces the list of owners, so it is only right for this version.
+    let patch = json!({"metadata": {"resourceVersion": object.resource_version(), "labels": labels, "ownerReferences": owners}});
+    let params = PatchParams::apply(MANAGER);
+    api.patch(&object.name_any(), &params, &Patch::Merge(patch))
+        .await?;
+    tracing::info!(
+        target: targets::OPERATOR_DISCOVERY, stream = object.spec.stream_name,
+        namespace = object.namespace(),
+        name = object.name_any(),
+        "somebody has applied or changed this ChangeStreamLeader, so it is no longer deleted with its Lease"
+    );
+    Ok(())
+}
+
+fn is_lease(owner: &OwnerReference) -> bool {
+    owner.kind == "Lease"
+}
