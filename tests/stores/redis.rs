@@ -9,6 +9,8 @@ mod failover;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod keys;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod scripts;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod support;
 
 use std::time::Duration;
@@ -30,6 +32,22 @@ fn locks_in(server: &Redis) -> RedisLockService {
 /// `scheme` may also be that of a cluster or of Sentinel.
 fn locks_over_tcp(server: &Redis, scheme: &str, path: &str) -> RedisLockService {
     RedisLockService::new(&format!("{scheme}://127.0.0.1:{}{path}", server.port)).unwrap()
+}
+
+/// A counter of a command in `INFO commandstats`, such as `calls`.
+#[cfg(all(feature = "cli", target_os = "linux"))]
+pub(crate) async fn statistic(server: &Redis, command: &str, counter: &str) -> u64 {
+    let info: redis::InfoDict = server.ask(&["INFO", "commandstats"]).await;
+    info.get::<String>(&format!("cmdstat_{command}"))
+        .map_or(0, |line| {
+            let mut counters = line.split(',').filter_map(|field| field.split_once('='));
+            counters
+                .find(|(name, _)| *name == counter)
+                .unwrap()
+                .1
+                .parse()
+                .unwrap()
+        })
 }
 
 async fn keeps_the_contract(server: Redis, scheme: &'static str) {

@@ -323,9 +323,8 @@ mod redis {
     async fn a_report_takes_no_request_of_its_own() {
         let server = Redis::start("").await;
         let renewals = leads_and_renews(&Store::at(&server.url(), ())).await;
-        let info: ::redis::InfoDict = server.ask(&["INFO", "commandstats"]).await;
-        let scripts: String = info.get("cmdstat_eval").unwrap();
-        let scripts: u64 = scripts.split(['=', ',']).nth(1).unwrap().parse().unwrap();
+        // Each script is tried by its hash first.
+        let scripts = crate::redis::statistic(&server, "evalsha", "calls").await;
         assert!(
             (2..=3).contains(&(scripts - renewals)),
             "{scripts} for {renewals}"

@@ -17,6 +17,7 @@ use crate::{
         RedisLockService, StoredLock,
         redis::{
             keys::{lock_key, own_key, pattern},
+            script::Script,
             url::{Address, Kind},
             work::WorkField,
         },
@@ -30,6 +31,8 @@ const PAGE: usize = 100;
 
 /// A run may begin and fail between two listings. So free locks are read again after this time, or later if there are more than 1,000.
 const READ_FREE_AGAIN: Duration = Duration::from_secs(10);
+
+static RIGHTS: Script = Script::new(include_str!("rights.lua"));
 
 pub(crate) struct RedisAdmin {
     locks: RedisLockService,
@@ -208,6 +211,7 @@ impl RedisAdmin {
                 "publish" | "psubscribe" => Finding::Hint(format!(
                     "{lacks} or &{channels}, so standbys notice a release up to a second later"
                 )),
+                "evalsha" => Finding::Hint(format!("{lacks}, so each request carries a whole script")),
                 "hpexpireat" => Finding::Hint(format!("{lacks}, so a key stays for each stream")),
                 "scan" => Finding::Hint(format!("{lacks}, so it cannot list the streams")),
                 _ => Finding::Fix(format!("{lacks}. Grant it with ACL SETUSER")),
@@ -215,7 +219,7 @@ impl RedisAdmin {
         };
         match self
             .locks
-            .eval::<Option<Vec<String>>>(include_str!("rights.lua"), &key, &channels)
+            .eval::<Option<Vec<String>>>(&RIGHTS, &key, &channels)
             .await
         {
             Ok(Some(missing)) if missing.is_empty() => vec![Finding::Fine(

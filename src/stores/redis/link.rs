@@ -14,6 +14,7 @@ use tokio::{
 
 use super::{
     cached::Cached,
+    connection::Request,
     error::explain,
     keys::pattern,
     pool::{Pool, Settings},
@@ -108,6 +109,15 @@ impl Link {
         key: &str,
         command: &Cmd,
     ) -> Result<T, LockError> {
+        self.send(key, Request::Command(command)).await
+    }
+
+    /// Like [`query`](Self::query), for any request.
+    pub(super) async fn send<T: FromRedisValue>(
+        self: &Arc<Self>,
+        key: &str,
+        request: Request<'_>,
+    ) -> Result<T, LockError> {
         self.call(async {
             loop {
                 let master = self.master_of(key);
@@ -115,7 +125,7 @@ impl Link {
                     biased;
                     // A grant of the old master is worth nothing.
                     () = self.master_changed(key, master.as_ref()) => {}
-                    reply = self.follow_redirects(master.clone(), command) => return reply,
+                    reply = self.follow_redirects(master.clone(), request) => return reply,
                 }
             }
         })
@@ -146,13 +156,13 @@ impl Link {
     async fn follow_redirects<T: FromRedisValue>(
         &self,
         master: Option<Address>,
-        command: &Cmd,
+        request: Request<'_>,
     ) -> Result<T, LockError> {
         let unserved =
             || LockError::Unknown("no master of the Redis cluster serves the slot of this lock".to_owned());
         let (mut node, mut asking, mut is_first) = (master.ok_or_else(unserved)?, false, true);
         loop {
-            let error = match self.masters.send(&node, command, asking).await? {
+            let error = match self.masters.send(&node, request, asking).await? {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };

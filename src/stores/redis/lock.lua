@@ -46,6 +46,9 @@ end
 -- Writes the field `work`, once `own` describes this leadership. `last_token` and `last_holder` are from before this request. Call it with
 -- `pcall`, because no fault in it may cost the lock.
 local function keep_work(last_token, last_holder)
+    if entry == '' and not own.work then
+        return
+    end
     local is_readable, last = pcall(cjson.decode, own.work)
     -- An older replica draws a new token, and leaves this field as it is.
     last = is_readable and type(last) == 'table' and last.token == last_token and last

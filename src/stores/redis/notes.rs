@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::service::RedisLockService;
+use super::{script::Script, service::RedisLockService};
 use crate::{
     lock::{LockError, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote},
     stores::millis,
 };
 
-const SCRIPT: &str = include_str!("notes.lua");
+static SCRIPT: Script = Script::new(include_str!("notes.lua"));
 
 #[async_trait]
 impl NoteStore for RedisLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
-        let notes: Vec<(u32, u64, Vec<u8>)> = self.eval(SCRIPT, &self.prefix, millis(max_age)).await?;
+        let notes: Vec<(u32, u64, Vec<u8>)> = self.eval(&SCRIPT, &self.prefix, millis(max_age)).await?;
         let note = |(slot, age, text): (_, _, Vec<u8>)| StoredNote {
             slot,
             age: Duration::from_millis(age),
@@ -26,6 +26,6 @@ impl NoteStore for RedisLockService {
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
         let arguments = (millis(NOTE_LIFE), slot, writer, text, millis(NOTE_MEMORY));
-        self.eval(SCRIPT, &self.prefix, arguments).await
+        self.eval(&SCRIPT, &self.prefix, arguments).await
     }
 }

@@ -8,12 +8,12 @@ use std::{
 
 use redis::{
     AsyncConnectionConfig, Cmd, FromRedisValue, Msg, PushInfo, RedisConnectionInfo, RedisError, RedisResult,
-    Value, aio::MultiplexedConnection,
 };
 use tokio::task::spawn_blocking;
 
 use super::{
     cached::Cached,
+    connection::{Connection, Request},
     error::{explain, explain_handshake},
     url::{Address, TlsFiles},
 };
@@ -37,7 +37,7 @@ pub(super) struct Settings {
 
 pub(crate) struct Pool {
     settings: Settings,
-    connections: Mutex<BTreeMap<Address, Cached<Arc<MultiplexedConnection>>>>,
+    connections: Mutex<BTreeMap<Address, Cached<Arc<Connection>>>>,
 }
 
 impl Pool {
@@ -53,15 +53,15 @@ impl Pool {
         address: &Address,
         command: &Cmd,
     ) -> Result<T, LockError> {
-        let reply = self.send(address, command, false).await?;
+        let reply = self.send(address, Request::Command(command), false).await?;
         reply.map_err(|error| explain(address, &error))
     }
 
-    /// The outer error says that there is no connection. With `asking`, a node of a cluster serves a slot that it still imports.
+    /// The outer error says that there is no connection.
     pub(super) async fn send<T: FromRedisValue>(
         &self,
         address: &Address,
-        command: &Cmd,
+        request: Request<'_>,
         asking: bool,
     ) -> Result<RedisResult<T>, LockError> {
         let connect = || self.settings.clone().connect(address.clone());
@@ -70,18 +70,7 @@ impl Pool {
             .or_default()
             .get(connect);
         let used = attempt.await?;
-        let mut connection = MultiplexedConnection::clone(&used);
-        let reply = if asking {
-            let mut both = redis::pipe();
-            both.cmd("ASKING").add_command(command.clone()).ignore_errors();
-            let replies = both.query_async::<(Value, Value)>(&mut connection).await;
-            replies.and_then(|(asked, reply)| {
-                asked.extract_error()?;
-                Ok(redis::from_redis_value(reply.extract_error()?)?)
-            })
-        } else {
-            command.query_async(&mut connection).await
-        };
+        let reply = used.send(request, asking).await;
         // Also after an error that the server sent: hosting services fail over by pointing its name at another server.
         if reply.as_ref().is_err_and(|error| !error.is_cluster_error())
             && let Some(cached) = lock(&self.connections).get(address)
@@ -103,7 +92,7 @@ impl Pool {
 }
 
 impl Settings {
-    async fn connect(self, address: Address) -> Result<Arc<MultiplexedConnection>, LockError> {
+    async fn connect(self, address: Address) -> Result<Arc<Connection>, LockError> {
         let (uses_tls, server) = (self.tls.is_some(), address.clone());
         let refuse =
             |problem: &str| LockError::ActionRequired(format!("cannot use Redis at {address}: {problem}"));
@@ -149,6 +138,6 @@ impl Settings {
         for pattern in &self.patterns {
             connection.psubscribe(pattern).await.or_else(is_optional)?;
         }
-        Ok(Arc::new(connection))
+        Ok(Arc::new(Connection::new(connection)))
     }
 }

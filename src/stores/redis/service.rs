@@ -7,8 +7,10 @@ use redis::{FromRedisValue, ToRedisArgs};
 use tokio::time::timeout;
 
 use super::{
+    connection::Request,
     keys::{own_key, pattern},
     link::Link,
+    script::Script,
     url::Url,
     work::WorkField,
 };
@@ -28,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The default of FlowWarden.
 const KEY_PREFIX: &str = "fw:";
 
-const SCRIPT: &str = include_str!("lock.lua");
+static SCRIPT: Script = Script::new(include_str!("lock.lua"));
 
 /// Keeps locks in Redis or Valkey, version 6 or later, in the same records as FlowWarden. Cheap to clone.
 ///
@@ -119,7 +121,7 @@ impl RedisLockService {
     ) -> Result<T, LockError> {
         let caller = format!("{} {instance}", self.process);
         self.eval(
-            SCRIPT,
+            &SCRIPT,
             &self.key(stream),
             (action, instance, caller, micros(sent), more),
         )
@@ -129,18 +131,13 @@ impl RedisLockService {
     /// Runs a script on both keys of a lock.
     pub(crate) async fn eval<T: FromRedisValue>(
         &self,
-        script: &str,
+        script: &Script,
         key: &str,
         arguments: impl ToRedisArgs,
     ) -> Result<T, LockError> {
-        let mut command = redis::cmd("EVAL");
-        command
-            .arg(script)
-            .arg(2)
-            .arg(key)
-            .arg(own_key(key))
-            .arg(arguments);
-        self.link.query(key, &command).await.map_err(|error| match error {
+        let arguments = (2, key, own_key(key), arguments).to_redis_args();
+        let reply = self.link.send(key, Request::Script(script, &arguments)).await;
+        reply.map_err(|error| match error {
             // Redis does not say which key it refuses.
             LockError::ActionRequired(text) if text.contains("permissions to access") => {
                 let keys = pattern(&self.prefix);

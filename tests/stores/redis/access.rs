@@ -131,6 +131,8 @@ async fn doctor_checks_rights_persistence_and_eviction() {
         ("PING", true, "has the rights"),
         ("PING", true, "appendonly yes"),
         ("ACL SETUSER locks resetchannels", true, "&fw:lock:*"),
+        ("ACL SETUSER locks -eval", false, "+eval."),
+        ("ACL SETUSER locks +eval -evalsha", true, "+evalsha, so"),
         ("CONFIG SET maxmemory 1", false, "Raise maxmemory"),
         (
             "CONFIG SET maxmemory 0 maxmemory-policy volatile-lru",

@@ -1,20 +1,17 @@
 //! What stays in Redis after a lock, and what the command line makes of it.
 
 use leasewarden_harness::{command, output};
-use redis::InfoDict;
 
-use super::support::{acquire, documented, finish, open, release, send, start};
+use super::{
+    statistic,
+    support::{acquire, documented, finish, open, release, send, start},
+};
 use crate::{Redis, eventually};
 
 const DAY: i64 = 86_400;
 
-/// How often the server has run a command.
 async fn calls(server: &Redis, command: &str) -> u64 {
-    let info: InfoDict = server.ask(&["INFO", "commandstats"]).await;
-    let stats = info.get::<String>(&format!("cmdstat_{command}"));
-    stats.map_or(0, |stats| {
-        stats.split(['=', ',']).nth(1).unwrap().parse().unwrap()
-    })
+    statistic(server, command, "calls").await
 }
 
 #[tokio::test]

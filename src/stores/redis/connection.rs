@@ -1,0 +1,61 @@
+//! Sends a request on an open connection. A script goes by its hash, or in full if the server does not accept that.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use redis::{Cmd, FromRedisValue, RedisResult, Value, aio::MultiplexedConnection};
+
+use super::script::Script;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Request<'a> {
+    Command(&'a Cmd),
+    /// With the number of keys, the keys and the arguments.
+    Script(&'a Script, &'a [Vec<u8>]),
+}
+
+pub(super) struct Connection {
+    driver: MultiplexedConnection,
+    /// Each refusal costs a round trip, and counts in the server's `ACL LOG`.
+    refuses_hashes: AtomicBool,
+}
+
+impl Connection {
+    pub(super) fn new(driver: MultiplexedConnection) -> Self {
+        Self {
+            driver,
+            refuses_hashes: AtomicBool::new(false),
+        }
+    }
+
+    /// With `asking`, a node of a cluster serves a slot that it still imports.
+    pub(super) async fn send<T: FromRedisValue>(&self, request: Request<'_>, asking: bool) -> RedisResult<T> {
+        let (script, arguments) = match request {
+            Request::Command(command) => return self.query(command, asking).await,
+            Request::Script(script, arguments) => (script, arguments),
+        };
+        if !self.refuses_hashes.load(Relaxed) {
+            match self.query(&script.by_hash(arguments), asking).await {
+                // A server forgets its scripts when it restarts, and does not pass them to its replicas.
+                Err(error) if error.code() == Some("NOSCRIPT") => {}
+                // The user lacks the right, or the command was renamed.
+                Err(error) if error.to_string().to_lowercase().contains("evalsha") => {
+                    self.refuses_hashes.store(true, Relaxed);
+                }
+                reply => return reply,
+            }
+        }
+        self.query(&script.in_full(arguments), asking).await
+    }
+
+    async fn query<T: FromRedisValue>(&self, command: &Cmd, asking: bool) -> RedisResult<T> {
+        let mut driver = self.driver.clone();
+        if !asking {
+            return command.query_async(&mut driver).await;
+        }
+        let mut both = redis::pipe();
+        both.cmd("ASKING").add_command(command.clone()).ignore_errors();
+        let (asked, reply): (Value, Value) = both.query_async(&mut driver).await?;
+        asked.extract_error()?;
+        Ok(redis::from_redis_value(reply.extract_error()?)?)
+    }
+}
