@@ -1,4 +1,7 @@
 //! One connection to each server. It opens at the first request, and again after an error. A silent server delays no other one.
+//!
+//! The driver's `ConnectionManager` keeps a connection after a time-out. If the network has dropped it in silence, no request gets through
+//! any more (see the test `a_late_release_does_not_free_a_lock_that_was_acquired_again`). It also would not check a new server's eviction.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,8 @@
 //! Asks the Sentinels, or the nodes of a cluster, which master has which keys.
 //!
 //! The driver's clients do not serve here. The one for Sentinel believes the first one in its list, and notices no failover while the old
-//! master answers. The one for clusters keeps sending to a silent master, and waits for every silent node when it connects.
+//! master answers. The one for clusters does not ask for the slots again after a time-out. So its overall time limit ends each call, but
+//! the next one goes to the same silent master (see the test `a_replica_and_a_master_of_a_cluster_may_fall_silent`).
 
 use std::{
     collections::{BTreeSet, HashMap},
