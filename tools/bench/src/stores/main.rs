@@ -11,7 +11,10 @@ use std::{panic::AssertUnwindSafe, process::ExitCode, time::Duration};
 use clap::{Parser, ValueEnum, value_parser};
 use futures_util::FutureExt;
 
-use crate::store::{Kind, Result, Store};
+use crate::{
+    speed::Speed,
+    store::{Kind, Result, Store},
+};
 
 /// Measure each store: locks per second, many streams in three processes, and the memory of `leasewarden status`
 #[derive(Debug, Parser)]
@@ -19,7 +22,7 @@ struct Cli {
     /// The stores, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Kind::value_variants().to_vec())]
     store: Vec<Kind>,
-    /// How long to count locks per second
+    /// How long to count locks per second, for the store and for its baseline
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
     /// How many streams the processes compete for, after a run with a tenth of them
@@ -88,9 +91,8 @@ async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<St
 }
 
 async fn speed_row(store: &Store, time: Duration) -> Result<String> {
-    let ours = speed::locks(store, time).await?;
-    let (plain, writes) = speed::baseline(store, time).await?;
-    let percent = 100.0 * ours / plain;
+    let (Speed { ours, plain, ratio }, writes) = speed::measure(store, time).await?;
+    let percent = 100.0 * ratio;
     Ok(format!(
         "{ours:.0}, {percent:.0} % of a plain {writes} ({plain:.0})"
     ))
