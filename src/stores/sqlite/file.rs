@@ -11,6 +11,9 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 
 use crate::{lock::LockError, support::mutex::lock};
 
+/// Closing a file drops all POSIX locks that the process has on it. So no other thread may connect until a new file is closed.
+static CREATING: Mutex<()> = Mutex::new(());
+
 /// Returns the absolute path, because the program may change to another folder later. Fails if other machines may share the file.
 pub(super) fn locate(given: &Path) -> Result<PathBuf, LockError> {
     let unusable = |error: io::Error| {
@@ -31,10 +34,23 @@ pub(super) fn folder(file: &Path) -> &Path {
     file.parent().unwrap_or(file)
 }
 
+/// Creates a missing file with the mode of `model`, and with its group and owner if this user may set them. Otherwise, one
+/// `sudo leasewarden pause` would leave a file that no replica can use. If this fails, [`connect`] reports why.
+pub(super) fn create_like(file: &Path, model: &Path) -> io::Result<()> {
+    let (_creating, model) = (lock(&CREATING), model.metadata()?);
+    let created = File::create_new(file)?;
+    created.set_permissions(model.permissions())?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{MetadataExt, fchown};
+        fchown(&created, None, Some(model.gid()))?;
+        fchown(&created, Some(model.uid()), None)?;
+    }
+    Ok(())
+}
+
 /// Opens the file, and creates it if it does not exist.
 pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
-    /// Closing a file drops all POSIX locks that the process has on it. So no other thread may connect until the new file is closed.
-    static CREATING: Mutex<()> = Mutex::new(());
     let flags =
         OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = {
@@ -74,14 +90,63 @@ pub(super) fn explain(file: &Path, error: &rusqlite::Error) -> LockError {
     match code {
         Some(ErrorCode::CannotOpen | ErrorCode::PermissionDenied | ErrorCode::ReadOnly) => {
             LockError::ActionRequired(format!(
-                "{text}. This user must be able to write to the file and its folder"
+                "{text}.{} This user must be able to write to the file and its folder",
+                obstacle(file).unwrap_or_default()
             ))
         }
+        Some(ErrorCode::SystemIoFailure) => {
+            LockError::Unknown(format!("{text}.{}", obstacle(file).unwrap_or_default()))
+        }
+        Some(ErrorCode::DatabaseBusy) => LockError::Unknown(format!(
+            "{text}. Another process keeps reading or writing it, such as a backup, an open sqlite3 shell or a stopped replica. Find it \
+             with `fuser {}`",
+            file.display()
+        )),
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => LockError::ActionRequired(format!(
             "{text}. Choose another file, or delete this one while no process uses it"
         )),
         _ => LockError::Unknown(text),
     }
+}
+
+/// A sentence about the first file in the way of this user. SQLite's error does not say which of its files it means.
+#[cfg(unix)]
+fn obstacle(file: &Path) -> Option<String> {
+    use std::os::unix::fs::MetadataExt;
+
+    use rustix::fs::{Access, access};
+
+    let file = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+    // Another program may have switched the file to a write-ahead log.
+    let files = ["", "-journal", "-wal", "-shm"].map(|suffix| {
+        let mut path = file.clone().into_os_string();
+        path.push(suffix);
+        PathBuf::from(path)
+    });
+    let paths = files.iter().map(PathBuf::as_path).chain([folder(&file)]);
+    let is_denied =
+        |path: &&Path| access(*path, Access::READ_OK | Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS);
+    if let Some((path, found)) = paths
+        .filter(is_denied)
+        .find_map(|path| Some((path, path.metadata().ok()?)))
+    {
+        let (user, group, mode) = (found.uid(), found.gid(), found.mode() & 0o7777);
+        return Some(format!(
+            " {} belongs to user {user} and group {group}, and has mode {mode:03o}.",
+            path.display()
+        ));
+    }
+    let (journal, is_sticky) = (&files[1], folder(&file).metadata().ok()?.mode() & 0o1000 != 0);
+    let user = journal.metadata().ok().filter(|_| is_sticky)?.uid();
+    Some(format!(
+        " Only user {user} may delete {}, because its folder has the sticky bit.",
+        journal.display()
+    ))
+}
+
+#[cfg(not(unix))]
+fn obstacle(_: &Path) -> Option<String> {
+    None
 }
 
 /// Whether other machines may use this folder, too.

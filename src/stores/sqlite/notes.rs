@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use rusqlite::Connection;
 
 use super::{
-    file::{connect, explain},
+    file::{connect, create_like, explain},
     service::SqliteLockService,
 };
 use crate::{
@@ -89,7 +89,9 @@ impl NoteStore for SqliteLockService {
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
         let (writer, text) = (writer.to_owned(), text.to_owned());
+        let locks = self.file.clone();
         self.with_notes(move |file| {
+            let _ = create_like(file, &locks);
             Ok(open(file)?.execute(WRITE, (slot, writer, now(), text, millis(NOTE_LIFE)))? > 0)
         })
         .await

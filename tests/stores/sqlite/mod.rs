@@ -3,6 +3,8 @@
 mod faults;
 mod many;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod others;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
 
 use leasewarden::{LockError, LockService, StreamName, Ttl, stores::SqliteLockService, testkit::Contract};
