@@ -130,7 +130,7 @@ impl Instance {
             _ => false,
         };
         if !stays_held {
-            self.release(&report).await;
+            self.release(&report, valid_until.is_some()).await;
         }
     }
 
@@ -190,7 +190,7 @@ impl Instance {
                 outcome: Some(Outcome::Stopped),
                 ..WorkReport::default()
             };
-            self.release(&report).await;
+            self.release(&report, false).await;
         }
         None
     }
@@ -325,7 +325,7 @@ impl Instance {
     }
 
     /// Releases the lock. Tries again until the lock would have expired anyway.
-    async fn release(&self, report: &WorkReport) {
+    async fn release(&self, report: &WorkReport, is_held: bool) {
         let _under_way = self.releases.token();
         let clock = self.locks.clock();
         let expired = clock.now() + self.ttl.as_duration();
@@ -341,7 +341,11 @@ impl Instance {
                 Err(error) if !error.is_definite() && clock.now() < expired => {
                     let stream = self.stream.clone();
                     emit(move || {
-                        tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, trying again");
+                        if is_held && failures == 1 {
+                            tracing::warn!(target: ELECTION, %stream, %error, "could not release the lock, so standbys may wait until it expires");
+                        } else {
+                            tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, trying again");
+                        }
                     });
                     sleep(self.pause(failures)).await;
                 }

@@ -9,7 +9,11 @@ mod failover;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod keys;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod rights;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod scripts;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod shards;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod support;
 

@@ -16,7 +16,7 @@ use super::{
     cached::Cached,
     connection::Request,
     error::explain,
-    keys::pattern,
+    keys::{pattern, slot},
     pool::{Pool, Settings},
     topology::{Topology, announced_by},
     url::{Address, Kind, Url},
@@ -34,6 +34,9 @@ const EPOCH_MEMORY: Duration = Duration::from_secs(30);
 
 /// The pause after a redirection, from the second one on. Nodes that disagree send a command back and forth.
 const REDIRECT_PAUSE: Duration = Duration::from_millis(50);
+
+/// After this many redirections, a call fails with their cause, long before its time-out.
+const REDIRECTS: usize = 20;
 
 pub(crate) struct Link {
     pub(crate) url: Url,
@@ -125,7 +128,7 @@ impl Link {
                     biased;
                     // A grant of the old master is worth nothing.
                     () = self.master_changed(key, master.as_ref()) => {}
-                    reply = self.follow_redirects(master.clone(), request) => return reply,
+                    reply = self.follow_redirects(key, master.clone(), request) => return reply,
                 }
             }
         })
@@ -155,13 +158,21 @@ impl Link {
 
     async fn follow_redirects<T: FromRedisValue>(
         &self,
+        key: &str,
         master: Option<Address>,
         request: Request<'_>,
     ) -> Result<T, LockError> {
-        let unserved =
-            || LockError::Unknown("no master of the Redis cluster serves the slot of this lock".to_owned());
-        let (mut node, mut asking, mut is_first) = (master.ok_or_else(unserved)?, false, true);
-        loop {
+        let unserved = || {
+            LockError::Unknown(format!(
+                "no master of the Redis cluster serves slot {}. Check it with `redis-cli --cluster check`",
+                slot(key)
+            ))
+        };
+        let (mut node, mut asking) = (master.ok_or_else(unserved)?, false);
+        for redirects in 0..REDIRECTS {
+            if redirects > 1 {
+                sleep(REDIRECT_PAUSE).await;
+            }
             let error = match self.masters.send(&node, request, asking).await? {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
@@ -172,17 +183,19 @@ impl Link {
             });
             match (&self.url.kind, target) {
                 (Kind::Cluster, Some(target)) => (node, asking) = (target, error.code() == Some("ASK")),
-                // Only one of the two keys has moved yet.
+                // While a slot moves, a script runs only on a node that has both its keys. A free lock lacks the first one.
                 _ if error.code() == Some("TRYAGAIN") => {}
                 _ => return Err(explain(&node, &error)),
             }
             if !asking {
                 self.discovered.forget_if(|()| true);
             }
-            if !std::mem::take(&mut is_first) {
-                sleep(REDIRECT_PAUSE).await;
-            }
         }
+        Err(LockError::Unknown(format!(
+            "no usable answer from Redis at {node}: slot {} is open, so it is moving to another master. If no resharding is running, \
+             close it with `redis-cli --cluster fix {node}`",
+            slot(key)
+        )))
     }
 
     /// An older epoch comes from a Sentinel that lags. Only if the master fails and nobody names the known epoch any more, the Sentinels

@@ -11,7 +11,7 @@ use super::{
     keys::{own_key, pattern},
     link::Link,
     script::Script,
-    url::Url,
+    url::{Kind, Url},
     work::WorkField,
 };
 use crate::{
@@ -143,6 +143,13 @@ impl RedisLockService {
                 let keys = pattern(&self.prefix);
                 let own_keys = own_key(key).replacen(key, &keys, 1);
                 LockError::ActionRequired(format!("{text}. Locks need both ~{keys} and ~{own_keys}"))
+            }
+            // Their shard may be down while that of the stream works.
+            LockError::Unknown(text) if key == self.prefix && matches!(self.link.url.kind, Kind::Cluster) => {
+                LockError::Unknown(format!(
+                    "{text}. Pauses, transfers and spreading need the shard with the notes of replicas, in the key {}",
+                    own_key(key)
+                ))
             }
             error => error,
         })
