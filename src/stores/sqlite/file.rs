@@ -4,12 +4,27 @@ use std::{
     fs::File,
     io,
     path::{Path, PathBuf},
-    sync::Mutex,
+    sync::{LazyLock, Mutex},
+    thread,
+    time::Duration,
 };
 
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
-use crate::{lock::LockError, support::mutex::lock};
+use crate::{
+    lock::LockError,
+    support::{
+        last_logged::{LOG_AGAIN, LastLogged},
+        log::emit,
+        mutex::lock,
+        telemetry::LOCK,
+    },
+};
+
+/// The longest time that a connection sleeps before it tries a busy file again.
+pub(super) const BUSY_SLEEP: Duration = Duration::from_millis(100);
+
+const BUSY_CAUSE: &str = "Another process keeps reading or writing it, such as a backup, an open sqlite3 shell or a stopped replica";
 
 /// Closing a file drops all POSIX locks that the process has on it. So no other thread may connect until a new file is closed.
 static CREATING: Mutex<()> = Mutex::new(());
@@ -53,7 +68,7 @@ pub(super) fn create_like(file: &Path, model: &Path) -> io::Result<()> {
 pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
     let flags =
         OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let connection = {
+    let mut connection = {
         let _creating = lock(&CREATING);
         if !file.exists() {
             // SQLite would never let the group write, whatever the umask. If this fails, SQLite fails too, and reports it.
@@ -61,9 +76,26 @@ pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
         }
         Connection::open_with_flags(file, flags)?
     };
+    connection.busy_handler(Some(wait_while_busy))?;
     // A power failure must not undo an acquisition, because another holder would then get the same token.
     connection.pragma_update(None, "synchronous", "EXTRA")?;
     Ok(connection)
+}
+
+/// Waits as SQLite does, for 5 s in all. A leader with a short TTL gives up before that, so the log gets the cause after a second.
+fn wait_while_busy(tries: i32) -> bool {
+    const FIRST_MILLIS: [u64; 11] = [1, 2, 5, 10, 15, 20, 25, 25, 25, 50, 50];
+    const TRIES_IN_1_S: i32 = 19;
+    const TRIES_IN_5_S: i32 = 59;
+    static LOGGED: LazyLock<Mutex<LastLogged<()>>> = LazyLock::new(Mutex::default);
+    if tries == TRIES_IN_1_S && lock(&LOGGED).is_due((), LOG_AGAIN) {
+        emit(|| tracing::warn!(target: LOCK, "the lock file has been busy for a second. {BUSY_CAUSE}"));
+    }
+    let first = usize::try_from(tries)
+        .ok()
+        .and_then(|tries| FIRST_MILLIS.get(tries));
+    thread::sleep(first.copied().map_or(BUSY_SLEEP, Duration::from_millis));
+    tries + 1 < TRIES_IN_5_S
 }
 
 /// Whether this user may change the file, and create its journal.
@@ -98,8 +130,7 @@ pub(super) fn explain(file: &Path, error: &rusqlite::Error) -> LockError {
             LockError::Unknown(format!("{text}.{}", obstacle(file).unwrap_or_default()))
         }
         Some(ErrorCode::DatabaseBusy) => LockError::Unknown(format!(
-            "{text}. Another process keeps reading or writing it, such as a backup, an open sqlite3 shell or a stopped replica. Find it \
-             with `fuser {}`",
+            "{text}. {BUSY_CAUSE}. Find it with `fuser {}`",
             file.display()
         )),
         Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => LockError::ActionRequired(format!(

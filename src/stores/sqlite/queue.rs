@@ -14,16 +14,13 @@ use tokio::sync::oneshot;
 
 use super::{
     contender::Contender,
-    file::{connect, explain, is_writable},
+    file::{BUSY_SLEEP, connect, explain, is_writable},
     table::Table,
 };
 use crate::lock::{LockError, StreamName};
 
 /// How often standbys check whether their locks are free.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The longest time that SQLite sleeps before it tries a busy file again.
-const BUSY_SLEEP: Duration = Duration::from_millis(100);
 
 type Work = Box<dyn FnOnce(&mut Contender, &mut Table<'_>) -> rusqlite::Result<()> + Send>;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use leasewarden::{LockService, Ttl, stores::SqliteLockService};
+use leasewarden::{LockService, StreamName, Ttl, stores::SqliteLockService};
 use leasewarden_harness::{Process, command, output};
 use rusqlite::Connection;
 use rustix::process::geteuid;
@@ -59,7 +59,7 @@ async fn a_program_that_keeps_reading_the_file_is_named() {
     let file = folder.path().join("locks.db");
     let (locks, stream, a) = (
         SqliteLockService::open(&file).unwrap(),
-        leasewarden::StreamName::new("mail").unwrap(),
+        StreamName::new("mail").unwrap(),
         instance("a"),
     );
     locks.try_acquire(&stream, &a, Ttl::MAX).await.unwrap();
@@ -69,7 +69,10 @@ async fn a_program_that_keeps_reading_the_file_is_named() {
     let standby = Process::start(&mut leasewarden(&file, RUN));
     let refused = locks.renew(&stream, &a, Ttl::MAX).await.unwrap_err().to_string();
     assert!(refused.contains(cause), "{refused}");
-    standby.logs(cause).await;
+    // The first line comes early enough for a leader with a short TTL.
+    for line in [&format!("busy for a second. {cause}"), "`fuser "] {
+        standby.logs(line).await;
+    }
     drop(reader);
     standby.logs("this process leads").await;
     assert!(locks.lock_state(&orders()).await.unwrap().is_some());
