@@ -29,7 +29,8 @@ fn today() -> PathBuf {
     Path::new(ROOT).join(CHART)
 }
 
-/// The objects that `chart` creates from the values file of `older`, with the role that each binding refers to.
+/// The objects that `chart` creates from the values file of `older`, with the role that each binding refers to. A binding of workers
+/// counts by its subjects instead of its name. The released charts use one name for two roles, so an upgrade has to replace it.
 async fn objects(chart: &Path, older: &Path, set: &str) -> Facts {
     let mut helm = command(leasewarden_controlplane::locate("helm").unwrap());
     helm.args(["template", "lw", "--namespace=system", "--set", set])
@@ -39,6 +40,12 @@ async fn objects(chart: &Path, older: &Path, set: &str) -> Facts {
         .success();
     let objects: Vec<Value> = serde_saphyr::from_multiple(&yaml).unwrap();
     let identity = |object: &Value| {
+        let mut object = object.clone();
+        if object["kind"] == "RoleBinding"
+            && object["metadata"]["labels"]["app.kubernetes.io/component"] == "worker"
+        {
+            object["metadata"]["name"] = object["subjects"].to_string().into();
+        }
         [
             "/kind",
             "/metadata/namespace",

@@ -20,10 +20,8 @@ rules:
 {{- end }}
 {{- range $namespace := include "leasewarden.workerNamespaces" . | fromJsonArray }}
 {{- /* In another namespace, a second release could have the same name. */}}
-{{- $name := printf "%s-worker" (include "leasewarden.fullname" $) }}
-{{- if ne $namespace $.Release.Namespace }}
-{{- $name = printf "%s.%s" $name $.Release.Namespace }}
-{{- end }}
+{{- $suffix := ternary "" (printf ".%s" $.Release.Namespace) (eq $namespace $.Release.Namespace) }}
+{{- $name := printf "%s-worker%s" (include "leasewarden.fullname" $) $suffix }}
 {{- if not $role }}
 {{- $leases := list }}
 {{- range $.Values.worker.leases }}
@@ -53,11 +51,14 @@ rules:
 {{- end }}
 {{- end }}
 {{- with $subjects }}
+{{- /* A roleRef cannot be changed, so each kind of role has a binding of its own. Neither may have the role's name, which released
+charts use for both. Helm creates the new binding before it deletes the old one, so leaders keep their locks. */}}
+{{- $kind := ternary "ClusterRole" "Role" (ne $role "") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name | quote }}
+  name: {{ printf "%s-worker-%s%s" (include "leasewarden.fullname" $) (lower $kind) $suffix | quote }}
   namespace: {{ $namespace | quote }}
   labels:
     {{- include "leasewarden.labels" (list $ "worker" dict) | nindent 4 }}
@@ -66,7 +67,7 @@ metadata:
   {{- end }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
-  kind: {{ ternary "ClusterRole" "Role" (ne $role "") }}
+  kind: {{ $kind }}
   name: {{ default $name $role | quote }}
 subjects:
   {{- range . | uniq | sortAlpha }}

@@ -1,8 +1,8 @@
 //! The chart accepts the values that the pages show.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::support::{read, render};
+use crate::support::{read, render, root};
 
 const PAGES: [&str; 3] = ["docs/install.md", "docs/platforms.md", "docs/observability.md"];
 
@@ -15,6 +15,42 @@ fn blocks(page: &str) -> Vec<String> {
         .skip(1)
         .map(|rest| rest.split("```").next().unwrap().to_owned())
         .collect()
+}
+
+/// Each set of values that any page shows, as YAML or with `--set`. The first one is empty.
+pub(crate) fn documented_values() -> Vec<Value> {
+    let defaults: Value = serde_saphyr::from_str(&read("charts/leasewarden/values.yaml")).unwrap();
+    let files = std::fs::read_dir(root().join("docs")).unwrap();
+    let mut pages: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    pages.retain(|page| page.extension().is_some_and(|extension| extension == "md"));
+    pages.sort();
+    let mut sets = vec![json!({})];
+    for page in pages.into_iter().map(read) {
+        let documents = blocks(&page).into_iter();
+        let documents = documents.filter_map(|block| serde_saphyr::from_str(&block).ok());
+        for values in documents.chain(page.lines().map(set_options)) {
+            let is_for_the_chart = values
+                .as_object()
+                .is_some_and(|values| values.keys().all(|key| defaults.get(key).is_some()));
+            if is_for_the_chart && !sets.contains(&values) {
+                sets.push(values);
+            }
+        }
+    }
+    assert!(sets.len() > 12, "{sets:?}");
+    sets
+}
+
+/// The values of all `--set` in a line.
+fn set_options(line: &str) -> Value {
+    let mut values = json!({});
+    for rest in line.split("--set ").skip(1) {
+        let option = rest.split([' ', '`']).next().unwrap().trim_matches('\'');
+        let (path, value) = option.split_once('=').unwrap();
+        let place = path.split('.').fold(&mut values, |group, key| &mut group[key]);
+        *place = serde_saphyr::from_str(&value.replace('{', "[").replace('}', "]")).unwrap();
+    }
+    values
 }
 
 #[test]
@@ -59,7 +95,7 @@ fn every_value_that_a_page_names_exists() {
     };
     let roots: Vec<_> = schema["properties"].as_object().unwrap().keys().collect();
     let mut named = 0;
-    let folder = std::fs::read_dir(crate::support::root().join("docs/runbooks")).unwrap();
+    let folder = std::fs::read_dir(root().join("docs/runbooks")).unwrap();
     let runbooks =
         folder.map(|entry| format!("docs/runbooks/{}", entry.unwrap().file_name().to_string_lossy()));
     let more = [

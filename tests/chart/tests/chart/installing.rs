@@ -96,10 +96,16 @@ fn the_role_of_workers_stays_when_the_chart_is_uninstalled(cluster: &Cluster) {
     cluster
         .release(&["install", "--create-namespace"], "role", &values)
         .unwrap();
-    cluster.get("role", "rolebinding/lw-leasewarden-worker");
+    cluster.get("role", "rolebinding/lw-leasewarden-worker-clusterrole");
     cluster.uninstall("role");
     cluster.get("role", "clusterrole/lw-leasewarden-worker.role");
-    let said = cluster.kubectl(&["get", "rolebinding", "lw-leasewarden-worker", "-n", "role"]);
+    let said = cluster.kubectl(&[
+        "get",
+        "rolebinding",
+        "lw-leasewarden-worker-clusterrole",
+        "-n",
+        "role",
+    ]);
     assert!(said.unwrap_err().contains("NotFound"));
     // The role does not prevent the next installation.
     cluster.release(&["install"], "role", &values).unwrap();

@@ -56,71 +56,79 @@ impl Drop for Installed {
 }
 
 impl Installed {
-    pub(crate) fn config(&self, account: &str, namespace: &str) -> kube::Config {
-        let user = format!("system:serviceaccount:{namespace}:{account}");
-        let own = format!("system:serviceaccounts:{namespace}");
-        let groups = ["system:serviceaccounts", &own, "system:authenticated"];
-        self.control_plane.config_for_user(&user, &groups).unwrap()
-    }
-
-    /// The output of `kubectl auth can-i --list`, with a line for each verb, such as `get leases.coordination.k8s.io`.
-    async fn may(&self, account: &str, whose: &str, namespace: &str) -> BTreeSet<String> {
-        let client = Client::try_from(self.config(account, whose)).unwrap();
-        let review = SelfSubjectRulesReview {
-            spec: SelfSubjectRulesReviewSpec {
-                namespace: Some(namespace.to_owned()),
-            },
-            ..SelfSubjectRulesReview::default()
-        };
-        let review = Api::all(client)
-            .create(&PostParams::default(), &review)
-            .await
-            .unwrap();
-        let status = review.status.unwrap();
-        assert!(!status.incomplete, "{status:?}");
-        let mut lines = BTreeSet::new();
-        for rule in status.resource_rules {
-            for (group, resource) in product(rule.api_groups.as_ref(), rule.resources.as_ref()) {
-                for verb in &rule.verbs {
-                    let what = if group.is_empty() {
-                        resource.clone()
-                    } else {
-                        format!("{resource}.{group}")
-                    };
-                    match rule.resource_names.as_deref() {
-                        None | Some([]) => lines.insert(format!("{verb} {what}")),
-                        Some(names) => lines.insert(format!("{verb} {what} {}", names.join(","))),
-                    };
-                }
-            }
-        }
-        for rule in status.non_resource_rules {
-            for url in rule.non_resource_urls.iter().flatten() {
-                lines.extend(rule.verbs.iter().map(|verb| format!("{verb} {url}")));
-            }
-        }
-        lines
-    }
-
-    /// Waits until the account has exactly these permissions in the namespace, besides those that every account has.
     async fn may_exactly(&self, account: &str, whose: &str, namespace: &str, intended: &[&str]) {
-        let intended: BTreeSet<_> = intended
-            .iter()
-            .flat_map(|line| {
-                let (verbs, rest) = line.split_once(' ').unwrap();
-                verbs.split(',').map(move |verb| format!("{verb} {rest}"))
-            })
-            .collect();
-        let everybody = &self
-            .may("somebody-without-any-role", self.own.name(), namespace)
-            .await;
-        eventually((account, "has exactly", &intended, "in", namespace), async || {
-            let may = self.may(account, whose, namespace).await;
-            let more: BTreeSet<_> = may.difference(everybody).cloned().collect();
-            (more == intended).then_some(()).ok_or(more)
-        })
-        .await;
+        may_exactly(self.control_plane, account, whose, namespace, intended).await;
     }
+}
+
+pub(crate) fn config_of(plane: &ControlPlane, account: &str, namespace: &str) -> kube::Config {
+    let user = format!("system:serviceaccount:{namespace}:{account}");
+    let own = format!("system:serviceaccounts:{namespace}");
+    let groups = ["system:serviceaccounts", &own, "system:authenticated"];
+    plane.config_for_user(&user, &groups).unwrap()
+}
+
+/// The output of `kubectl auth can-i --list`, with a line for each verb, such as `get leases.coordination.k8s.io`.
+async fn may(plane: &ControlPlane, account: &str, whose: &str, namespace: &str) -> BTreeSet<String> {
+    let client = Client::try_from(config_of(plane, account, whose)).unwrap();
+    let review = SelfSubjectRulesReview {
+        spec: SelfSubjectRulesReviewSpec {
+            namespace: Some(namespace.to_owned()),
+        },
+        ..SelfSubjectRulesReview::default()
+    };
+    let review = Api::all(client)
+        .create(&PostParams::default(), &review)
+        .await
+        .unwrap();
+    let status = review.status.unwrap();
+    assert!(!status.incomplete, "{status:?}");
+    let mut lines = BTreeSet::new();
+    for rule in status.resource_rules {
+        for (group, resource) in product(rule.api_groups.as_ref(), rule.resources.as_ref()) {
+            for verb in &rule.verbs {
+                let what = if group.is_empty() {
+                    resource.clone()
+                } else {
+                    format!("{resource}.{group}")
+                };
+                match rule.resource_names.as_deref() {
+                    None | Some([]) => lines.insert(format!("{verb} {what}")),
+                    Some(names) => lines.insert(format!("{verb} {what} {}", names.join(","))),
+                };
+            }
+        }
+    }
+    for rule in status.non_resource_rules {
+        for url in rule.non_resource_urls.iter().flatten() {
+            lines.extend(rule.verbs.iter().map(|verb| format!("{verb} {url}")));
+        }
+    }
+    lines
+}
+
+/// Waits until the account has exactly these permissions in the namespace, besides those that every account has.
+pub(crate) async fn may_exactly(
+    plane: &ControlPlane,
+    account: &str,
+    whose: &str,
+    namespace: &str,
+    intended: &[&str],
+) {
+    let intended: BTreeSet<_> = intended
+        .iter()
+        .flat_map(|line| {
+            let (verbs, rest) = line.split_once(' ').unwrap();
+            verbs.split(',').map(move |verb| format!("{verb} {rest}"))
+        })
+        .collect();
+    let everybody = &may(plane, "somebody-without-any-role", whose, namespace).await;
+    eventually((account, "has exactly", &intended, "in", namespace), async || {
+        let may = may(plane, account, whose, namespace).await;
+        let more: BTreeSet<_> = may.difference(everybody).cloned().collect();
+        (more == intended).then_some(()).ok_or(more)
+    })
+    .await;
 }
 
 fn product(groups: Option<&Vec<String>>, resources: Option<&Vec<String>>) -> Vec<(String, String)> {

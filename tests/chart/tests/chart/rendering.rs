@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     cases::{Case, cases},
     flags::{AGREED, accepted_options},
+    immutable::Immutable,
     support::{
         FULLNAME, NAMESPACE, RELEASE, all, chart, kind, name, objects, output, program, read, render,
         template,
@@ -28,12 +29,13 @@ fn helm_lint_accepts_the_chart() {
 /// The checks share their renderings, because Helm takes most of the time.
 #[test]
 fn each_case_renders_the_same_bytes_twice_with_safe_roles_and_valid_arguments() {
-    let mut options = BTreeSet::new();
+    let (mut options, mut immutable) = (BTreeSet::new(), Immutable::default());
     for case in cases("other") {
         let [one, two] = [0, 1].map(|_| template(NAMESPACE, &case.values).unwrap());
         assert_eq!(one, two, "{}", case.name);
         let objects = objects(&one);
         no_role_can_read_secrets_or_has_wildcards(&case, &objects);
+        immutable.agrees_with(case.name, &objects);
         options.extend(accepted_options(&case, &objects));
     }
     let agreed: BTreeSet<_> = AGREED.into_iter().map(str::to_owned).collect();

@@ -93,10 +93,14 @@ pub(crate) fn apply(control_plane: &ControlPlane, objects: &[Value]) -> tempfile
 
 /// The output of `helm template`.
 pub(crate) fn template(namespace: &str, values: &Value) -> Result<String, String> {
+    template_of(&chart(), namespace, values)
+}
+
+pub(crate) fn template_of(chart: &Path, namespace: &str, values: &Value) -> Result<String, String> {
     let file = values_file(values);
     let mut helm = program("helm");
     helm.args(["template", RELEASE])
-        .arg(chart())
+        .arg(chart)
         .args(["--namespace", namespace, "--values"])
         .arg(file.path());
     output(&mut helm)

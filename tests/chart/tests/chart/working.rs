@@ -5,13 +5,13 @@ use leasewarden_harness::eventually;
 use serde_json::json;
 
 use crate::{
-    permissions::{Installed, install},
+    permissions::{Installed, config_of, install},
     support::output,
 };
 
 fn locks(installed: &Installed, account: &str) -> LeaseLockService {
     let namespace = installed.own.name();
-    LeaseLockService::builder(installed.config(account, namespace))
+    LeaseLockService::builder(config_of(installed.control_plane, account, namespace))
         .namespace(namespace)
         .build()
         .unwrap()
