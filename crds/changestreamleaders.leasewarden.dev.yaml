@@ -143,6 +143,8 @@ spec:
                 has(self.leaseName) == has(oldSelf.leaseName) && (!has(self.leaseName) ||
                 self.leaseName == oldSelf.leaseName)
           status:
+            default:
+              observedGeneration: -1
             description: >-
               The leader of the stream, as the operator saw it last. All times are in UTC and
               have whole seconds.
@@ -311,7 +313,9 @@ spec:
                 nullable: true
                 type: string
               observedGeneration:
-                description: The metadata.generation of this object that the status belongs to.
+                description: >-
+                  The metadata.generation of this object that the status belongs to. -1 until an
+                  operator has written the status.
                 format: int64
                 nullable: true
                 type: integer

@@ -227,9 +227,11 @@ pub enum StatusPolicy {
 /// The leader of the stream, as the operator saw it last. All times are in UTC and have whole seconds.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
+// Helm and Flux (kstatus) take an object without a status for ready. They wait while observedGeneration differs from the generation.
+#[schemars(extend("default" = {"observedGeneration": -1}))]
 #[non_exhaustive]
 pub struct ChangeStreamLeaderStatus {
-    /// The metadata.generation of this object that the status belongs to.
+    /// The metadata.generation of this object that the status belongs to. -1 until an operator has written the status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
 

@@ -115,7 +115,11 @@ struct Stream<'a> {
 impl<'a> Stream<'a> {
     /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
     fn new(object: &'a ChangeStreamLeader) -> Option<Self> {
-        let status = object.status.as_ref()?;
+        // Until the operator writes it, the status is the CRD's default.
+        let status = object
+            .status
+            .as_ref()
+            .filter(|status| !status.conditions.is_empty())?;
         let state = resource::state(status);
         let is_resting = is_discovered(object)
             && matches!(state, None | Some(State::Idle))

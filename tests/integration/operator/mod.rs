@@ -132,7 +132,7 @@ impl Stage {
         let objects = self.objects();
         let see = || async { objects.get_opt(name).await.ok().flatten().and_then(|o| o.status) };
         eventually(("the status of", name), async || match see().await {
-            Some(status) if fits(&status) => Ok(status),
+            Some(status) if !status.conditions.is_empty() && fits(&status) => Ok(status),
             status => Err(format!("{status:#?}")),
         })
         .await
@@ -145,10 +145,8 @@ impl Stage {
     }
 
     async fn holder_is(&self, name: &str, holder: Option<&str>) -> ChangeStreamLeaderStatus {
-        self.status(name, |s| {
-            !s.conditions.is_empty() && s.holder_identity.as_deref() == holder
-        })
-        .await
+        self.status(name, |s| s.holder_identity.as_deref() == holder)
+            .await
     }
 }
 
@@ -169,8 +167,11 @@ fn kubeconfig_of(control_plane: &ControlPlane, user: &str) -> (tempfile::TempDir
     (folder, file)
 }
 
-/// The condition's status and reason.
+/// The condition's status and reason. Both are empty until the operator has written the status.
 fn condition(status: &ChangeStreamLeaderStatus, type_: &str) -> (String, String) {
+    if status.conditions.is_empty() {
+        return is("", "");
+    }
     let condition = status.condition(type_).unwrap();
     (condition.status.clone(), condition.reason.clone())
 }

@@ -84,7 +84,10 @@ async fn edit(stage: &Stage, rng: &mut Rng) -> kube::Result<()> {
 async fn statuses(stage: &Stage) -> Option<BTreeMap<String, Value>> {
     let objects = stage.objects().list(&ListParams::default()).await.unwrap();
     let present = |object: ChangeStreamLeader| {
-        let status = object.status.as_ref()?;
+        let status = object
+            .status
+            .as_ref()
+            .filter(|status| !status.conditions.is_empty())?;
         let conditions: Vec<_> = status
             .conditions
             .iter()

@@ -5,7 +5,7 @@ use leasewarden_harness::{Namespace, Process, eventually};
 use mlua::{Lua, LuaSerdeExt};
 use serde_json::{Value, json};
 
-use crate::support::{output, read, values_file};
+use crate::support::{helm, output, read, values_file};
 
 struct Stage {
     control_plane: &'static ControlPlane,
@@ -135,6 +135,39 @@ async fn gitops_tools_do_not_prune_objects_of_the_operator() {
     assert_eq!(created["metadata"]["labels"], own, "nothing of the Lease's");
     assert_eq!(created["metadata"]["annotations"], Value::Null);
     assert_eq!(created["metadata"]["ownerReferences"][0]["kind"], "Lease");
+}
+
+#[tokio::test]
+async fn helm_waits_until_an_operator_has_written_the_status() {
+    let stage = Stage::new().await;
+    let chart = tempfile::tempdir().unwrap();
+    let manifest = json!({"apiVersion": "v2", "name": "shop", "version": "1.0.0"});
+    let object = json!({
+        "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",
+        "metadata": {"name": "orders"}, "spec": {"streamName": "orders"},
+    });
+    std::fs::create_dir(chart.path().join("templates")).unwrap();
+    std::fs::write(chart.path().join("Chart.yaml"), manifest.to_string()).unwrap();
+    std::fs::write(chart.path().join("templates/leader.yaml"), object.to_string()).unwrap();
+    let install = |namespace: &Namespace, timeout: &str| {
+        let mut helm = helm(stage.control_plane);
+        helm.args([
+            "install",
+            "--disable-openapi-validation",
+            "--wait",
+            timeout,
+            "shop",
+        ]);
+        output(helm.arg(chart.path()).args(["--namespace", namespace.name()]))
+    };
+    install(&stage.namespace, "--timeout=2m").unwrap();
+    assert_eq!(stage.get("orders").unwrap()["status"]["observedGeneration"], 1);
+    // On a busy machine, the time may run out before Helm has seen the object.
+    eventually("Helm waits for the object", async || {
+        let said = install(&Namespace::new("chart-no-operator").await, "--timeout=3s").unwrap_err();
+        said.contains("InProgress").then_some(()).ok_or(said)
+    })
+    .await;
 }
 
 /// Runs the script of the page.
