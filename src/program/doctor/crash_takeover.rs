@@ -85,6 +85,7 @@ fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, 
         }
         Some(_) if !missing.is_empty() => {}
         Some(condition) if condition.is_true == Some(true) => return Ok(condition.message.to_string()),
+        Some(condition) if condition.reason == Some(Reason::PodNotFound) => missing.push(&condition.message),
         Some(_) => missing.push("The operator has not seen this leader yet"),
     }
     Err(missing.join(". "))

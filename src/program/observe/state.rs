@@ -43,6 +43,7 @@ pub(crate) enum Reason {
     // Of `CrashTakeover`.
     InEffect,
     NotRequested,
+    PodNotFound,
     RequestRefused,
 }
 
@@ -67,9 +68,9 @@ pub(crate) struct Condition {
 
 impl Condition {
     pub(crate) fn new(reason: Reason, message: impl Into<Cow<'static, str>>, now: Timestamp) -> Self {
-        use Reason::{HolderWiped, InEffect, LeaseHeld, Paused, UpToDate};
+        use Reason::{HolderWiped, InEffect, LeaseHeld, Paused, PodNotFound, UpToDate};
         Self {
-            is_true: (reason != HolderWiped)
+            is_true: (!matches!(reason, HolderWiped | PodNotFound))
                 .then_some(matches!(reason, UpToDate | LeaseHeld | Paused | InEffect)),
             reason: Some(reason),
             message: message.into(),

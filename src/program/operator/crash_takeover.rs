@@ -11,16 +11,22 @@ use kube::{
     Api, Resource, ResourceExt,
     runtime::{
         reflector::{ObjectRef, store},
-        watcher::Config,
+        watcher::{Config, Event},
     },
 };
 
-use super::{change::Change, context::Operator, exits::Exit, scope::Scope};
+use super::{
+    change::Change,
+    context::Operator,
+    exits::{Exit, ObservedPod},
+    scope::Scope,
+};
 use crate::{
     lease::release_crashed,
     program::{
         observe::{
             lease::ObservedLease,
+            observation::escaped_holder,
             state::{Condition, Reason},
             watch::{Recovery, watch},
         },
@@ -50,7 +56,11 @@ pub(crate) async fn watch_pods(scope: &Scope) {
         let (no_pods, _) = store();
         let api = Api::namespaced(operator.client.clone(), namespace);
         let watching = watch(api, config, Recovery::Resume, no_pods).for_each(|event| {
-            if event.is_ok_and(|event| lock(exits).apply(&event, Instant::now())) {
+            let Ok(event) = event else { return ready(()) };
+            if operator.args.crash_takeover_pod_selector.is_some() {
+                show_selected(scope, namespace, &event);
+            }
+            if lock(exits).apply(&event, Instant::now()) {
                 for lease in scope.leases.locks.state() {
                     if exit_of_holder(operator, &lease).is_some() {
                         scope.reconcile_lease(ObjectRef::from_obj(&*lease));
@@ -63,6 +73,35 @@ pub(crate) async fn watch_pods(scope: &Scope) {
     }))
     .await;
     pending::<()>().await;
+}
+
+/// Keeps the [`condition`] up to date when a Pod begins or ceases to match the selector.
+fn show_selected(scope: &Scope, namespace: &str, event: &Event<ObservedPod>) {
+    if !lock(&scope.selected_pods)
+        .entry(namespace.to_owned())
+        .or_default()
+        .apply(event)
+    {
+        return;
+    }
+    let changed = match event {
+        Event::Apply(pod) | Event::Delete(pod) => Some(pod.name_any()),
+        _ => None,
+    };
+    for lease in scope.leases.locks.state() {
+        let is_affected = lease.meta().namespace.as_deref() == Some(namespace)
+            && (changed.is_none() || leaders_pod(&lease) == changed.as_deref());
+        if is_affected {
+            for object in scope.objects_of(namespace, &lease.name_any()) {
+                scope.reconcile_object(&object);
+            }
+        }
+    }
+}
+
+/// By default, a leader has the name of its Pod.
+fn leaders_pod(lease: &ObservedLease) -> Option<&str> {
+    lease.lock.term.as_ref()?.replica()
 }
 
 /// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
@@ -132,6 +171,12 @@ pub(crate) fn condition(scope: &Scope, lease: &ObservedLease, now: Timestamp) ->
         .namespace
         .as_ref()
         .filter(|namespace| operator.exits.contains_key(*namespace))?;
+    let selector = operator.args.crash_takeover_pod_selector.as_ref();
+    let is_missing = |pod: &&str| {
+        lock(&scope.selected_pods)
+            .get(namespace)
+            .is_some_and(|pods| pods.lacks(pod))
+    };
     Some(if let Some(refusal) = refusal(scope, namespace) {
         Condition::new(Reason::RequestRefused, refusal, now)
     } else if lease.container.is_none() {
@@ -140,8 +185,14 @@ pub(crate) fn condition(scope: &Scope, lease: &ObservedLease, now: Timestamp) ->
             "No leader has asked for crash takeover.",
             now,
         )
+    } else if let Some((selector, pod)) = selector.zip(leaders_pod(lease).filter(is_missing)) {
+        let text = format!(
+            "No Pod named {} in this namespace matches {selector}. Give the leader's Pod these labels, or change the chart's value \
+             operator.crashTakeover.podSelector. If the leader is not named after its Pod, the operator cannot check this.",
+            escaped_holder(pod)
+        );
+        Condition::new(Reason::PodNotFound, text, now)
     } else {
-        let selector = operator.args.crash_takeover_pod_selector.as_ref();
         let labels = selector
             .map(|selector| format!(" and matches {selector}"))
             .unwrap_or_default();

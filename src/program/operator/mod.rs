@@ -9,6 +9,7 @@
 //! | `adoption` | hands a discovered object over to the person who has applied or changed it |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
+//! | `selected_pods` | knows which Pods match the selector of crash takeover |
 //! | `names` | names discovered objects |
 //! | `budget` | limits how many statuses show an `expirationTime`, and how often a lag is written |
 //! | `requests` | counts requests, and remembers which kinds fail |
@@ -39,6 +40,7 @@ mod overdue;
 mod reconcile;
 mod requests;
 mod scope;
+mod selected_pods;
 mod start;
 mod status;
 mod work_change;

@@ -28,6 +28,7 @@ use super::{
     context::{MANAGER, Operator},
     names::{SUFFIX, is_discovered},
     overdue,
+    selected_pods::SelectedPods,
 };
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
@@ -50,6 +51,8 @@ pub(crate) struct Scope {
     pub(crate) objects: Store<ChangeStreamLeader>,
     /// Why crash takeover does not work in a namespace, as the statuses show it.
     pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
+    /// By namespace. Empty if crash takeover has no selector.
+    pub(crate) selected_pods: Mutex<HashMap<String, SelectedPods>>,
     /// The names of `objects`, by the namespace and the name of their Lease.
     by_lease: Mutex<HashMap<(String, String), Vec<String>>>,
     /// `None` while this replica does not write.
@@ -73,6 +76,7 @@ impl Scope {
             leases,
             objects,
             refusals: Mutex::default(),
+            selected_pods: Mutex::default(),
             by_lease: Mutex::default(),
             queues: Mutex::default(),
         };

@@ -247,6 +247,36 @@ async fn doctor_names_what_is_missing_until_all_is_there() {
 }
 
 #[tokio::test]
+async fn doctor_names_the_selector_while_the_leaders_pod_does_not_match_it() {
+    let mut stage = Stage::empty("crash-selector").await;
+    stage.lead_in("orders", 1).await;
+    stage.ended_pod("a", "an earlier container").await;
+    stage.start(&[&stage.crash_option(), "--crash-takeover-pod-selector=app=orders"]);
+    let missing =
+        "TTL. No Pod named a in this namespace matches app=orders. Give the leader's Pod these labels";
+    for (label, reason, text) in [
+        ("a", "PodNotFound", missing),
+        (
+            "orders",
+            "InEffect",
+            "ok    crash takeover is in effect for orders",
+        ),
+        ("other", "PodNotFound", missing),
+    ] {
+        let labels = Patch::Merge(json!({"metadata": {"labels": {"app": label}}}));
+        stage
+            .ns
+            .api::<Pod>()
+            .patch("a", &PatchParams::default(), &labels)
+            .await
+            .unwrap();
+        stage.says("orders", CRASH_TAKEOVER, reason).await;
+        let said = stage.cli(&["doctor", "orders"]).await;
+        assert!(said.contains(text), "{said}");
+    }
+}
+
+#[tokio::test]
 async fn settings_that_cannot_work_are_reported() {
     let mut stage = Stage::empty("crash-settings").await;
     stage.start(&["--crash-takeover-namespace=unwatched"]);
