@@ -30,7 +30,7 @@ struct ExecCredential {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Status {
-    expiration_timestamp: Option<jiff::Timestamp>,
+    expiration_timestamp: Option<String>,
     token: Option<String>,
     client_certificate_data: Option<String>,
     client_key_data: Option<String>,
@@ -101,7 +101,17 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
         status.client_key_data,
     ]
     .map(|text| text.filter(|text| !text.is_empty()));
-    let expires = status.expiration_timestamp.filter(|time| time.as_second() >= 0);
+    // Some plugins write the end of the year 9999 for "never", and jiff's times end a day earlier.
+    let expires = status
+        .expiration_timestamp
+        .filter(|time| !time.starts_with("9999-"));
+    let expires = expires
+        .map(|time| time.parse::<jiff::Timestamp>())
+        .transpose()
+        .map_err(|_| {
+            problem("printed an expirationTimestamp that is not a time such as 2030-01-31T12:00:00Z")
+        })?
+        .filter(|time| time.as_second() >= 0);
     let certificate = certificate.zip(key);
     if token.is_none() && certificate.is_none() {
         return Err(problem("returned neither a token nor a certificate with its key"));

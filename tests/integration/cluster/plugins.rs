@@ -57,7 +57,9 @@ async fn plugins_work_as_with_kubectl() {
         let data = access.admin["user"][key].as_str().unwrap();
         String::from_utf8(data_encoding::BASE64.decode(data.as_bytes()).unwrap()).unwrap()
     };
-    let token = print(&json!({"token": access.token("worker").await}));
+    let secret = access.token("worker").await;
+    let token = print(&json!({"token": secret}));
+    let until = |time: &str| print(&json!({"token": secret, "expirationTimestamp": time}));
     // `echo` of some shells would interpret the line breaks in the certificate.
     let certificate = print(&json!({"clientCertificateData": pem(CERTIFICATE), "clientKeyData": pem(KEY)}));
     let certificate = certificate.replacen("echo", "printf %s", 1);
@@ -70,6 +72,13 @@ async fn plugins_work_as_with_kubectl() {
     access
         .works("a certificate", with(&certificate, json!({})), &[])
         .await;
+    for never in [
+        "9999-12-31T23:59:59Z",
+        "9998-12-31T23:59:59Z",
+        "0001-01-01T00:00:00Z",
+    ] {
+        access.works(never, with(&until(never), json!({})), &[]).await;
+    }
     let checks = |what: &str| format!("case $KUBERNETES_EXEC_INFO in *'{what}'*) {token};; *) exit 3;; esac");
     let server = format!(
         "\"server\":\"{}\"",
@@ -131,6 +140,11 @@ async fn plugins_work_as_with_kubectl() {
             "no credentials",
             with(&print(&json!({})), json!({})),
             "returned neither a token nor a certificate",
+        ),
+        (
+            "no time",
+            with(&until("never"), json!({})),
+            "expirationTimestamp that is not a time",
         ),
         (
             "no terminal",
