@@ -84,7 +84,13 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     };
     let mut rows = streams.list(&selection).await?;
     match (rows.first(), leases) {
-        (None, _) => note(why_empty(&streams, everywhere).await),
+        (None, _) => {
+            // A watch may wait for the namespace to be created.
+            if !everywhere && !args.watch {
+                streams.require_namespace().await?;
+            }
+            note(why_empty(&streams, everywhere).await);
+        }
         (Some(first), Some(leases)) => {
             leases.require(first).await?;
             if args.output != Output::Name {

@@ -118,11 +118,20 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         let is_over = begun.elapsed() >= args.timeout;
         match streams.get(&args.stream).await {
             Ok(stream) => {
-                if !has_answered && let Some(problem) = streams.namespace_problem(&stream).await {
-                    note(problem);
-                }
+                let problem = if has_answered {
+                    None
+                } else {
+                    streams.namespace_problem(&stream).await
+                };
                 has_answered = true;
                 let (is_reached, summary) = args.goal.check(&streams, stream).await;
+                if let Some(problem) = problem {
+                    // A leader may still come with its namespace. But in a misspelt one, every stream is free.
+                    if is_reached {
+                        streams.require_namespace().await?;
+                    }
+                    note(problem);
+                }
                 if is_reached {
                     writeln!(io::stdout(), "{}", printable(&summary))?;
                     return Ok(true);

@@ -89,18 +89,23 @@ impl LeaseReader {
     /// Why the namespace cannot have locks. `None` if it can, or if this user cannot read it.
     pub(crate) async fn namespace_problem(&self) -> Option<String> {
         let name = &self.namespace;
-        match Api::<Namespace>::all(self.client.clone())
-            .get_opt(name)
-            .await
-            .ok()?
-        {
-            None => Some(format!(
-                "there is no namespace {name}. Choose another one with --namespace"
-            )),
-            Some(found) => found
+        match self.read_namespace().await {
+            Err(missing) => Some(missing),
+            Ok(found) => found?
                 .metadata
                 .deletion_timestamp
                 .map(|_| format!("namespace {name} is being deleted. Choose another one with --namespace")),
+        }
+    }
+
+    /// Fails if the namespace does not exist. `None` if this user cannot read it.
+    pub(super) async fn read_namespace(&self) -> Result<Option<Namespace>, String> {
+        let name = &self.namespace;
+        match Api::<Namespace>::all(self.client.clone()).get_opt(name).await {
+            Ok(None) => Err(format!(
+                "there is no namespace {name}. Choose another one with --namespace"
+            )),
+            found => Ok(found.ok().flatten()),
         }
     }
 

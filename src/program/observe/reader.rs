@@ -98,6 +98,14 @@ impl Reader {
         self.namespace_problem(row).await.unwrap_or_else(|| row.summary())
     }
 
+    /// Fails if the namespace does not exist. Call this before a command succeeds because it has found nothing.
+    pub(crate) async fn require_namespace(&self) -> Result<(), String> {
+        match self.leases() {
+            Some(leases) => leases.read_namespace().await.map(drop),
+            None => Ok(()),
+        }
+    }
+
     /// If the stream is missing because its namespace is, this says so.
     pub(crate) async fn namespace_problem(&self, row: &ObservedStream) -> Option<String> {
         self.leases().filter(|_| !row.exists())?.namespace_problem().await

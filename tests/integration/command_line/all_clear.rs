@@ -17,16 +17,30 @@ async fn doctor(place: &Place, args: &[&str], code: i32, says: &str) {
 async fn a_missing_namespace_is_reported() {
     let place = Place::new("no-namespace").await;
     doctor(&place, &["-nprodd"], 1, "fix   there is no namespace prodd").await;
-    for args in [
-        &["status", "-nprodd"][..],
-        &["wait", "orders", "--for=free", "-nprodd"],
+    for (line, code) in [
+        ("status", 1),
+        ("status -ojson", 1),
+        ("status orders", 1),
+        ("history orders", 1),
+        ("who orders", 1),
+        ("verify orders 1", 1),
+        ("wait orders --for=free", 2),
+        ("wait orders --for=state=NoLeader", 2),
+        ("wait orders --for=held --timeout=0s", 1),
+        ("release orders --yes", 1),
     ] {
-        let printed = place.run(args).await;
+        let args: Vec<_> = line.split(' ').chain(["-nprodd"]).collect();
+        let printed = place.run(&args).await;
         assert!(
-            printed.stderr.contains("there is no namespace prodd"),
-            "{printed:?}"
+            printed.code() == Some(code) && printed.stderr.contains("there is no namespace prodd"),
+            "{line}: {printed:?}"
         );
     }
+    let resumed = place.run(&["resume", "orders", "-nprodd"]).await;
+    assert!(
+        resumed.code() == Some(1) && resumed.stderr.contains("namespace"),
+        "{resumed:?}"
+    );
     let forbidden = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
     let _rule = place
         .proxy
