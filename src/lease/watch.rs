@@ -38,8 +38,10 @@ pub(super) enum Update {
     Forbidden(String),
 }
 
-/// The server ends a watch after this long.
-const WATCH_SECONDS: u32 = 240;
+/// The server ends a watch after this long, which shows that the watch is alive.
+const WATCH_SECONDS: u32 = 40;
+/// After this long without an event or an end, the watch is dead. Standbys may miss a release for so long, whatever the TTL is.
+const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
 /// The time limit of a list, and of the beginning of a watch.
 const ANSWER: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -114,7 +116,7 @@ async fn list_and_watch(
         let mut params = ListParams::default().labels(LOCK_AND_NOTE_SELECTOR);
         params.field_selector.clone_from(&field_selector);
         let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
-        let list: ObjectList<Lease> = in_time(client.request(request)).await?;
+        let list: ObjectList<Lease> = within(ANSWER, client.request(request)).await?;
         *version = list.metadata.resource_version;
         tell(Update::List(list.items));
     }
@@ -128,11 +130,10 @@ async fn list_and_watch(
         let request = leases
             .watch(&params, version.as_deref().unwrap_or_default())
             .map_err(kube::Error::BuildRequest)?;
-        let events = in_time(client.request_events::<Lease>(request)).await?;
+        let events = within(ANSWER, client.request_events::<Lease>(request)).await?;
         let mut events = std::pin::pin!(events);
-        // The server ends each watch after a time limit. If nothing comes for longer than that, the connection is dead.
-        let silence = Duration::from_secs(u64::from(WATCH_SECONDS) + 30);
-        while let Some(event) = timeout(silence, events.try_next()).await.unwrap_or(Ok(None))? {
+        // Silence is an error, so a list follows. The next watch may be silent too, as behind a proxy that buffers replies.
+        while let Some(event) = within(SILENCE, events.try_next()).await? {
             match event {
                 WatchEvent::Added(lease) | WatchEvent::Modified(lease) => {
                     *version = lease.metadata.resource_version.clone().or(version.take());
@@ -152,7 +153,7 @@ async fn list_and_watch(
     }
 }
 
-async fn in_time<T>(answer: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
-    let answer = timeout(ANSWER, answer).await;
+async fn within<T>(limit: Duration, answer: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+    let answer = timeout(limit, answer).await;
     answer.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())))
 }
