@@ -16,8 +16,11 @@ impl LeaderElector {
     /// Asks the leader of `stream` to finish its work and hand over, and returns the next leader. `to` is the name of one of the
     /// [`standbys`](Self::standbys). Without it, any standby may take over. If there is none, the same replica leads again.
     ///
+    /// This stops at most one leader. If `to` already leads, it stops none.
+    ///
     /// # Errors
-    /// [`LockError::ActionRequired`] if nobody leads, if the stream is paused, or if `to` is not exactly one standby.
+    /// [`LockError::ActionRequired`] if nobody leads, if the stream is paused, if `to` is not exactly one standby, or if that one does not
+    /// take over.
     /// [`LockError::Unknown`] if it has no new leader after `timeout`. It may still move then.
     ///
     /// # Cancellation

@@ -149,6 +149,13 @@ impl LeaderElectionCoordinator {
         self
     }
 
+    /// Spreads as `leasewarden run` does.
+    #[cfg(test)]
+    pub(crate) fn spread_with_namesakes(self) -> Self {
+        self.elector.spread(true);
+        self
+    }
+
     /// Sets how long work may take to finish after it was asked to stop. The lock is renewed in the meantime. Default: the TTL.
     ///
     /// This applies to streams that you register afterwards. The limit of a [`shutdown`](Self::shutdown) caps it.

@@ -110,7 +110,8 @@ impl Board {
 
     /// Writes the note if it has changed, or if it would soon stop counting. An empty one is written only to withdraw an earlier one.
     pub(super) async fn write(&mut self, note: &Note) -> Result<(), LockError> {
-        let is_empty = !note.has_streams() && note.claims.is_empty();
+        // A process in reserve holds back the others of its host, also while it waits to restart its work.
+        let is_empty = !note.has_streams() && note.claims.is_empty() && !note.reserve;
         let is_fresh = |(last, at): &(Note, Instant)| last == note && at.elapsed() < HEARTBEAT;
         if (is_empty && !self.is_shown()) || self.written.as_ref().is_some_and(is_fresh) {
             return Ok(());

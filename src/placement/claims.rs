@@ -1,6 +1,11 @@
 //! Decides when a replica claims streams, and when it stops trying. Nothing here does I/O or reads a clock.
+//!
+//! The limits are those of a whole replica. On a host with one process for each stream, each process reads them from the notes of all.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
@@ -15,16 +20,31 @@ const OPEN_MAX: usize = 32;
 const ARRIVAL: Duration = Duration::from_secs(5);
 /// A claim has also failed if the work ends within this time.
 const TRIAL: Duration = Duration::from_secs(30);
+/// Only streams that a replica has led for this long allow it further claims.
+const PROOF: Duration = Duration::from_secs(10);
+/// For how long a transferred stream cannot be claimed.
+const KEEP: Duration = Duration::from_secs(600);
+/// The most kept streams in a note, which must not grow too long.
+const KEPT_MAX: usize = 1000;
 /// The time in reserve after one failure. It doubles with each further one.
 const RESERVE: Duration = Duration::from_secs(60);
 const RESERVE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Claims {
+    /// For how long the replica must lack its share before it claims.
+    pub(super) patience: Duration,
+    had_its_share: Option<Instant>,
+    /// How many streams the replica has led, back to [`PROOF`] ago.
+    loads: VecDeque<(Instant, usize)>,
     open: BTreeMap<Key, Open>,
     /// When each claimed stream arrived, during its trial.
     won: BTreeMap<Key, Instant>,
+    /// When each transferred stream arrived.
+    kept: BTreeMap<Key, Instant>,
     failures: u32,
+    /// The most of any process of the host, before its present time in reserve.
+    failures_of_host: u32,
     reserve_until: Option<Instant>,
 }
 
@@ -42,11 +62,25 @@ impl Claims {
         self.end_decided(view, own, now);
         own.reserve = self.is_in_reserve(now);
         own.failures = self.failures;
-        // Otherwise it would overlook the streams that it has just taken over.
-        let is_current = view.note(&own.id).is_some_and(|shown| shown.leads == own.leads);
-        if is_settled && is_current && !own.reserve {
-            // It starts with one claim, so a replica that cannot lead disturbs only one stream.
-            let room = OPEN_MAX.min(own.leads.len() + 1).saturating_sub(self.open.len());
+        self.kept
+            .retain(|stream, at| now - *at < KEEP && own.leads.contains_key(stream));
+        own.keeps = self.kept.keys().copied().take(KEPT_MAX).collect();
+        if view.unit(&own.id).any(|note| note.reserve) {
+            self.open.clear();
+        } else {
+            self.failures_of_host = view.unit(&own.id).map(|note| note.failures).max().unwrap_or(0);
+        }
+        if view.lacks_its_share(&own.id) == Some(false) {
+            self.had_its_share = Some(now);
+        }
+        // A stream that fails everywhere goes from one replica to the next. Healthy ones must not move each time to make up for it.
+        let is_due = is_settled && self.had_its_share.is_none_or(|at| now - at >= self.patience);
+        let room = self.room(view, &own.id, now);
+        // Otherwise it would overlook the streams that it has just claimed or taken over.
+        let is_current = view
+            .note(&own.id)
+            .is_some_and(|shown| shown.leads == own.leads && shown.claims.iter().eq(self.claims()));
+        if is_due && is_current && !own.reserve {
             for (claim, giver) in view.moves(&own.id, room) {
                 let open = Open {
                     claim,
@@ -56,7 +90,32 @@ impl Claims {
                 self.open.entry(open.claim.stream).or_insert(open);
             }
         }
-        own.claims = self.open.values().map(|open| open.claim.clone()).collect();
+        own.claims = self.claims().cloned().collect();
+    }
+
+    fn claims(&self) -> impl Iterator<Item = &Claim> {
+        self.open.values().map(|open| &open.claim)
+    }
+
+    /// How many more claims the replica may make. It has at most one more stream on trial than it has proven to lead, so a replica that
+    /// cannot lead disturbs only one.
+    fn room(&mut self, view: &View, id: &str, now: Instant) -> usize {
+        let led: usize = view.unit(id).map(|note| note.leads.len()).sum();
+        let open: usize = view.unit(id).map(|note| note.claims.len()).sum();
+        self.loads.push_back((now, led));
+        while self.loads.get(1).is_some_and(|&(at, _)| now - at >= PROOF) {
+            self.loads.pop_front();
+        }
+        let proven = self.loads.iter().map(|&(_, led)| led).min().unwrap_or(0);
+        (2 * proven + 1)
+            .saturating_sub(led)
+            .min(OPEN_MAX)
+            .saturating_sub(open)
+    }
+
+    /// A transfer has brought the stream here.
+    pub(super) fn keep(&mut self, stream: Key, now: Instant) {
+        self.kept.insert(stream, now);
     }
 
     fn end_decided(&mut self, view: &View, own: &Note, now: Instant) {
@@ -94,7 +153,11 @@ impl Claims {
         if self.is_in_reserve(now) {
             return;
         }
-        self.failures = self.failures.max(inherited).saturating_add(1);
+        self.failures = self
+            .failures
+            .max(self.failures_of_host)
+            .max(inherited)
+            .saturating_add(1);
         let reserve = RESERVE.saturating_mul(2_u32.saturating_pow(self.failures - 1));
         self.reserve_until = Some(now + reserve.min(RESERVE_MAX));
         self.open.clear();

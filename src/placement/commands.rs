@@ -14,15 +14,14 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    InstanceId, LockError, LockService, LockState, StreamName, Ttl, pause_holder, pause_reason, replica_name,
+    FencingToken, InstanceId, LockError, LockService, LockState, StreamName, Ttl, pause_holder, pause_reason,
+    replica_name,
 };
 
 /// How often to look at the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Outside Kubernetes, a stream has no record between two leaders. So it is unknown only after this many looks.
 const LOOKS: usize = 8;
-/// How often a transfer stops a leader, if others than the target keep winning the lock.
-const MOVES: usize = 3;
 /// How often a single request is tried, if it gets no answer.
 const TRIES: usize = 3;
 /// The time limit for each request that cleans up.
@@ -112,55 +111,85 @@ impl Command {
         })
     }
 
+    /// Stops one leadership at most. If the target does not get the lock then, another try would most likely stop healthy work in vain.
     async fn move_to(&mut self, to: Option<&str>) -> Result<LockState, LockError> {
-        let stream = self.stream.clone();
-        let leader = self.holder().await?;
-        let mut leader = leader
-            .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
-        self.refuse_if_paused(&leader.holder)?;
-        let target = match to.map(|to| (to, self.target(to))) {
-            Some((to, Err(_)))
-                if [&leader.holder, replica_name(&leader.holder)].contains(&to) && !self.is_standby(to) =>
-            {
-                return Ok(leader);
-            }
-            Some((_, target)) => Some(target?),
-            None => None,
-        };
-        for _ in 0..MOVES {
-            leader = loop {
-                self.claim(&leader, target.as_ref().map(|target| target.id.clone()))
-                    .await?;
-                sleep(POLL_INTERVAL).await;
-                let state = self.locks.lock_state(&stream).await;
-                match self.tolerate(state)? {
-                    Some(Some(next)) if (&next.holder, next.token) != (&leader.holder, leader.token) => {
-                        break next;
-                    }
-                    Some(None) => self.has_stopped = true,
-                    _ => {}
-                }
-            };
-            self.has_stopped = false;
-            self.refuse_if_paused(&leader.holder)?;
-            if target
-                .as_ref()
-                .is_none_or(|target| target.name == replica_name(&leader.holder))
-            {
-                return Ok(leader);
-            }
+        let (stream, key) = (self.stream.clone(), key(self.stream.as_str()));
+        let leader = self.leader_to_move().await?;
+        if to.is_some_and(|to| self.is_named(&leader, to)) {
+            return Ok(leader);
         }
-        Err(refusal(format!(
-            "the target did not acquire the lock in {MOVES} tries, so {} leads {stream}. The target's log may say why",
-            leader.holder
-        )))
+        let target = to.map(|to| self.target(to)).transpose()?;
+        let next = loop {
+            self.claim(&leader, target.as_ref().map(|target| target.id.clone()))
+                .await?;
+            sleep(POLL_INTERVAL).await;
+            let read = self.board.read().await;
+            let has_read = self.tolerate(read)?.is_some();
+            let state = self.locks.lock_state(&stream).await;
+            match self.tolerate(state)? {
+                Some(Some(next)) if (&next.holder, next.token) != (&leader.holder, leader.token) => {
+                    break next;
+                }
+                Some(None) => self.has_stopped = true,
+                _ => {}
+            }
+            if let Some(target) = target.as_ref().filter(|_| has_read)
+                && !self
+                    .board
+                    .live()
+                    .iter()
+                    .any(|note| note.id == target.id && note.has(key))
+            {
+                return Err(refusal(format!(
+                    "{:?} no longer stands by for {stream}, so the transfer is withdrawn. Its log may say why. If {} has already begun to \
+                     stop, any replica may lead next",
+                    target.name, leader.holder
+                )));
+            }
+        };
+        self.refuse_if_paused(&next.holder)?;
+        match target {
+            Some(target) if target.name != replica_name(&next.holder) => Err(refusal(format!(
+                "{:?} has not taken over {stream}, so {} leads it now. Look at the target's log before you try again",
+                target.name, next.holder
+            ))),
+            _ => Ok(next),
+        }
     }
 
-    fn is_standby(&self, name: &str) -> bool {
-        self.standbys()
-            .unwrap_or_default()
-            .iter()
-            .any(|standby| standby == name)
+    /// The present leader, if a claim can name it.
+    async fn leader_to_move(&self) -> Result<LockState, LockError> {
+        let (stream, mut looks) = (&self.stream, 1..LOOKS);
+        loop {
+            let leader = self.holder().await?;
+            let leader = leader
+                .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
+            self.refuse_if_paused(&leader.holder)?;
+            if leader.token.is_some() {
+                return Ok(leader);
+            }
+            // It may not have finished its acquisition.
+            if looks.next().is_none() {
+                return Err(refusal(format!(
+                    "{} holds {stream} without a fencing token, so it is another tool, which does not stop on request. Stop it yourself",
+                    leader.holder
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether `to` means the leader. For a moment after a move, its note may still say that it stands by.
+    fn is_named(&self, leader: &LockState, to: &str) -> bool {
+        let (view, key) = (View::new(self.board.live()), key(self.stream.as_str()));
+        let name = replica_name(&leader.holder);
+        let is_leading = |note: &Note| note.leads.get(&key).copied() == leader.token.map(FencingToken::get);
+        let may_lead = |note: &Note| {
+            note.name == name
+                && note.has(key)
+                && (is_leading(note) || !view.notes().iter().any(|other| is_leading(other)))
+        };
+        [&leader.holder, name].contains(&to) || view.note(to).is_some_and(may_lead)
     }
 
     /// The one standby with this name or id.

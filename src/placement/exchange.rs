@@ -142,6 +142,16 @@ impl Exchange {
                     "a replica can spread at most {STREAMS_MAX} streams"
                 )));
             }
+            if let Some(stream) = state.stream_of_namesake(now) {
+                let name = note.name.clone();
+                emit(move || {
+                    tracing::warn!(
+                        target: ELECTION, %stream,
+                        "another process named {name:?} competes for {stream}. Both count as one replica, so no streams are spread between \
+                         them. If they run on different machines, give each machine its own host name or POD_NAME"
+                    );
+                });
+            }
             // A replica that crashes again and again must not get its share each time.
             if inherit_until.is_some_and(|until| now < until)
                 && let Some(predecessor) = board.crashed_predecessor(&note)

@@ -18,7 +18,7 @@ pub(super) fn key(stream: &str) -> Key {
     u64::from_be_bytes(std::array::from_fn(|byte| hash[byte]))
 }
 
-/// A note without streams and claims says that its writer has left.
+/// A note without streams and claims says that its writer has left, unless it is in reserve.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Note {
@@ -38,6 +38,10 @@ pub(crate) struct Note {
     pub(super) leads: BTreeMap<Key, i64>,
     #[serde(serialize_with = "pack_keys", deserialize_with = "unpack_keys")]
     pub(super) stands_by: BTreeSet<Key>,
+    /// The streams that a transfer has brought here lately. No replica may claim them. Version 0.1.1 does not know this field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[serde(serialize_with = "pack_keys", deserialize_with = "unpack_keys")]
+    pub(super) keeps: BTreeSet<Key>,
     pub(super) claims: Vec<Claim>,
 }
 
@@ -132,6 +136,9 @@ mod tests {
         assert_eq!(note.leads, [(1, 7)].into());
         assert_eq!(note.stands_by, [2].into());
         assert_eq!(note.text(), FORMAT_1);
+        let keeping = FORMAT_1.replace(r#""claims""#, r#""keeps":"AAAAAAAAAAE=","claims""#);
+        let note = Note::parse(&keeping).unwrap();
+        assert_eq!((note.text(), note.keeps), (keeping, [1].into()));
         assert_eq!(key("abc"), 0xba78_16bf_8f01_cfea);
     }
 

@@ -22,8 +22,8 @@ use crate::{
     support::mutex::lock,
 };
 
-/// A new replica claims nothing for this long, or for two TTLs if that is shorter. In a rolling update, it gets its share anyway when an old
-/// one stops.
+/// A replica claims only when it has lacked its share for this long, or for two TTLs if that is shorter. In a rolling update, a new one gets
+/// its share anyway when an old one stops.
 const SETTLE: Duration = Duration::from_secs(30);
 
 /// Obeys claims. After [`spread`](Self::spread), it also writes a note and claims its share. Dropping it withdraws the note.
@@ -52,7 +52,8 @@ impl Replica {
     /// With `shares_load`, all such replicas with this name count as one.
     pub(crate) fn spread(&self, ttl: Ttl, shares_load: bool) {
         let mut state = self.state();
-        state.settled_at = Some(Instant::now() + SETTLE.min(ttl.as_duration() * 2));
+        state.claims.patience = SETTLE.min(ttl.as_duration() * 2);
+        state.settled_at = Some(Instant::now() + state.claims.patience);
         state.identity.shares_load = shares_load;
     }
 
@@ -155,10 +156,10 @@ impl Seat {
 
     /// Begins to lead. `stop` is called if the stream should move.
     pub(crate) fn lead(&self, token: Option<FencingToken>, stop: impl FnOnce() + Send + 'static) {
-        if let Some(attempt) = self.replica.state().attempts.get_mut(&self.number) {
-            attempt.token = Some(token.map_or(0, FencingToken::get));
-            attempt.stop = Some(Box::new(stop));
-        }
+        let token = token.map_or(0, FencingToken::get);
+        self.replica
+            .state()
+            .lead(self.number, token, Box::new(stop), Instant::now());
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     note::{Claim, Key, Note},
     view::View,
 };
-use crate::lock::StreamName;
+use crate::lock::{NOTE_LIFE, StreamName};
 
 /// How long the others let the next in line try first. It may be broken, so they never wait longer.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -17,6 +17,9 @@ const HEAD_START: Duration = Duration::from_secs(1);
 const CLAIMANT_HEAD_START: Duration = Duration::from_secs(3);
 /// A leader stops only for a claim that it has seen for this long. By then, the standbys have read it too.
 pub(super) const NOTICE: Duration = Duration::from_secs(2);
+
+/// A namesake that is seen for this long is not just the note of a process that has crashed in this place.
+const NAMESAKE: Duration = NOTE_LIFE.saturating_add(Duration::from_secs(5));
 
 /// Asks the work of a leadership to stop.
 pub(super) type Mover = Box<dyn FnOnce() + Send>;
@@ -34,6 +37,9 @@ pub(super) struct State {
     pub(super) next_attempt: u64,
     /// The claims on our leaderships, and when each was first seen. They stay until the claim ends.
     noticed: BTreeMap<Key, (Claim, Instant)>,
+    /// The id of a note with our name and stream, and when it was first seen.
+    namesake: Option<(String, Instant)>,
+    has_reported_namesake: bool,
 }
 
 pub(super) struct Attempt {
@@ -56,6 +62,37 @@ impl State {
             }
         }
         note
+    }
+
+    pub(super) fn lead(&mut self, attempt: u64, token: i64, stop: Mover, now: Instant) {
+        let Some(attempt) = self.attempts.get_mut(&attempt) else {
+            return;
+        };
+        (attempt.token, attempt.stop) = (Some(token), Some(stop));
+        // If it was this replica that should give the stream up, nobody wants it to stay.
+        if self.view.is_transferred(attempt.key, &self.identity.id)
+            && !self.noticed.contains_key(&attempt.key)
+        {
+            self.claims.keep(attempt.key, now);
+        }
+    }
+
+    /// A stream for which another process with this name competes too. A host needs only one, so two hosts probably have the same name.
+    /// It is returned only once.
+    pub(super) fn stream_of_namesake(&mut self, now: Instant) -> Option<StreamName> {
+        let others = self.view.unit(&self.identity.id);
+        let found = others
+            .filter(|note| note.id != self.identity.id)
+            .find_map(|note| {
+                let attempt = self.attempts.values().find(|attempt| note.has(attempt.key))?;
+                Some((&note.id, &attempt.stream))
+            });
+        self.namesake
+            .take_if(|(known, _)| found.is_none_or(|(id, _)| id != known));
+        let (id, stream) = found?;
+        let (_, since) = self.namesake.get_or_insert_with(|| (id.clone(), now));
+        (now - *since >= NAMESAKE && !std::mem::replace(&mut self.has_reported_namesake, true))
+            .then(|| stream.clone())
     }
 
     /// How long to leave a free lock to others.

@@ -19,6 +19,8 @@ pub(crate) struct View {
     notes: Vec<Arc<Note>>,
     /// For each note, the note under which its load is counted.
     units: Vec<Index>,
+    /// The units of which any note is in reserve.
+    reserves: HashSet<Index>,
     /// With the token. If two notes lead a stream, the higher token is the later one.
     leaders: BTreeMap<Key, (Index, i64)>,
     /// The claim that counts for each stream, and its target.
@@ -31,12 +33,13 @@ impl View {
     /// `notes` are sorted by id, and have each id once.
     pub(crate) fn new(notes: Vec<Arc<Note>>) -> Self {
         let (mut units, mut shared) = (Vec::new(), HashMap::new());
-        let mut leaders = BTreeMap::new();
+        let (mut reserves, mut leaders) = (HashSet::new(), BTreeMap::new());
         for (index, note) in notes.iter().enumerate() {
             let unit = note
                 .shares_load
                 .then(|| *shared.entry(&note.name).or_insert(index));
             units.push(unit.unwrap_or(index));
+            reserves.extend(note.reserve.then_some(units[index]));
             for (&stream, &token) in &note.leads {
                 if leaders.get(&stream).is_none_or(|&(_, other)| other < token) {
                     leaders.insert(stream, (index, token));
@@ -46,18 +49,28 @@ impl View {
         // A command wins over a replica, and otherwise the lower id.
         let (replicas, commands): (Vec<_>, Vec<_>) = notes.iter().partition(|note| note.has_streams());
         let mut claims = BTreeMap::new();
-        for claim in commands.into_iter().chain(replicas).flat_map(|note| &note.claims) {
-            let is_over = leaders
-                .get(&claim.stream)
-                .is_some_and(|&(_, token)| token > claim.token);
-            let target = claim.to.as_ref().and_then(|id| position(&notes, id));
-            if !is_over && target.is_some() == claim.to.is_some() {
-                claims.entry(claim.stream).or_insert((claim.clone(), target));
+        for note in commands.into_iter().chain(replicas) {
+            for claim in &note.claims {
+                let is_void = leaders.get(&claim.stream).is_some_and(|&(leader, token)| {
+                    token > claim.token || (note.has_streams() && notes[leader].keeps.contains(&claim.stream))
+                });
+                // The note of a replica that has left counts for a while, but it can take no stream.
+                let can_take =
+                    |&target: &Index| notes[target].id == note.id || notes[target].has(claim.stream);
+                let target = claim
+                    .to
+                    .as_ref()
+                    .and_then(|id| position(&notes, id))
+                    .filter(can_take);
+                if !is_void && target.is_some() == claim.to.is_some() {
+                    claims.entry(claim.stream).or_insert((claim.clone(), target));
+                }
             }
         }
         Self {
             notes,
             units,
+            reserves,
             leaders,
             claims,
             line: OnceLock::new(),
@@ -74,6 +87,31 @@ impl View {
 
     pub(super) fn claim(&self, stream: Key) -> Option<&Claim> {
         Some(&self.claims.get(&stream)?.0)
+    }
+
+    /// The notes that count as one replica with the note `id`, and that note itself.
+    pub(super) fn unit(&self, id: &str) -> impl Iterator<Item = &Note> {
+        let unit = position(&self.notes, id).map(|index| self.units[index]);
+        let notes = self.notes.iter().zip(&self.units);
+        notes.filter_map(move |(note, &other)| (Some(other) == unit).then_some(&**note))
+    }
+
+    /// Whether a command wants the stream to go to the replica `id`, or to any.
+    pub(super) fn is_transferred(&self, stream: Key, id: &str) -> bool {
+        let commands = self.notes.iter().filter(|note| !note.has_streams());
+        let mut claims = commands.flat_map(|note| &note.claims);
+        claims.any(|claim| claim.stream == stream && claim.to.as_ref().is_none_or(|to| to == id))
+    }
+
+    /// Whether the note `id` stands by for a stream of a replica that is too busy. `None` if it has no streams, so that nobody can tell.
+    pub(super) fn lacks_its_share(&self, id: &str) -> Option<bool> {
+        let own = position(&self.notes, id).filter(|&own| self.notes[own].has_streams())?;
+        let loads = self.loads();
+        let mut leaders = self.notes[own]
+            .stands_by
+            .iter()
+            .filter_map(|&stream| self.leader(stream));
+        Some(leaders.any(|leader| self.is_busier(leader, own, &loads)))
     }
 
     /// The names of the replicas that stand by for a stream. `None` if no note has the stream, so that nobody can tell.
@@ -115,14 +153,15 @@ impl View {
         line
     }
 
-    /// Up to `limit` claims that the replica `id` should make, each with the id of the present leader.
+    /// The claims that the note `id` should make, each with the id of the present leader. All notes of its unit together get up to `limit`.
     ///
     /// The replica with the lowest load takes the longest-led stream that it can lead from the busiest one, again and again. Each replica
     /// computes that for all, and claims only its own part.
-    pub(super) fn moves(&self, id: &str, limit: usize) -> Vec<(Claim, &str)> {
+    pub(super) fn moves(&self, id: &str, mut limit: usize) -> Vec<(Claim, &str)> {
+        let own_unit = position(&self.notes, id).map(|own| self.units[own]);
         let mut movable = vec![Vec::new(); self.notes.len()];
         for (&stream, &(leader, token)) in &self.leaders {
-            if !self.claims.contains_key(&stream) {
+            if !self.claims.contains_key(&stream) && !self.notes[leader].keeps.contains(&stream) {
                 movable[leader].push((token, stream));
             }
         }
@@ -130,18 +169,17 @@ impl View {
             streams.sort_unstable();
         }
         let mut takers: Vec<_> = (0..self.notes.len())
-            .filter(|&index| !self.notes[index].reserve)
+            .filter(|&index| !self.is_in_reserve(index))
             .collect();
         let (mut loads, mut moves, mut dealt) = (self.loads(), Vec::new(), HashSet::new());
         // Each taker keeps its place in each giver's streams, so it looks at no stream twice.
         let mut unseen = HashMap::new();
-        while moves.len() < limit
+        while limit > 0
             && let Some(&taker) = takers.iter().min_by_key(|&&index| self.rank(index, &loads))
         {
             let load = |index: Index| loads[self.units[index]];
-            // With a difference of one, the stream would move back and forth for ever.
             let mut givers: Vec<_> = (0..self.notes.len())
-                .filter(|&giver| load(giver) >= load(taker) + 2)
+                .filter(|&giver| self.is_busier(giver, taker, &loads))
                 .collect();
             givers.sort_by_key(|&giver| (Reverse(load(giver)), self.notes[giver].started));
             let found = givers.into_iter().find_map(|giver| {
@@ -158,6 +196,7 @@ impl View {
             dealt.insert(stream);
             loads[self.units[giver]] -= 1;
             loads[self.units[taker]] += 1;
+            limit -= usize::from(Some(self.units[taker]) == own_unit);
             if self.notes[taker].id == id {
                 let to = Some(id.to_owned());
                 moves.push((Claim { stream, token, to }, self.notes[giver].id.as_str()));
@@ -166,10 +205,25 @@ impl View {
         moves
     }
 
-    /// The lowest rank gets the next stream. Of equal loads the youngest, because in a rolling update the oldest stops next.
+    /// With a difference of only one, a stream would move back and forth for ever.
+    fn is_busier(&self, giver: Index, taker: Index, loads: &[usize]) -> bool {
+        loads[self.units[giver]] >= loads[self.units[taker]] + 2
+    }
+
+    fn is_in_reserve(&self, index: Index) -> bool {
+        self.reserves.contains(&self.units[index])
+    }
+
+    /// The lowest rank gets the next stream. Failures count, because a host would otherwise try its one broken process again and again.
+    /// Then the youngest is next, because in a rolling update the oldest stops next.
     fn rank(&self, index: Index, loads: &[usize]) -> impl Ord + use<> {
         let note = &self.notes[index];
-        (note.reserve, loads[self.units[index]], Reverse(note.started))
+        (
+            self.is_in_reserve(index),
+            loads[self.units[index]],
+            note.failures,
+            Reverse(note.started),
+        )
     }
 
     /// The number of streams of each unit. A claimed stream already counts for its claimant.

@@ -32,7 +32,16 @@ async fn each_version_moves_and_pauses_the_other(store: Store) {
             .await;
         }
         let transfer = format!("transfer orders --to={} --timeout=50s", names[standby]);
-        let named = stages[standby].output(&transfer).await.success();
+        // On a busy machine, the target may miss its turn.
+        let moved = eventually("the stream is transferred", async || {
+            let output = stages[standby].output(&transfer).await;
+            if output.stderr.contains(&format!("{:?}", names[standby])) {
+                Err(output.stderr)
+            } else {
+                Ok(output)
+            }
+        });
+        let named = moved.await.success();
         assert!(named.contains(names[standby]), "from {}: {named}", names[leader]);
         replicas[standby].prints("working").await;
     }

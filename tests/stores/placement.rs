@@ -1,9 +1,15 @@
 //! Spreading, transfers and pauses of real programs, on all four stores. Redis gives them only the rights that locks need.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::Path,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use leasewarden_harness::{
-    Output, Process, Release, Signal, Store, command, eventually_within, output_within,
+    Output, Process, Release, Signal, Store, command, eventually_within, happens_within, output_within,
 };
 use serde_json::Value;
 
@@ -120,8 +126,18 @@ async fn a_pod_that_joins_gets_its_share(site: &Site) {
     .await;
     site.says(&format!("transfer {stream} --to=three"), 1, "is no standby")
         .await;
-    site.says(&format!("transfer {stream} --to=two --timeout=5m"), 0, "two_")
-        .await;
+    // On a busy machine, the target may miss its turn.
+    let moved = eventually_within(PATIENCE, "the stream is transferred", async || {
+        let output = site
+            .output(&format!("transfer {stream} --to=two --timeout=5m"))
+            .await;
+        if output.stderr.contains("\"two\"") {
+            Err(output.stderr)
+        } else {
+            Ok(output)
+        }
+    });
+    moved.await.assert(0, "two_");
     loads_are(&[1, 2]).await;
     eventually_within(PATIENCE, "the table names the standby", async || {
         let table = site.output(&format!("status {stream} -owide")).await.stdout;
@@ -276,6 +292,56 @@ async fn a_former_leader_that_gives_up_waiting_says_that_the_lock_is_held() {
     site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
         .await;
     assert_eq!(leader.ends_within(PATIENCE).await.code(), Some(42));
+}
+
+#[tokio::test]
+async fn a_host_whose_commands_fail_stops_one_healthy_stream() {
+    const STREAMS: [&str; 4] = ["a", "b", "c", "d"];
+    let site = Site::with_a_file();
+    let healthy = STREAMS.map(|stream| site.run("one", &format!("{stream} --spread --restart")));
+    eventually_within(PATIENCE, "one leads all", async || {
+        STREAMS.iter().all(|stream| site.worker(stream).is_some())
+    })
+    .await;
+    let mut before = Instant::now();
+    // With a short TTL, it soon claims its share.
+    let broken = STREAMS.map(|stream| {
+        let mut run = site.command(PROGRAM, &format!("run {stream} --spread --restart --ttl=2s"));
+        Process::start(run.args(["--", "false"]).env("POD_NAME", "two"))
+    });
+    let stops = || {
+        healthy
+            .iter()
+            .map(|run| run.stderr().matches("it is being moved").count() as u64)
+            .sum::<u64>()
+    };
+    eventually_within(PATIENCE, "one stops a stream", async || {
+        let now = Instant::now();
+        let has_stopped = stops() > 0;
+        if !has_stopped {
+            before = now;
+        }
+        has_stopped
+    })
+    .await;
+    // If a process is starved until its note has expired, the next one of its host may try.
+    let stops_more = happens_within(Duration::from_secs(8), async || {
+        stops() > 1 + before.elapsed().as_secs() / 10
+    });
+    assert!(!stops_more.await, "{} streams were stopped", stops());
+    end(broken.into_iter().chain(healthy).collect()).await;
+}
+
+#[tokio::test]
+async fn two_hosts_with_one_name_get_a_warning() {
+    const WARNING: &str = "competes for orders. Both count as one replica";
+    let site = Site::with_a_file();
+    let runs = ["orders", "orders", "bills"]
+        .map(|stream| site.run("localhost", &format!("{stream} --spread --restart")));
+    let warnings = || runs.each_ref().map(|run| run.stderr().matches(WARNING).count());
+    eventually_within(PATIENCE, "both warn", async || warnings() == [1, 1, 0]).await;
+    assert!(!runs[2].stderr().contains("another process"));
+    end(runs.into()).await;
 }
 
 #[tokio::test]

@@ -93,16 +93,40 @@ async fn a_wrong_stream_or_target_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_can_be_repeated_with_the_id_of_one_of_two_namesakes() {
+    let (mut world, admin) = world(Kind::Spreads, 2).await;
+    world.join_as("pod-2", Kind::Spreads, [0]);
+    world.run(2.0).await;
+    let choice = admin
+        .transfer("s0", Some("pod-2"), MINUTE)
+        .await
+        .unwrap_err()
+        .to_string();
+    let ids: Vec<_> = choice
+        .split('"')
+        .filter(|part| part.starts_with("pod-2_"))
+        .collect();
+    for (id, stops) in ids.iter().zip(1..) {
+        for seconds in [0.0, 5.0, 5.0] {
+            admin.transfer("s0", Some(id), MINUTE).await.unwrap();
+            world.run(seconds).await;
+            assert_eq!(world.log().stops, stops);
+        }
+    }
+    assert_eq!(world.log().stops, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_target_that_cannot_acquire_is_given_up() {
     let (mut world, admin) = world(Kind::Spreads, 2).await;
     world.join_as("deaf", Kind::Deaf, [0]);
     world.run(2.0).await;
     says(
         admin.transfer("s0", Some("deaf"), MINUTE).await,
-        "did not acquire the lock in 3 tries",
+        r#""deaf" has not taken over s0, so pod-"#,
     );
     world.rest().await;
-    assert_eq!(world.log().moves, 3);
+    assert_eq!(world.log().moves, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,13 +12,13 @@ use std::{
 use async_trait::async_trait;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
     Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
     election::{
-        DeploymentMode, LeaderElectionCoordinator,
+        DeploymentMode, LeaderElectionCoordinator, StopReason,
         simulation::{Store, elector_of, secs},
     },
     lock::{Clock, InMemoryLockService, NoteStore, Notes, StoredNote},
@@ -53,13 +53,19 @@ pub(super) struct Shared {
     lag: Option<Duration>,
     changes: watch::Sender<()>,
     log: Mutex<Log>,
+    fault: Mutex<Box<Fault>>,
 }
+
+/// Gets a replica and a stream, and says after how many seconds that work fails.
+type Fault = dyn Fn(&str, &str) -> Option<f64> + Send;
 
 #[derive(Default)]
 pub(super) struct Log {
     pub(super) workers: HashMap<String, String>,
     ended: HashMap<String, Instant>,
     pub(super) moves: usize,
+    /// How often healthy work was asked to make way.
+    pub(super) stops: usize,
     pub(super) longest_gap: Duration,
     pub(super) note_writes: usize,
     overlaps: usize,
@@ -180,6 +186,8 @@ pub(super) struct World {
     pub(super) shared: Arc<Shared>,
     pub(super) streams: usize,
     pub(super) pods: Vec<Pod>,
+    /// Whether a replica is a host with one process for each stream, as with `run --spread`. Each process is then one of the `pods`.
+    pub(super) has_hosts: bool,
     started: usize,
 }
 
@@ -193,11 +201,13 @@ impl World {
             lag,
             changes: watch::Sender::default(),
             log: Mutex::default(),
+            fault: Mutex::new(Box::new(|_, _| None)),
         };
         Self {
             shared: Arc::new(shared),
             streams,
             pods: Vec::new(),
+            has_hosts: false,
             started: 0,
         }
     }
@@ -222,25 +232,25 @@ impl World {
     }
 
     pub(super) fn join_as(&mut self, name: &str, kind: Kind, streams: impl IntoIterator<Item = usize>) {
-        let (elector, is_cut) = self.connect(name, kind);
-        let mut coordinator = LeaderElectionCoordinator::new(elector);
-        if kind != Kind::Plain {
-            coordinator = coordinator.spread();
+        if self.has_hosts {
+            for stream in streams {
+                self.start(name, kind, [stream]);
+            }
+        } else {
+            self.start(name, kind, streams);
         }
+    }
+
+    fn start(&mut self, name: &str, kind: Kind, streams: impl IntoIterator<Item = usize>) {
+        let (elector, is_cut) = self.connect(name, kind);
+        let coordinator = LeaderElectionCoordinator::new(elector);
+        let coordinator = match kind {
+            Kind::Plain => coordinator,
+            _ if self.has_hosts => coordinator.spread_with_namesakes(),
+            _ => coordinator.spread(),
+        };
         for stream in streams {
-            let (world, name) = (Arc::clone(&self.shared), name.to_owned());
-            let work = move |leadership: crate::Leadership| {
-                let work = Work::begin(Arc::clone(&world), leadership.stream().to_string(), name.clone());
-                async move {
-                    if kind != Kind::Failing {
-                        leadership.stop_requested().await;
-                    }
-                    drop(work);
-                }
-            };
-            coordinator
-                .register(format!("s{stream}"), DeploymentMode::SingleLeader, work)
-                .unwrap();
+            self.register(&coordinator, name, kind, stream);
         }
         coordinator.start_all().unwrap();
         self.pods.push(Pod {
@@ -249,6 +259,46 @@ impl World {
             coordinator,
             is_cut,
         });
+    }
+
+    /// Gives a running replica one more stream.
+    pub(super) fn add_stream(&mut self, name: &str, stream: usize) {
+        if self.has_hosts {
+            return self.start(name, Kind::Spreads, [stream]);
+        }
+        let pod = self.pods.iter().find(|pod| pod.name == name).unwrap();
+        self.register(&pod.coordinator, name, pod.kind, stream);
+        pod.coordinator.start_all().unwrap();
+    }
+
+    fn register(&self, coordinator: &LeaderElectionCoordinator, name: &str, kind: Kind, stream: usize) {
+        let (world, name) = (Arc::clone(&self.shared), name.to_owned());
+        let work = move |leadership: crate::Leadership| {
+            let work = Work::begin(Arc::clone(&world), leadership.stream().to_string(), name.clone());
+            let lasts = lock(&world.fault)(&name, &work.1).or((kind == Kind::Failing).then_some(0.0));
+            async move {
+                if let Some(lasts) = lasts {
+                    let _ = timeout(secs(lasts), leadership.stop_requested()).await;
+                } else {
+                    leadership.stop_requested().await;
+                    lock(&work.0.log).stops += usize::from(leadership.stop().has(StopReason::Moved));
+                }
+                drop(work);
+            }
+        };
+        coordinator
+            .register(format!("s{stream}"), DeploymentMode::SingleLeader, work)
+            .unwrap();
+    }
+
+    /// Removes all processes of a replica, so that the caller can end them.
+    pub(super) fn take(&mut self, name: &str) -> Vec<Pod> {
+        self.pods.extract_if(.., |pod| pod.name == name).collect()
+    }
+
+    /// Applies to work that begins from now on.
+    pub(super) fn fail(&self, fault: impl Fn(&str, &str) -> Option<f64> + Send + 'static) {
+        *lock(&self.shared.fault) = Box::new(fault);
     }
 
     /// Starts replicas one after the other, and lets them come to rest. The counts then start from zero.
@@ -263,7 +313,7 @@ impl World {
 
     pub(super) fn reset(&self) {
         let mut log = self.log();
-        (log.moves, log.longest_gap, log.note_writes) = (0, Duration::ZERO, 0);
+        (log.moves, log.stops, log.longest_gap, log.note_writes) = (0, 0, Duration::ZERO, 0);
     }
 
     pub(super) async fn run(&self, seconds: f64) {
@@ -295,8 +345,10 @@ impl World {
     pub(super) fn loads(&self) -> Vec<usize> {
         let log = self.log();
         let pods = self.pods.iter().filter(|pod| pod.kind == Kind::Spreads);
-        pods.map(|pod| log.workers.values().filter(|name| **name == pod.name).count())
-            .collect()
+        let mut names: Vec<_> = pods.map(|pod| &pod.name).collect();
+        names.dedup();
+        let load = |name| log.workers.values().filter(|worker| *worker == name).count();
+        names.into_iter().map(load).collect()
     }
 
     pub(super) fn is_even(&self) -> bool {

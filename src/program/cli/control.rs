@@ -24,7 +24,10 @@ use crate::{
 /// prints the new leader. If there is no standby, the same replica leads again. But
 /// `leasewarden run` without --restart exits, and then nobody leads.
 ///
-/// The stream is not pinned there. If the replicas spread their streams, another
+/// The leader is stopped at most once. If the standby of --to then does not take
+/// over, this command fails. If that replica already leads, nothing happens.
+///
+/// If the replicas spread their streams, this one stays for 10 minutes, but another
 /// one may move back.
 ///
 /// On Kubernetes, you need the permissions get, create, update, list and watch on
