@@ -69,6 +69,10 @@ spec:
             - --status-writes-per-second={{ .statusWritesPerSecond }}
             {{- with .deleteUnusedLeasesAfter }}
             - --delete-unused-leases-after={{ . }}
+            {{- /* A Lease that is older than its entry does not have the annotation that keeps it. */}}
+            {{- range $.Values.worker.leases }}
+            - --keep-lease={{ default $.Release.Namespace .namespace }}/{{ .name }}
+            {{- end }}
             {{- end }}
             {{- range .crashTakeover.namespaces }}
             - --crash-takeover-namespace={{ . }}

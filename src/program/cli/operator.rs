@@ -99,6 +99,11 @@ pub(crate) struct Args {
     )]
     pub(crate) delete_unused_leases_after: Option<Duration>,
 
+    /// Never delete this Lease as unused, for example because its programs have no permission to create it again. For several, repeat
+    /// the option or separate them with commas.
+    #[arg(long, env = "LEASEWARDEN_KEEP_LEASE", value_name = "NAMESPACE/NAME", value_parser = lease, value_delimiter = ',')]
+    pub(crate) keep_lease: Vec<String>,
+
     /// In this namespace, watch Pods, and release a lock as soon as its leader's container has ended. The leader must ask for that, as
     /// `run --crash-takeover` does. For several, repeat the option or separate them with commas. Default: none.
     #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER_NAMESPACE", value_name = "NAME", value_parser = namespace, value_delimiter = ',')]
@@ -235,6 +240,17 @@ fn namespace(text: &str) -> Result<String, String> {
         Ok(text.to_owned())
     } else {
         Err(ConnectError::Namespace(text.to_owned()).to_string())
+    }
+}
+
+/// An entry of a list such as `shop/orders, shop/returns,`. It may be empty.
+fn lease(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_lease = |(namespace, name): (&str, &str)| is_namespace(namespace) && !name.is_empty();
+    if text.is_empty() || text.split_once('/').is_some_and(is_lease) {
+        Ok(text.to_owned())
+    } else {
+        Err("name the Lease with its namespace, such as shop/orders".to_owned())
     }
 }
 

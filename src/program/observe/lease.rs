@@ -1,6 +1,9 @@
 //! A Lease as an observer sees it: the [`Observation`] of its lock, and what else the operator needs.
 
-use std::{borrow::Cow, time::Duration};
+use std::{
+    borrow::Cow,
+    time::{Duration, Instant},
+};
 
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -45,6 +48,8 @@ pub(crate) struct ObservedLease {
     pub(crate) token: Result<Option<FencingToken>, String>,
     /// Until when standbys wait, if a holder makes them wait for more than [`LONGEST_TTL`].
     pub(crate) blocked_until: Option<Timestamp>,
+    /// When a standby that first saw this version together with us could take the lock. No wall clock has a part in it.
+    pub(crate) certainly_free_at: Option<Instant>,
     /// Whether the Lease has the labels by which the operator watches Leases.
     pub(crate) is_labelled: bool,
     pub(crate) is_hidden: bool,
@@ -75,6 +80,11 @@ impl TryFrom<wire::Lease> for ObservedLease {
             duration: lease.duration(),
             token: lease.token(),
             blocked_until: blocks.then(|| takeover.unwrap_or(Timestamp::MAX)),
+            certainly_free_at: Instant::now().checked_add(if is_held {
+                lease.contender_ttl()
+            } else {
+                Duration::ZERO
+            }),
             is_labelled: lease.is_labelled(),
             is_hidden: has(&lease.metadata.labels.others, HIDDEN),
             is_kept: has(&lease.metadata.annotations.others, KEEP),

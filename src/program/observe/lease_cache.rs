@@ -81,6 +81,12 @@ impl LeaseCache {
             is_renewal = lease.only_renews(&earlier);
             lease.lock.follow(&earlier.lock, Gap::None);
         }
+        if let Event::InitApply(lease) = &mut event
+            && let Some(earlier) = self.locks.get(&ObjectRef::from_obj(lease))
+            && earlier.version == lease.version
+        {
+            lease.certainly_free_at = earlier.certainly_free_at;
+        }
         writer.apply_watcher_event(&event);
         match &event {
             Event::Apply(lease) if is_renewal => Some(LeaseEvent::Renewed(ObjectRef::from_obj(lease))),

@@ -2,7 +2,10 @@
 //!
 //! An object that a person wrote for the same Lease and stream takes precedence. The created one is then deleted.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{
@@ -26,6 +29,10 @@ use crate::{
     },
 };
 
+/// For how long the operator must itself have seen a Lease unused before it believes the clocks that say so. If it waited for all of a
+/// longer setting, an operator that restarts each day might never delete one.
+const LONGEST_OBSERVATION: Duration = Duration::from_secs(60 * 60);
+
 /// Reconciles a Lease: creates an object for it if there is none, or deletes the Lease if nobody needs it.
 pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
     let args = &scope.operator.args;
@@ -34,12 +41,17 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
         return Ok(Action::await_change());
     }
     let now = scope.operator.connection.now();
-    let delete_at = args
+    let delete_in = args
         .delete_unused_leases_after
-        .and_then(|age| lease.unused_since()?.checked_add(age).ok());
+        .filter(|_| {
+            !args
+                .keep_lease
+                .contains(&format!("{namespace}/{}", lease.name_any()))
+        })
+        .and_then(|age| lease.until_unused_for(age, now));
     // If a person wrote an object for this Lease, it is needed.
     let objects = scope.objects_of(&namespace, &lease.name_any());
-    if delete_at.is_some_and(|at| at <= now) && objects.iter().all(|object| is_discovered(object)) {
+    if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| is_discovered(object)) {
         delete(&scope, &*lease).await?;
         tracing::info!(
             target: targets::OPERATOR_DISCOVERY, stream = lease.stream(),
@@ -58,7 +70,7 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
     for object in objects.iter().filter(|object| adoption::is_pending(object)) {
         adoption::complete(object, scope.api(&**object)).await?;
     }
-    let wait = delete_at.and_then(|at| Duration::try_from(at.duration_since(now)).ok());
+    let wait = delete_in.filter(|wait| !wait.is_zero());
     Ok(wait.map_or_else(Action::await_change, Action::requeue))
 }
 
@@ -173,8 +185,8 @@ where
 }
 
 impl ObservedLease {
-    /// Since when nobody needs this Lease, unless its leader renews the lock. `None` if it must be kept.
-    fn unused_since(&self) -> Option<jiff::Timestamp> {
+    /// How long it takes until nobody has needed this Lease for `age`, unless it changes. `None` if it must be kept.
+    fn until_unused_for(&self, age: Duration, now: jiff::Timestamp) -> Option<Duration> {
         // The first token of a new Lease is higher than this resourceVersion. A higher stored token must survive.
         let token_may_go = match &self.token {
             Ok(None) => true,
@@ -183,6 +195,13 @@ impl ObservedLease {
         };
         let never_expires = self.lock.holding != Holding::Free && self.lock.expiry.is_none();
         let since = self.lock.expiry.max(self.lock.written);
-        since.filter(|_| token_may_go && !never_expires && !self.is_kept)
+        let since = since.filter(|_| token_may_go && !never_expires && !self.is_kept)?;
+        let by_clocks =
+            Duration::try_from(since.checked_add(age).ok()?.duration_since(now)).unwrap_or_default();
+        // The clock of a leader or of an API server may be wrong. Deleting a Lease that is held would allow a second leader.
+        let observed_at = self
+            .certainly_free_at?
+            .checked_add(age.min(LONGEST_OBSERVATION))?;
+        Some(by_clocks.max(observed_at.saturating_duration_since(Instant::now())))
     }
 }

@@ -1,6 +1,7 @@
 //! `--delete-unused-leases-after`.
 
 use kube::api::ListParams;
+use leasewarden_faultproxy::{Fault, Match};
 
 use super::*;
 
@@ -24,7 +25,7 @@ async fn a_free_lease_is_deleted_with_its_object_unless_somebody_needs_it() {
     // Somebody wrote an object for this one.
     stage.write_object("declared", spec("declared")).await;
     a.acquire("held", TTL).await;
-    for stream in ["declared", "kept", "restored"] {
+    for stream in ["declared", "kept", "listed", "restored"] {
         a.acquire(stream, SHORT).await;
     }
     let keep = json!({"metadata": {"annotations": {"helm.sh/resource-policy": "keep"}}});
@@ -32,10 +33,11 @@ async fn a_free_lease_is_deleted_with_its_object_unless_somebody_needs_it() {
     // A new Lease would start with a lower token.
     let token = json!({"metadata": {"annotations": {"leasewarden.dev/fencing-token": "4000000000000"}}});
     stage.patch_lease("restored", token).await;
-    for stream in ["declared", "kept", "restored"] {
+    for stream in ["declared", "kept", "listed", "restored"] {
         a.release(stream).await;
     }
-    stage.start(&["--delete-unused-leases-after=1s"]);
+    let listed = format!("--keep-lease={}/listed,elsewhere/session-1", stage.ns.name());
+    stage.start(&["--delete-unused-leases-after=1s", &listed]);
     for session in ["session-1", "session-2"] {
         a.acquire(session, SHORT).await;
     }
@@ -53,7 +55,7 @@ async fn a_free_lease_is_deleted_with_its_object_unless_somebody_needs_it() {
         .iter()
         .map(|lease| lease.metadata.name.clone().unwrap())
         .collect();
-    assert_eq!(left, ["declared", "held", "kept", "restored"]);
+    assert_eq!(left, ["declared", "held", "kept", "listed", "restored"]);
 }
 
 #[tokio::test]
@@ -76,4 +78,26 @@ async fn by_default_no_lease_is_deleted() {
     stage.holder_is("orders", None).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(stage.leases().get_opt("orders").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_lock_that_is_held_stays_whatever_the_clocks_say() {
+    let mut stage = Stage::empty("unused-clocks").await;
+    let proxy = stage.ns.proxy();
+    proxy.rule(Match::any(), Fault::ShiftDate(2 * 86_400));
+    let a = stage.instance("a");
+    a.acquire("held", TTL).await;
+    stage.start_behind(&proxy, &["--delete-unused-leases-after=1s"]);
+    // By the API server's clock, the lock has expired two days ago.
+    stage.holder_is("held", None).await;
+    a.acquire("session", TTL).await;
+    a.release("session").await;
+    stage.lease_goes("session").await;
+    assert!(stage.ns.is_held("held").await);
+}
+
+#[tokio::test]
+async fn a_lease_to_keep_needs_its_namespace() {
+    let refused = output(&mut leasewarden(&["operator", "--keep-lease=orders"])).await;
+    refused.assert(2, "such as shop/orders");
 }

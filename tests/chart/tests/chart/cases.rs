@@ -73,7 +73,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
         ),
         case(
             "every setting of the operator",
-            json!({"operator": {
+            json!({"worker": {"leases": [{"name": "orders"}]}, "operator": {
                 "discovery": false, "statusPolicy": "TransitionsOnly", "statusWritesPerSecond": 5, "events": false,
                 "deleteUnusedLeasesAfter": "24h",
                 "crashTakeover": {"namespaces": [other], "podSelector": "app in (a, b)"},

@@ -11,12 +11,13 @@ use crate::{
 };
 
 /// The options that the chart may pass to `leasewarden operator`.
-pub(crate) const AGREED: [&str; 18] = [
+pub(crate) const AGREED: [&str; 19] = [
     "--namespace",
     "--discovery",
     "--status-policy",
     "--status-writes-per-second",
     "--delete-unused-leases-after",
+    "--keep-lease",
     "--crash-takeover-namespace",
     "--crash-takeover-pod-selector",
     "--events",
@@ -54,4 +55,17 @@ fn the_program_accepts_the_arguments_of_the_helm_test() {
         .collect();
     assert_eq!(arguments[0], "selftest");
     output(leasewarden(&arguments).arg("--help")).unwrap();
+}
+
+#[test]
+fn the_operator_is_told_to_keep_each_listed_lease() {
+    let leases = json!([{"name": "orders"}, {"name": "returns", "namespace": "shop"}]);
+    let objects =
+        render(&json!({"operator": {"deleteUnusedLeasesAfter": "24h"}, "worker": {"leases": leases}}));
+    for kept in [
+        "--keep-lease=leasewarden-system/orders",
+        "--keep-lease=shop/returns",
+    ] {
+        assert!(args(&objects).contains(&kept), "{:?}", args(&objects));
+    }
 }
