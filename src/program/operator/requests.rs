@@ -50,7 +50,7 @@ pub(crate) struct Action {
     /// With its API group.
     pub(crate) resource: String,
     /// `None` for all namespaces.
-    namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
 }
 
 /// See the module.

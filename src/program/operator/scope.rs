@@ -21,7 +21,10 @@ use kube::{
         watcher::{Config, Event},
     },
 };
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{
+    mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+    watch::Sender,
+};
 
 use super::{
     adoption,
@@ -55,6 +58,8 @@ pub(crate) struct Scope {
     pub(crate) selected_pods: Mutex<HashMap<String, SelectedPods>>,
     /// The names of `objects`, by the namespace and the name of their Lease.
     by_lease: Mutex<HashMap<(String, String), Vec<String>>>,
+    /// Whether the Leases and the objects have a first list. kube's `wait_until_ready` wakes only the last task that has asked.
+    listed: Sender<(bool, bool)>,
     /// `None` while this replica does not write.
     queues: Mutex<Option<(Queue<ObservedLease>, Queue<ChangeStreamLeader>)>>,
 }
@@ -78,6 +83,7 @@ impl Scope {
             refusals: Mutex::default(),
             selected_pods: Mutex::default(),
             by_lease: Mutex::default(),
+            listed: Sender::default(),
             queues: Mutex::default(),
         };
         let stores = Stores {
@@ -102,11 +108,16 @@ impl Scope {
 
     /// Waits until both stores have a first list. Cancellation safe.
     pub(crate) async fn listed(&self) {
-        // An error means that the watches have ended, and the program with them.
-        let _ = tokio::join!(
-            self.leases.locks.wait_until_ready(),
-            self.objects.wait_until_ready()
-        );
+        // It cannot fail while `self` has the sender.
+        let _ = self
+            .listed
+            .subscribe()
+            .wait_for(|listed| *listed == (true, true))
+            .await;
+    }
+
+    pub(crate) fn is_listed(&self) -> bool {
+        *self.listed.borrow() == (true, true)
     }
 
     /// Whether this replica writes the statuses.
@@ -203,6 +214,7 @@ impl Scope {
                 Ok(LeaseEvent::Renewed(lease)) => (lease, false),
                 Ok(LeaseEvent::Changed(lease)) => (lease, true),
                 Ok(LeaseEvent::Listed) => {
+                    self.listed.send_modify(|(leases, _)| *leases = true);
                     self.reconcile_all();
                     continue;
                 }
@@ -255,7 +267,10 @@ impl Scope {
                     self.index(object);
                     self.reconcile_related(object);
                 }
-                Event::InitDone => self.reconcile_all(),
+                Event::InitDone => {
+                    self.listed.send_modify(|(_, objects)| *objects = true);
+                    self.reconcile_all();
+                }
                 _ => {}
             }
         }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::join_all};
-use kube::runtime::events::{Recorder, Reporter};
+use kube::{
+    Resource,
+    runtime::events::{Recorder, Reporter},
+};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
@@ -23,7 +26,7 @@ use super::{
 use crate::program::{
     cli::operator::Args,
     http,
-    observe::connection::Connection,
+    observe::{connection::Connection, lease::ObservedLease},
     process::{block_on, start_log, stop_signal},
     targets,
     text::shorten,
@@ -142,16 +145,28 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
 
 /// Says what this replica does, or why it is not ready.
 fn state(requests: &Requests, scopes: &[Arc<Scope>]) -> Result<&'static str, String> {
-    let problems: Vec<_> = requests
-        .failing()
-        .into_iter()
-        .map(|(_, problem)| problem.to_string())
-        .collect();
-    if !problems.is_empty() {
+    let failing = requests.failing();
+    let fails_in = |namespace: &Option<String>| {
+        failing
+            .iter()
+            .any(|(action, _)| action.namespace.is_none() || action.namespace == *namespace)
+    };
+    // One namespace that refuses the operator, or is gone, must not stop a rollout. The log and the metrics report it.
+    let serves_a_namespace = |scope: &Arc<Scope>| {
+        if scope.namespace.is_some() {
+            return !fails_in(&scope.namespace);
+        }
+        let is_served = |lease: &ObservedLease| !lease.is_hidden && !fails_in(&lease.meta().namespace);
+        scope.leases.locks.find(is_served).is_some()
+    };
+    if !failing.is_empty() && !scopes.iter().any(serves_a_namespace) {
+        let problems: Vec<_> = failing.iter().map(|(_, problem)| problem.to_string()).collect();
         return Err(problems.join("\n"));
     }
-    let is_listed = |scope: &Arc<Scope>| scope.listed().now_or_never().is_some();
-    if !scopes.iter().all(is_listed) {
+    if !scopes
+        .iter()
+        .all(|scope| scope.is_listed() || fails_in(&scope.namespace))
+    {
         return Err("waiting for the lists of Leases and ChangeStreamLeaders".to_owned());
     }
     let is_writing = scopes.iter().any(|scope| scope.is_writing());

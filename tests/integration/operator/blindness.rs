@@ -124,3 +124,16 @@ async fn a_watch_that_has_gone_silent_is_started_again() {
     assert_eq!(condition(&status, HELD), is("False", "LeaseReleased"));
     assert_eq!(status.history[0].ended, Ended::Released);
 }
+
+#[tokio::test]
+async fn a_probe_during_the_first_list_does_not_keep_it_from_writing() {
+    let mut stage = Stage::empty("early-probe").await;
+    let proxy = stage.ns.proxy();
+    let lists = proxy.rule(Match::get("?"), Fault::Hold);
+    stage.instance("a").acquire("orders", TTL).await;
+    stage.start_behind(&proxy, &SERVES);
+    lists.wait_fired(2, LIMIT).await.unwrap();
+    assert_eq!(stage.operator().get("/readyz").await.0, 503);
+    lists.release();
+    stage.holder_is("orders", Some("a")).await;
+}
