@@ -10,16 +10,11 @@ use kube::{
     api::{DynamicObject, PostParams},
     runtime::{events::Recorder, reflector::ObjectRef},
 };
-use tokio::sync::Semaphore;
 
-use super::{budget::Budget, exits::Exits, metrics::Metrics, overdue::Turns, requests::Requests};
+use super::{budget::Budget, exits::Exits, metrics::Metrics, requests::Requests, turns::Turns};
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const MANAGER: &str = "leasewarden-operator";
-
-/// How many statuses may be refreshed at the same time. After a start, hundreds are due at once, and must not delay changes of
-/// leadership.
-pub(crate) const REFRESHES: usize = 2;
 
 /// The state that all scopes share.
 pub(crate) struct Operator {
@@ -32,8 +27,8 @@ pub(crate) struct Operator {
     pub(crate) events: Option<Recorder>,
     /// How often reconciling an object has failed in a row.
     pub(crate) failures: Mutex<HashMap<ObjectRef<DynamicObject>, u32>>,
-    /// Has [`REFRESHES`] permits.
-    pub(crate) refreshes: Semaphore,
+    /// For statuses whose `expirationTime` is missing or has passed.
+    pub(crate) late_refreshes: Mutex<Turns>,
     pub(crate) budget: Mutex<Budget>,
     pub(crate) overdue: Mutex<Turns>,
     /// For each namespace with crash takeover.

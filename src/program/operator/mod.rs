@@ -12,6 +12,7 @@
 //! | `selected_pods` | knows which Pods match the selector of crash takeover |
 //! | `names` | names discovered objects |
 //! | `budget` | limits how many statuses show an `expirationTime`, and how often a lag is written |
+//! | `slots`, `turns` | limit how much of the operator one namespace gets, and how often something happens |
 //! | `requests` | counts requests, and remembers which kinds fail |
 //! | `scope` | keeps the latest Leases and objects, and queues what has changed |
 //! | `context` | the settings and the state that all scopes share |
@@ -41,8 +42,10 @@ mod reconcile;
 mod requests;
 mod scope;
 mod selected_pods;
+mod slots;
 mod start;
 mod status;
+mod turns;
 mod work_change;
 
 pub(super) use start::run;

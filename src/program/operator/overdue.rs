@@ -9,9 +9,9 @@
 use std::{convert::Infallible, time::Duration};
 
 use kube::ResourceExt;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::scope::Scope;
+use super::{scope::Scope, turns::Turns};
 use crate::{
     crd::ChangeStreamLeaderStatus,
     program::observe::{resource, work::State},
@@ -21,22 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How many statuses may begin to show an overdue leader in each [`INTERVAL`].
 const TURNS: usize = 10;
 
-/// The turns that were taken in the present interval, in all namespaces.
-#[derive(Default)]
-pub(crate) struct Turns {
-    since: Option<Instant>,
-    taken: usize,
-}
-
-impl Turns {
-    /// Whether one more status may begin to show an overdue leader. If not, [`watch`] asks again.
-    pub(crate) fn take(&mut self, now: Instant) -> bool {
-        if self.since.is_none_or(|since| since + INTERVAL <= now) {
-            (self.since, self.taken) = (Some(now), 0);
-        }
-        self.taken += 1;
-        self.taken <= TURNS
-    }
+/// The turns to begin to show an overdue leader, for all namespaces. If there is none left, [`watch`] asks again.
+pub(crate) fn turns() -> Turns {
+    Turns::new(TURNS, INTERVAL)
 }
 
 pub(crate) fn is_shown(status: &ChangeStreamLeaderStatus) -> bool {

@@ -27,7 +27,9 @@ use super::{
     crash_takeover, discovery, overdue,
     requests::LONGEST_PAUSE,
     scope::Scope,
+    slots::Slots,
     status::{WriteReason, reason_to_write, requeue_after, wanted},
+    turns::Turns,
 };
 use crate::{
     crd::{CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderStatus},
@@ -48,10 +50,8 @@ use crate::{
     },
 };
 
-/// How many objects are reconciled at the same time.
-const CONCURRENCY: u16 = 50;
-/// The longest pause before trying to refresh again. Refreshes are due well before an `expirationTime` passes.
-const REFRESH_AGAIN: Duration = Duration::from_secs(1);
+/// The longest pause before an object that has not got a turn asks again.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
 const FIRST_PAUSE: Duration = Duration::from_secs(2);
 /// How long a stop waits for requests that were sent before.
@@ -59,6 +59,12 @@ const LAST_REQUESTS: Duration = Duration::from_secs(10);
 
 /// Completes when the work should end.
 pub(crate) type Stopping = Shared<BoxFuture<'static, ()>>;
+
+/// The turns to write an `expirationTime` that is missing or has passed. After a start, hundreds are due at once, and must not delay
+/// changes of leadership. All other refreshes cannot wait, and the budget limits them.
+pub(crate) fn late_refreshes() -> Turns {
+    Turns::new(10, Duration::from_millis(100))
+}
 
 /// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
 pub(crate) async fn run(scope: Arc<Scope>, stop: Stopping) {
@@ -102,10 +108,14 @@ async fn apply<K, F>(
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + 'static,
     F: Future<Output = kube::Result<Action>> + Send + 'static,
 {
+    let slots = Arc::new(Slots::default());
     let timed = |object: Arc<K>, scope: Arc<Scope>| {
         let (begun, key) = (Instant::now(), ObjectRef::from_obj(&*object).erase());
-        let result = reconcile(object, Arc::clone(&scope));
+        let (slots, result) = (Arc::clone(&slots), reconcile(object, Arc::clone(&scope)));
         async move {
+            let Some(_slot) = slots.take(key.namespace.clone()) else {
+                return Ok(Action::requeue(random_below(ASK_AGAIN)));
+            };
             let result = match ignore_missing(result.await) {
                 // Not an error: somebody else was faster.
                 Err(kube::Error::Api(status)) if status.code == 409 => Ok(retry(&scope.operator, key)),
@@ -121,7 +131,13 @@ async fn apply<K, F>(
     let pause = |object: Arc<K>, _: &kube::Error, scope: Arc<Scope>| {
         retry(&scope.operator, ObjectRef::from_obj(&*object).erase())
     };
-    let config = Config::default().concurrency(CONCURRENCY);
+    // A single namespace gets half of the slots. Its other objects can wait in kube's queue, and need not ask again.
+    let concurrency = if scope.namespace.is_some() {
+        Slots::ALL / 2
+    } else {
+        Slots::ALL
+    };
+    let config = Config::default().concurrency(concurrency);
     let mut results = pin!(applier(timed, pause, Arc::clone(scope), store, queue, config));
     let mut logged = LastLogged::default();
     while let Some(result) = results.next().await {
@@ -216,10 +232,13 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
     }
     let mut shown = before.clone();
     if let Some(reason) = reason {
-        let turn = (reason == WriteReason::Refresh).then(|| operator.refreshes.try_acquire());
-        if matches!(turn, Some(Err(_))) {
+        let is_late = before
+            .expiration_time
+            .as_ref()
+            .is_none_or(|expires| expires.0 <= operator.connection.now());
+        if reason == WriteReason::Refresh && is_late && !lock(&operator.late_refreshes).take(Instant::now()) {
             scope.update_budget(&key);
-            return Ok(Action::requeue(random_below(REFRESH_AGAIN)));
+            return Ok(Action::requeue(random_below(ASK_AGAIN)));
         }
         let written = write(&scope, &object, &wanted, reason).await;
         written.inspect_err(|_| scope.update_budget(&key))?;

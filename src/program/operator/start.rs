@@ -11,14 +11,15 @@ use kube::{
     Resource,
     runtime::events::{Recorder, Reporter},
 };
-use tokio::{sync::Semaphore, task::JoinSet};
+use tokio::task::JoinSet;
 
 use super::{
     budget::Budget,
     collector::StreamMetrics,
-    context::{MANAGER, Operator, REFRESHES},
+    context::{MANAGER, Operator},
     election::elect,
     metrics::Metrics,
+    overdue,
     reconcile::{self, Stopping},
     requests::Requests,
     scope::Scope,
@@ -64,11 +65,11 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         client,
         connection,
         budget: Mutex::new(Budget::new(args.status_writes_per_second)),
-        overdue: Mutex::default(),
+        overdue: Mutex::new(overdue::turns()),
         requests: Arc::clone(&requests),
         metrics: Arc::clone(&metrics),
         failures: Mutex::new(HashMap::new()),
-        refreshes: Semaphore::new(REFRESHES),
+        late_refreshes: Mutex::new(reconcile::late_refreshes()),
         exits: args
             .crash_takeover_namespace
             .iter()

@@ -127,7 +127,8 @@ pub(crate) fn requeue_after(
     let unblocked = lease.blocked_until.filter(|until| *until > now);
     let next = refresh_at(shown).into_iter().chain(expiry).chain(unblocked).min();
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();
-    let next = next.map(|at| until(at).max(LOOK_AGAIN));
+    // The server's time may have gone back a little since the timer was set. A refresh has no second to lose then.
+    let next = next.map(|at| if at > now { until(at) } else { LOOK_AGAIN });
     let has_lag = expiry.is_some() && lease.lock.work.as_ref().is_some_and(|work| work.lag_s.is_some());
     next.into_iter()
         .chain(has_lag.then_some(LOOK_AT_LAG))
