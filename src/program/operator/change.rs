@@ -1,12 +1,7 @@
 //! Reports a change of leadership or a failure in the log and as a Kubernetes Event.
 
-use std::time::Duration;
-
 use k8s_openapi::api::core::v1::ObjectReference;
-use kube::{
-    Resource, ResourceExt,
-    runtime::events::{Event, EventType},
-};
+use kube::{Resource, ResourceExt, runtime::events::EventType};
 
 use super::{context::Operator, exits::Exit, work_change};
 use crate::{
@@ -15,15 +10,9 @@ use crate::{
     program::{
         observe::{lease::ObservedLease, resource, state::Reason},
         targets,
-        text::{printable, shorten},
+        text::printable,
     },
 };
-
-/// How many bytes the API server accepts.
-const NOTE_MAX: usize = 1024;
-const ACTION_MAX: usize = 128;
-/// The time limit for sending an Event. The next change of the object has to wait for it.
-const LIMIT: Duration = Duration::from_secs(3);
 
 /// Reports what has changed. `lease` is the version that `after` shows.
 pub(crate) async fn report(
@@ -72,17 +61,11 @@ impl Change {
 
     /// Sends the Event.
     pub(crate) async fn publish(self, operator: &Operator, regarding: &ObjectReference) {
-        let Some(events) = &operator.events else { return };
-        let event = Event {
-            type_: self.type_,
-            reason: self.reason.to_owned(),
-            note: Some(shorten(&self.text, NOTE_MAX)),
-            // kube merges Events with the same reason and action, and keeps only the first note. So the action has to differ too.
-            action: shorten(&self.text, ACTION_MAX),
-            secondary: None,
-        };
-        // If this fails, the log says why. An Event is not worth another attempt.
-        let _ = tokio::time::timeout(LIMIT, events.publish(&event, regarding)).await;
+        if let Some(events) = &operator.events {
+            events
+                .publish(regarding, self.type_, self.reason, &self.text)
+                .await;
+        }
     }
 
     /// `None` if the leader is still the same, or if there is still none, for the same reason.

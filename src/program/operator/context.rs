@@ -8,10 +8,12 @@ use std::{
 use kube::{
     Client,
     api::{DynamicObject, PostParams},
-    runtime::{events::Recorder, reflector::ObjectRef},
+    runtime::reflector::ObjectRef,
 };
 
-use super::{budget::Budget, exits::Exits, metrics::Metrics, requests::Requests, turns::Turns};
+use super::{
+    budget::Budget, events::Events, exits::Exits, metrics::Metrics, requests::Requests, turns::Turns,
+};
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const MANAGER: &str = "leasewarden-operator";
@@ -24,7 +26,7 @@ pub(crate) struct Operator {
     pub(crate) requests: Arc<Requests>,
     pub(crate) metrics: Arc<Metrics>,
     /// `None` if the operator sends no Events.
-    pub(crate) events: Option<Recorder>,
+    pub(crate) events: Option<Events>,
     /// How often reconciling an object has failed in a row.
     pub(crate) failures: Mutex<HashMap<ObjectRef<DynamicObject>, u32>>,
     /// For statuses whose `expirationTime` is missing or has passed.

@@ -17,6 +17,7 @@
 //! | `scope` | keeps the latest Leases and objects, and queues what has changed |
 //! | `context` | the settings and the state that all scopes share |
 //! | `change`, `work_change` | report changes of leadership and failures as Events and in the log |
+//! | `events` | sends Events, and limits their number |
 //! | `election` | elects the replica that writes |
 //! | `start` | starts and stops all that |
 //! | `metrics`, `collector` | the counters, and the metrics of streams |
@@ -34,6 +35,7 @@ mod context;
 mod crash_takeover;
 mod discovery;
 mod election;
+mod events;
 mod exits;
 mod metrics;
 mod names;

@@ -3,7 +3,7 @@
 pub(crate) use crate::program::observe::resource::{DISCOVERED, MANAGED_BY, has_label, is_discovered};
 
 /// The longest name of an object.
-const NAME_MAX: usize = 253;
+pub(crate) const NAME_MAX: usize = 253;
 
 /// The operator adds this to the name of an object if another object already has the Lease's name.
 pub(crate) const SUFFIX: &str = ".discovered";

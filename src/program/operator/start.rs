@@ -7,10 +7,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, future::join_all};
-use kube::{
-    Resource,
-    runtime::events::{Recorder, Reporter},
-};
+use kube::Resource;
 use tokio::task::JoinSet;
 
 use super::{
@@ -18,6 +15,7 @@ use super::{
     collector::StreamMetrics,
     context::{MANAGER, Operator},
     election::elect,
+    events::Events,
     metrics::Metrics,
     overdue,
     reconcile::{self, Stopping},
@@ -30,11 +28,7 @@ use crate::program::{
     observe::{connection::Connection, lease::ObservedLease},
     process::{block_on, start_log, stop_signal},
     targets,
-    text::shorten,
 };
-
-/// How many bytes of the Pod's name fit into an Event.
-const INSTANCE_MAX: usize = 128;
 
 /// Runs the operator until SIGTERM or SIGINT, and a little longer to finish what it is doing.
 ///
@@ -56,12 +50,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let (requests, metrics) = (Arc::<Requests>::default(), Arc::<Metrics>::default());
     let connection = Connection::new(config.clone())?;
     let client = requests.client(&connection);
-    let reporter = Reporter {
-        controller: MANAGER.to_owned(),
-        instance: Some(shorten(&name, INSTANCE_MAX)),
-    };
     let operator = Arc::new(Operator {
-        events: args.events.then(|| Recorder::new(client.clone(), reporter)),
+        events: args.events.then(|| Events::new(client.clone(), &name)),
         client,
         connection,
         budget: Mutex::new(Budget::new(args.status_writes_per_second)),

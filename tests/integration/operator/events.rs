@@ -3,7 +3,7 @@
 use k8s_openapi::api::events::v1::Event;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 
-use super::*;
+use super::{discovery::labels, *};
 
 impl Stage {
     /// Waits for an Event on this object whose note has this in it.
@@ -116,4 +116,62 @@ async fn without_permission_for_events_the_log_says_so_once_and_statuses_are_wri
     stage.operator().says(&says).await;
     let log = stage.operator().stderr();
     assert_eq!(log.matches(&says).count(), 1, "{log}");
+}
+
+#[tokio::test]
+async fn an_object_with_the_longest_name_has_events() {
+    let stage = Stage::new("long-name").await;
+    // In the last two, the name of the Event is cut after a character with which it must not end.
+    for name in ["n".repeat(253), "n-".repeat(126) + "n", "n.".repeat(126) + "n"] {
+        let spec = json!({"holderIdentity": "a", "leaseDurationSeconds": 600});
+        stage
+            .write_lease(json!({"metadata": {"name": name, "labels": labels()}, "spec": spec}))
+            .await;
+        stage.event(&name, "LeaderElected", "a leads.").await;
+    }
+}
+
+#[tokio::test]
+async fn many_short_jobs_cause_few_events_and_do_not_hide_a_warning() {
+    let mut stage = Stage::new("many-jobs").await;
+    for job in (0..15).map(|n| format!("job-{n}")) {
+        let instance = stage.instance(&job);
+        instance.acquire("orders", LIMIT).await;
+        stage.holder_is("orders", Some(&job)).await;
+        instance.release("orders").await;
+        stage.holder_is("orders", None).await;
+    }
+    let last = stage.instance("last");
+    last.acquire("orders", LIMIT).await;
+    last.crash("orders").await;
+    stage.event("orders", "LeaseExpired", "did not renew").await;
+    let says = "leaving out Normal Events in this namespace";
+    stage.operator().says(says).await;
+    assert_eq!(stage.operator().stderr().matches(says).count(), 1);
+    let normal = kube::api::ListParams::default().fields("type=Normal");
+    let sent = stage.ns.api::<Event>().list(&normal).await.unwrap().items.len();
+    // An Event whose reply came too late is not counted, but may be stored.
+    assert!((20..25).contains(&sent), "{sent}");
+}
+
+#[tokio::test]
+async fn a_repetition_of_a_deleted_event_is_a_new_event() {
+    let stage = Stage::new("deleted-event").await;
+    let a = stage.instance("a");
+    for _ in 0..2 {
+        a.acquire("orders", LIMIT).await;
+        let name = stage
+            .event("orders", "LeaderElected", "a leads.")
+            .await
+            .metadata
+            .name;
+        stage
+            .ns
+            .api::<Event>()
+            .delete(&name.unwrap(), &Default::default())
+            .await
+            .unwrap();
+        a.release("orders").await;
+        stage.holder_is("orders", None).await;
+    }
 }

@@ -1,0 +1,253 @@
+//! Sends Kubernetes Events, counts repetitions in the first one, and limits how many an object and a namespace get.
+//!
+//! kube's `Recorder` has no limits, and its names for Events are too long if the object has a long name.
+
+use std::{collections::HashMap, sync::Mutex, time::Duration};
+
+use jiff::Timestamp;
+use k8s_openapi::{
+    api::{core::v1::ObjectReference, events::v1::Event},
+    apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
+};
+use kube::{
+    Api, Client,
+    api::{Patch, PatchParams},
+    runtime::events::EventType,
+};
+use serde_json::json;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    context::{MANAGER, write_params},
+    names::NAME_MAX,
+    turns::Turns,
+};
+use crate::{
+    program::{targets, text::shorten},
+    support::mutex::lock,
+};
+
+/// How many bytes the API server accepts.
+const NOTE_MAX: usize = 1024;
+const INSTANCE_MAX: usize = 128;
+/// The time limit for sending an Event. The next change of the object has to wait for it.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// The limits are for this long, and for each type of Event, so that a busy job does not hide its failures.
+const PERIOD: Duration = Duration::from_secs(600);
+const PER_OBJECT: usize = 20;
+const PER_NAMESPACE: usize = 1000;
+
+pub(crate) struct Events {
+    client: Client,
+    instance: String,
+    /// By the namespace and the type.
+    periods: Mutex<HashMap<(String, &'static str), Period>>,
+}
+
+/// The Events of one type that a namespace has got lately.
+struct Period {
+    turns: Turns,
+    /// By the uid of the object.
+    sent: HashMap<String, Vec<Sent>>,
+    has_warned: bool,
+}
+
+/// An Event, or a repetition of it.
+#[derive(Clone)]
+struct Sent {
+    reason: &'static str,
+    note: String,
+    name: String,
+    count: i32,
+}
+
+impl Period {
+    fn new() -> Self {
+        Self {
+            turns: Turns::new(PER_NAMESPACE, PERIOD),
+            sent: HashMap::new(),
+            has_warned: false,
+        }
+    }
+
+    /// The earlier Events of the object, if it may get one more.
+    fn take(&mut self, uid: &str, now: Instant) -> Option<&[Sent]> {
+        let sent = self.sent.get(uid).map_or(&[][..], Vec::as_slice);
+        (sent.len() < PER_OBJECT && self.turns.take(now)).then_some(sent)
+    }
+}
+
+impl Events {
+    pub(crate) fn new(client: Client, instance: &str) -> Self {
+        Self {
+            client,
+            instance: shorten(instance, INSTANCE_MAX),
+            periods: Mutex::default(),
+        }
+    }
+
+    /// An Event is not worth a second attempt. If it is lost, the log says why.
+    pub(crate) async fn publish(
+        &self,
+        regarding: &ObjectReference,
+        type_: EventType,
+        reason: &'static str,
+        note: &str,
+    ) {
+        let type_ = if type_ == EventType::Warning {
+            "Warning"
+        } else {
+            "Normal"
+        };
+        let key = (regarding.namespace.clone().unwrap_or_default(), type_);
+        let (uid, note) = (regarding.uid.clone().unwrap_or_default(), shorten(note, NOTE_MAX));
+        let earlier = {
+            let (mut periods, now) = (lock(&self.periods), Instant::now());
+            periods.retain(|_, period| !period.turns.is_over(now));
+            let sent = periods
+                .entry(key.clone())
+                .or_insert_with(Period::new)
+                .take(&uid, now);
+            sent.map(|sent| {
+                sent.iter()
+                    .rfind(|sent| sent.reason == reason && sent.note == note)
+                    .cloned()
+            })
+        };
+        let result = match earlier {
+            Some(earlier) => {
+                let first = Sent {
+                    reason,
+                    note,
+                    name: name(regarding),
+                    count: 1,
+                };
+                timeout(LIMIT, self.send(regarding, type_, first, earlier))
+                    .await
+                    .map_err(|_| "the API server is slow")
+            }
+            None => Err("there are too many"),
+        };
+        let mut periods = lock(&self.periods);
+        let Some(period) = periods.get_mut(&key) else {
+            return;
+        };
+        match result {
+            Ok(Ok(sent)) => period.sent.entry(uid).or_default().push(sent),
+            Err(cause) if !period.has_warned => {
+                period.has_warned = true;
+                tracing::warn!(
+                    target: targets::OPERATOR_CHANGE, namespace = key.0, name = regarding.name,
+                    "leaving out {type_} Events in this namespace, because {cause}. The statuses and this log still show the changes"
+                );
+            }
+            // The client logs requests that fail.
+            _ => {}
+        }
+    }
+
+    /// Counts the `earlier` Event up, or else creates `first`.
+    async fn send(
+        &self,
+        regarding: &ObjectReference,
+        type_: &str,
+        first: Sent,
+        earlier: Option<Sent>,
+    ) -> kube::Result<Sent> {
+        let api = Api::<Event>::namespaced(
+            self.client.clone(),
+            regarding.namespace.as_deref().unwrap_or_default(),
+        );
+        let now = MicroTime(Timestamp::now());
+        if let Some(mut again) = earlier {
+            again.count += 1;
+            let series = Patch::Merge(json!({"series": {"count": again.count, "lastObservedTime": now}}));
+            match api
+                .patch(&again.name, &PatchParams::apply(MANAGER), &series)
+                .await
+            {
+                // Somebody has deleted it.
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                result => return result.map(|_| again),
+            }
+        }
+        let event = Event {
+            metadata: ObjectMeta {
+                name: Some(first.name.clone()),
+                ..ObjectMeta::default()
+            },
+            regarding: Some(regarding.clone()),
+            type_: Some(type_.to_owned()),
+            reason: Some(first.reason.to_owned()),
+            action: Some(first.reason.to_owned()),
+            note: Some(first.note.clone()),
+            event_time: Some(now),
+            reporting_controller: Some(MANAGER.to_owned()),
+            reporting_instance: Some(self.instance.clone()),
+            ..Event::default()
+        };
+        api.create(&write_params(), &event).await.map(|_| first)
+    }
+}
+
+/// The name of the object and the time, as in client-go.
+fn name(regarding: &ObjectReference) -> String {
+    let time = format!(".{:x}", Timestamp::now().as_nanosecond());
+    let object = regarding.name.as_deref().unwrap_or_default();
+    // The names of objects are ASCII. A part of a name must end with a letter or a digit.
+    let start = object.get(..NAME_MAX - time.len()).unwrap_or(object);
+    start.trim_end_matches(['.', '-']).to_owned() + &time
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        convert::Infallible,
+        sync::{
+            Arc,
+            atomic::{AtomicUsize, Ordering},
+        },
+    };
+
+    use http::{Request, Response};
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_takes_no_events_from_other_objects_types_namespaces_or_times() {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&requests);
+        let server = tower::service_fn(move |_: Request<Body>| {
+            counter.fetch_add(1, Ordering::SeqCst);
+            std::future::ready(Ok::<_, Infallible>(Response::new(Body::from(b"{}".to_vec()))))
+        });
+        let events = Events::new(Client::new(server, "default"), "pod");
+        let sent = async |namespace: &str, objects: std::ops::Range<usize>, type_, each| {
+            for object in objects {
+                let regarding = ObjectReference {
+                    namespace: Some(namespace.to_owned()),
+                    uid: Some(object.to_string()),
+                    ..ObjectReference::default()
+                };
+                for number in 0..each {
+                    events
+                        .publish(&regarding, type_, "Reason", &format!("{}", number % 7))
+                        .await;
+                }
+            }
+            requests.swap(0, Ordering::SeqCst)
+        };
+        assert_eq!(sent("flood", 0..1, EventType::Normal, 2000).await, PER_OBJECT);
+        assert_eq!(
+            sent("flood", 1..2000, EventType::Normal, 1).await,
+            PER_NAMESPACE - PER_OBJECT
+        );
+        assert_eq!(sent("flood", 0..1, EventType::Warning, 1).await, 1);
+        assert_eq!(sent("shop", 0..1, EventType::Normal, 1).await, 1);
+        tokio::time::advance(PERIOD).await;
+        assert_eq!(sent("flood", 0..1, EventType::Normal, 1).await, 1);
+        assert_eq!(lock(&events.periods).len(), 1);
+    }
+}
