@@ -30,7 +30,10 @@ const KEEP: (&str, &str) = ("helm.sh/resource-policy", "keep");
 /// A longer TTL is reported as a problem. `run --min-hold` of a daily job stays within it.
 pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The parts of a Lease that its observers need. Thousands of them are kept in memory.
+/// How many bytes of a stream's name are kept. A name that is cut here is still too long to be valid.
+const STREAM_KEPT: usize = 1100;
+
+/// The parts of a Lease that its observers need. Thousands of them are kept in memory, so each text has a limit.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "wire::Lease")]
 pub(crate) struct ObservedLease {
@@ -75,7 +78,7 @@ impl TryFrom<wire::Lease> for ObservedLease {
         Ok(Self {
             version: lease.version(),
             lock: observation(&lease, takeover),
-            container: lease.container().map(Into::into),
+            container: lease.container().map(|hash| shorten(hash, HOLDER_MAX).into()),
             transitions: i32::try_from(lease.transitions()).ok(),
             duration: lease.duration(),
             token: lease.token(),
@@ -89,7 +92,11 @@ impl TryFrom<wire::Lease> for ObservedLease {
             is_hidden: has(&lease.metadata.labels.others, HIDDEN),
             is_kept: has(&lease.metadata.annotations.others, KEEP),
             note: lease.note().map(Into::into),
-            named_stream: lease.metadata.annotations.stream,
+            named_stream: lease
+                .metadata
+                .annotations
+                .stream
+                .map(|stream| shorten(&stream, STREAM_KEPT)),
             metadata: ObjectMeta {
                 name: Some(lease.metadata.name),
                 namespace: lease.metadata.namespace,
@@ -274,6 +281,25 @@ pub(crate) mod tests {
             },
         }))
         .unwrap()
+    }
+
+    #[test]
+    fn little_is_kept_of_a_huge_lease() {
+        let huge = "x".repeat(100_000);
+        for (holder, released) in [(huge.as_str(), false), ("", false), ("", true)] {
+            let term = json!({
+                "id": huge, "holder": huge, "transitions": 1, "released": released, "container": huge, "crash": huge,
+                "work": {"failure": huge, "problem": huge},
+            });
+            let annotations = json!({
+                "leasewarden.dev/term": term.to_string(), "leasewarden.dev/stream": huge, "leasewarden.dev/fencing-token": huge,
+                "leasewarden.dev/ttl-ms": huge, "leasewarden.dev/replica": huge, "other": huge,
+            });
+            let lease = with(&annotations, holder, 1, 5);
+            assert!(lease.lock.work.is_some() && crate::StreamName::new(lease.stream()).is_err());
+            let kept = format!("{lease:?}").len();
+            assert!(kept < 6000, "{kept}");
+        }
     }
 
     #[test]

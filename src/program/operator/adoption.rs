@@ -3,7 +3,6 @@
 //!
 //! Otherwise, Kubernetes would delete the object with its Lease, and a label selector would still take it for a discovered one.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{
     Api, ResourceExt,
     api::{Patch, PatchParams},
@@ -12,18 +11,20 @@ use serde_json::{Map, Value, json};
 
 use super::{
     context::MANAGER,
-    names::{DISCOVERED, MANAGED_BY, has_label, is_discovered},
+    metadata,
+    names::{DISCOVERED, MANAGED_BY, has_label, is_adoption_pending, is_discovered, is_lease},
 };
 use crate::{crd::ChangeStreamLeader, program::targets};
 
-/// Whether this is a person's object that still looks like the operator's.
-pub(crate) fn is_pending(object: &ChangeStreamLeader) -> bool {
-    // Removing the label by hand adopts an object too. But a person may also let a Lease own an object on purpose.
-    let is_owned = has_label(object, MANAGED_BY) && object.owner_references().iter().any(is_lease);
-    !is_discovered(object) && (has_label(object, DISCOVERED) || is_owned)
-}
-
+/// Does nothing if the object is discovered, or has nothing of the operator's.
 pub(crate) async fn complete(object: &ChangeStreamLeader, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
+    if is_discovered(object) {
+        return Ok(());
+    }
+    let object = &metadata::for_writing(object, &api).await?;
+    if !is_adoption_pending(object) {
+        return Ok(());
+    }
     let labels: Map<_, _> = [DISCOVERED, MANAGED_BY]
         .into_iter()
         .filter(|label| has_label(object, *label))
@@ -46,8 +47,4 @@ pub(crate) async fn complete(object: &ChangeStreamLeader, api: Api<ChangeStreamL
         "somebody has applied or changed this ChangeStreamLeader, so it is no longer deleted with its Lease"
     );
     Ok(())
-}
-
-fn is_lease(owner: &OwnerReference) -> bool {
-    owner.kind == "Lease"
 }

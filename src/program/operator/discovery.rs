@@ -67,7 +67,7 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
     if args.discovery && !is_shown {
         create(&lease, &scope).await?;
     }
-    for object in objects.iter().filter(|object| adoption::is_pending(object)) {
+    for object in &objects {
         adoption::complete(object, scope.api(&**object)).await?;
     }
     let wait = delete_in.filter(|wait| !wait.is_zero());

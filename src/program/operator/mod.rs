@@ -15,6 +15,7 @@
 //! | `slots`, `turns` | limit how much of the operator one namespace gets, and how often something happens |
 //! | `requests` | counts requests, and remembers which kinds fail |
 //! | `scope` | keeps the latest Leases and objects, and queues what has changed |
+//! | `metadata` | limits how much of an object's metadata is kept |
 //! | `context` | the settings and the state that all scopes share |
 //! | `change`, `work_change` | report changes of leadership and failures as Events and in the log |
 //! | `events` | sends Events, and limits their number |
@@ -37,6 +38,7 @@ mod discovery;
 mod election;
 mod events;
 mod exits;
+mod metadata;
 mod metrics;
 mod names;
 mod overdue;

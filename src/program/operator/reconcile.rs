@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::{
     change,
     context::{Operator, write_params},
-    crash_takeover, discovery, overdue,
+    crash_takeover, discovery, metadata, overdue,
     requests::LONGEST_PAUSE,
     scope::Scope,
     slots::Slots,
@@ -288,9 +288,9 @@ async fn write(
     reason: WriteReason,
 ) -> kube::Result<()> {
     // It has the object's resourceVersion. So if another replica has written in the meantime, this fails.
-    let mut object = object.clone();
+    let objects = scope.api::<ChangeStreamLeader>(object);
+    let mut object = metadata::for_writing(object, &objects).await?;
     object.status = Some(status.clone());
-    let objects = scope.api::<ChangeStreamLeader>(&object);
     objects
         .replace_status(&object.name_any(), &write_params(), &object)
         .await?;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::{Stream, StreamExt, stream};
-use k8s_openapi::{NamespaceResourceScope, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Api, Resource, ResourceExt,
     runtime::{
@@ -27,8 +27,8 @@ use tokio::sync::{
 };
 
 use super::{
-    adoption,
-    context::{MANAGER, Operator},
+    context::Operator,
+    metadata::strip,
     names::{SUFFIX, is_discovered},
     overdue,
     selected_pods::SelectedPods,
@@ -44,6 +44,9 @@ use crate::{
     },
     support::mutex::lock,
 };
+
+/// A page of a list is in memory as a whole, more than once, and each of its objects may have hundreds of kilobytes.
+const PAGE: u32 = 50;
 
 /// The Leases and objects of one namespace, or of all.
 pub(crate) struct Scope {
@@ -204,7 +207,7 @@ impl Scope {
     }
 
     async fn watch_leases(&self, writer: Writer<ObservedLease>) {
-        let config = Config::default().labels(LOCK_AND_NOTE_SELECTOR);
+        let config = Config::default().page_size(PAGE).labels(LOCK_AND_NOTE_SELECTOR);
         let mut events = pin!(
             self.leases
                 .watch(writer, self.watched(), config, Recovery::Resume)
@@ -239,7 +242,7 @@ impl Scope {
     async fn watch_objects(&self, mut store: Writer<ChangeStreamLeader>) {
         let mut events = pin!(watch(
             self.watched(),
-            Config::default(),
+            Config::default().page_size(PAGE),
             Recovery::Resume,
             self.objects.clone()
         ));
@@ -303,33 +306,4 @@ impl Scope {
 
 fn queue<T>(mut receiver: UnboundedReceiver<T>) -> impl Stream<Item = Result<T, Infallible>> {
     stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok)
-}
-
-/// Removes the metadata that the operator does not need, to save memory.
-fn strip(object: &mut ChangeStreamLeader) {
-    // Until its label is gone, the rest of the metadata may be the only sign that somebody has adopted it.
-    if adoption::is_pending(object) {
-        return;
-    }
-    // If a status is written without somebody's label, Kubernetes 1.34 keeps the label, but forgets its owner. Server-side apply
-    // can then no longer remove it. So the metadata stays if others have written to the object.
-    let owners = object.metadata.managed_fields.take().unwrap_or_default();
-    if owners
-        .iter()
-        .any(|owner| owner.manager.as_deref() != Some(MANAGER))
-    {
-        return;
-    }
-    let generate_name = is_discovered(object).then(String::new);
-    let full = std::mem::take(&mut object.metadata);
-    object.metadata = ObjectMeta {
-        name: full.name,
-        namespace: full.namespace,
-        uid: full.uid,
-        resource_version: full.resource_version,
-        generation: full.generation,
-        deletion_timestamp: full.deletion_timestamp,
-        generate_name,
-        ..ObjectMeta::default()
-    };
 }
