@@ -35,7 +35,7 @@ target browser any - chromium
 target monitoring any go go
 group  postgresql any postgres postgres"
 # These stop or configure their API server, which USE_EXISTING_CLUSTER does not allow.
-readonly OWN_CLUSTER="test(/operator::(outages|secure)|cluster::(certificates|oidc)|scenario_11_|a_dead_admission_webhook/)
+readonly OWN_CLUSTER="test(/operator::(outages|secure|tenants)|cluster::(certificates|oidc)|scenario_11_|a_dead_admission_webhook/)
     | test(/from_before_a_compaction|a_client_library_may_not_know|a_deleted_namespace/)"
 
 tier=${1:?core, rest or all}

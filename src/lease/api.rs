@@ -303,9 +303,14 @@ pub(crate) fn is_terminating(status: &Status) -> bool {
 
 /// Whether a 403 comes from a quota or an admission webhook, so that no permission would help.
 pub(crate) fn is_admission_error(message: &str) -> bool {
-    ["exceeded quota", "denied the request", "denied request"]
-        .iter()
-        .any(|text| message.contains(text))
+    [
+        "exceeded quota",
+        "unknown for quota",
+        "denied the request",
+        "denied request",
+    ]
+    .iter()
+    .any(|text| message.contains(text))
 }
 
 fn unusable(status: StatusCode, body: &[u8]) -> Reply {

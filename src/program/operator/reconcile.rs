@@ -32,6 +32,7 @@ use super::{
     turns::Turns,
 };
 use crate::{
+    LockError,
     crd::{CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderStatus},
     lease::is_terminating,
     lock::random_below,
@@ -143,7 +144,9 @@ async fn apply<K, F>(
     while let Some(result) = results.next().await {
         match result {
             // Log only one of them, because thousands may fail for the same reason.
-            Err(Error::ReconcilerFailed(error, object)) if logged.is_due((), LOG_AGAIN) => {
+            Err(Error::ReconcilerFailed(error, object))
+                if !is_logged(&error) && logged.is_due((), LOG_AGAIN) =>
+            {
                 tracing::warn!(target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error), "could not reconcile this object, and maybe others. Trying again");
             }
             // It was deleted before it could be reconciled again.
@@ -152,6 +155,15 @@ async fn apply<K, F>(
             }
             _ => {}
         }
+    }
+}
+
+/// Whether [`requests`](super::requests) has logged this error.
+fn is_logged(error: &kube::Error) -> bool {
+    match error {
+        kube::Error::Api(_) => true,
+        kube::Error::Service(error) => matches!(error.downcast_ref(), Some(LockError::ActionRequired(_))),
+        _ => false,
     }
 }
 

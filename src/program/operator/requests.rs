@@ -1,5 +1,5 @@
 //! Counts the operator's requests, and remembers which kinds of them fail. The operator reports those in its log, its readiness probe and
-//! a metric.
+//! a metric. Each refusal is logged here, so callers do not log it again.
 
 use std::{
     collections::BTreeMap,
@@ -22,11 +22,17 @@ use crate::{
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
         mutex::lock,
+        text::{printable, shorten},
     },
 };
 
 /// The longest pause between two attempts for an object.
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+
+/// How often to log a refusal that continues. It lasts until a person acts.
+const REMIND: Duration = Duration::from_secs(600);
+/// How many bytes of the API server's message are logged. It may quote a whole field.
+const MESSAGE_MAX: usize = 1024;
 
 /// Why requests of one kind fail.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +64,8 @@ pub(crate) struct Action {
 pub(crate) struct Requests {
     pub(crate) sent: Family<[(&'static str, String); 3], Counter>,
     failing: Mutex<BTreeMap<Action, Failure>>,
+    /// When a refusal of a single object was logged, by the request and the quota, policy or field that caused it.
+    denials: Mutex<BTreeMap<(Action, String), Instant>>,
 }
 
 /// Why the last request of its kind failed.
@@ -78,10 +86,11 @@ impl Requests {
     /// Which kinds of requests fail, and why. This leaves out Events and adoptions, because no status depends on them.
     pub(crate) fn failing(&self) -> Vec<(Action, Problem)> {
         let mut failing = lock(&self.failing);
+        failing.retain(|_, failure| failure.at.elapsed() < REMIND);
         // Some kinds are rare. If nobody has tried again, the request is no longer needed.
-        failing.retain(|_, failure| failure.at.elapsed() < 2 * LONGEST_PAUSE);
         let needed = failing
             .iter()
+            .filter(|(_, failure)| failure.at.elapsed() < 2 * LONGEST_PAUSE)
             .filter(|(action, _)| !action.resource.starts_with("events.") && action.verb != "patch");
         needed
             .map(|(action, failure)| (action.clone(), failure.problem.clone()))
@@ -123,8 +132,30 @@ impl Requests {
         let body = body.collect().await?.to_bytes();
         let mut status: Status = serde_json::from_slice(&body).unwrap_or_default();
         status.code = head.status.as_u16();
-        self.report(&action, problem(&action, &status));
+        status.message = printable(&shorten(&status.message, MESSAGE_MAX));
+        let problem = problem(&action, &status);
+        if problem.is_none() && self.is_new_denial(&action, &status) {
+            let Status { code, message, .. } = &status;
+            tracing::warn!(
+                target: targets::OPERATOR_REQUESTS,
+                "the API server refuses to {action} ({code}), maybe for more objects too: {message}"
+            );
+        }
+        self.report(&action, problem);
         Ok(Response::from_parts(head, Body::from(body)))
+    }
+
+    /// Whether a reply about a single object needs a line in the log. Thousands may be refused for the same reason, while others succeed.
+    fn is_new_denial(&self, action: &Action, status: &Status) -> bool {
+        // The object or its namespace is gone, somebody else was faster, or a version is too old.
+        if [404, 409, 410].contains(&status.code) || is_terminating(status) {
+            return false;
+        }
+        // The rest may name the object, or how much of a quota is used.
+        let refuser = cause(status).split(": ").next().unwrap_or_default();
+        let (mut denials, key) = (lock(&self.denials), (action.clone(), refuser.to_owned()));
+        denials.retain(|_, logged| logged.elapsed() < REMIND);
+        !denials.contains_key(&key) && denials.insert(key, Instant::now()).is_none()
     }
 
     fn count(&self, action: &Action, code: String) {
@@ -147,7 +178,12 @@ impl Requests {
         };
         let known = failing.remove(action);
         let mut last_logged = known.map(|known| known.last_logged).unwrap_or_default();
-        if last_logged.is_due(problem.clone(), LOG_AGAIN) {
+        let every = if matches!(problem, Problem::Refused(_)) {
+            REMIND
+        } else {
+            LOG_AGAIN
+        };
+        if last_logged.is_due(problem.clone(), every) {
             tracing::warn!(target: targets::OPERATOR_REQUESTS, "{problem}");
         }
         let failure = Failure {
@@ -161,9 +197,10 @@ impl Requests {
 
 /// Why requests of this kind fail. `None` if the reply is only about a single object.
 fn problem(action: &Action, status: &Status) -> Option<Problem> {
-    let message = &status.message;
+    let message = cause(status);
     match status.code {
-        403 if !is_terminating(status) && !is_admission_error(message) => Some(Problem::Refused(format!(
+        _ if is_terminating(status) || is_admission_error(message) => None,
+        403 => Some(Problem::Refused(format!(
             "missing permission (403): {action}. Grant it to the operator's service account ({message})"
         ))),
         // Such as a label selector with a mistake.
@@ -177,6 +214,15 @@ fn problem(action: &Action, status: &Status) -> Option<Problem> {
         ))),
         _ => None,
     }
+}
+
+/// The message without its start, `KIND "NAME" is forbidden: `. So it is the same for all objects.
+fn cause(status: &Status) -> &str {
+    let starts = ["\" is forbidden: ", "\" is invalid: "];
+    let parts = starts
+        .into_iter()
+        .find_map(|start| status.message.split_once(start));
+    parts.map_or(&status.message, |(_, cause)| cause)
 }
 
 impl Action {

@@ -23,6 +23,7 @@ mod secure;
 mod selftest;
 mod serving;
 mod states;
+mod tenants;
 mod transitions;
 mod true_status;
 mod unused;

@@ -20,7 +20,10 @@ async fn an_object_whose_status_is_refused_delays_no_other_and_is_retried_rarely
     poison.wait_fired(1, LIMIT).await.unwrap();
     a.acquire("orders", TTL).await;
     stage.holder_is("orders", Some("a")).await;
-    stage.operator().says("could not reconcile this object").await;
+    stage
+        .operator()
+        .says("the API server refuses to update changestreamleaders/status")
+        .await;
     poison.wait_fired(3, LIMIT).await.unwrap();
     proxy.forget_seen();
     tokio::time::sleep(Duration::from_secs(3)).await;
