@@ -329,6 +329,7 @@ impl Instance {
         let _under_way = self.releases.token();
         let clock = self.locks.clock();
         let expired = clock.now() + self.ttl.as_duration();
+        let mut was_refused = None;
         for failures in 1.. {
             let began = Instant::now();
             let answer = tokio::select! {
@@ -340,8 +341,11 @@ impl Instance {
             match answer {
                 Err(error) if !error.is_definite() && clock.now() < expired => {
                     let stream = self.stream.clone();
+                    // A time-out must not hide a missing right.
+                    let is_refused = matches!(error, LockError::ActionRequired(_));
+                    let is_news = was_refused.replace(is_refused) != Some(is_refused);
                     emit(move || {
-                        if is_held && failures == 1 {
+                        if is_held && is_news {
                             tracing::warn!(target: ELECTION, %stream, %error, "could not release the lock, so standbys may wait until it expires");
                         } else {
                             tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, trying again");

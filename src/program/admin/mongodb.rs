@@ -1,6 +1,10 @@
 //! Lists, frees and checks locks for the command line.
 
-use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Once},
+    time::SystemTime,
+};
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
@@ -12,6 +16,7 @@ use super::{
 };
 use crate::{
     LockError, LockService, LockState, StreamName,
+    program::process::warn,
     stores::{
         MongoLockService, StoredLock,
         mongodb::{
@@ -126,7 +131,15 @@ impl MongoLockService {
         filter.extend(doc! { "released": { "$exists": true }, "$expr": is_latest() });
         match self.pages(TOKENS, filter, released).await {
             // A user who only looks at locks may lack the right to read tokens.
-            Err(LockError::ActionRequired(_)) => Ok(BTreeMap::new()),
+            Err(LockError::ActionRequired(_)) => {
+                static WARNED: Once = Once::new();
+                WARNED.call_once(|| {
+                    warn(&format!(
+                        "the MongoDB user lacks the right find on the collection {TOKENS}, so standbys and past failures are not shown"
+                    ));
+                });
+                Ok(BTreeMap::new())
+            }
             records => records,
         }
     }

@@ -17,14 +17,17 @@ use tokio::{
     sync::{OnceCell, broadcast, watch},
     time::{sleep, timeout},
 };
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    error::{DUPLICATE_KEY, code, explain, without_primary},
+    error::{DUPLICATE_KEY, code, explain, is_unauthorized, without_primary},
     record::{LOCKS, TOKENS},
     work::is_latest,
 };
-use crate::{LockError, support::runtime::runtime};
+use crate::{
+    LockError,
+    support::{log::emit, runtime::runtime, telemetry::LOCK},
+};
 
 /// How long a call may take.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -32,6 +35,8 @@ const LIMIT: Duration = Duration::from_secs(5);
 const REQUEST_LIMIT: Duration = Duration::from_millis(4500);
 /// How long to wait before asking for notifications again. Only replica sets have them.
 const WATCH_AGAIN: Duration = Duration::from_secs(30);
+/// How long the server keeps a request for notifications open. By default, a leader that once stood by would send one each second.
+const WATCH_WAIT: Duration = Duration::from_secs(30);
 /// How long the last token of a stream is kept. After that, the clock alone gives a higher one.
 const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -39,6 +44,8 @@ pub(crate) struct Connection {
     pub(crate) url: ConnectionString,
     /// The streams whose locks were released.
     pub(super) freed: broadcast::Sender<String>,
+    /// Cancelled when the first standby waits for a release. Until then, nobody needs a change stream.
+    pub(super) has_standby: CancellationToken,
     /// The driver's view of the servers.
     pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
     store: OnceCell<Store>,
@@ -57,6 +64,7 @@ impl Connection {
         Self {
             url,
             freed: broadcast::channel(64).0,
+            has_standby: CancellationToken::new(),
             topology: watch::Sender::new(None),
             store: OnceCell::new(),
         }
@@ -85,7 +93,12 @@ impl Connection {
     }
 
     async fn connect(&self) -> Result<Store, LockError> {
-        let store = Store::connect(self.url.clone(), self.freed.clone(), self.topology.clone());
+        let store = Store::connect(
+            self.url.clone(),
+            self.freed.clone(),
+            self.has_standby.clone(),
+            self.topology.clone(),
+        );
         // Connect on our own runtime, because connections end with their runtime, and the caller's may end first.
         let connected = AbortOnDropHandle::new(runtime().spawn(store)).await;
         connected.map_err(|error| LockError::Unknown(error.to_string()))?
@@ -96,6 +109,7 @@ impl Store {
     async fn connect(
         url: ConnectionString,
         freed: broadcast::Sender<String>,
+        has_standby: CancellationToken,
         topology: watch::Sender<Option<TopologyDescription>>,
     ) -> Result<Self, LockError> {
         let mut options = ClientOptions::parse(url).await.map_err(|error| explain(&error))?;
@@ -121,7 +135,7 @@ impl Store {
             .unwrap_or_else(|| client.database("test"));
         let locks = database.collection(LOCKS);
         Ok(Self {
-            _watch: AbortOnDropHandle::new(tokio::spawn(watch_releases(locks.clone(), freed))),
+            _watch: AbortOnDropHandle::new(tokio::spawn(watch_releases(locks.clone(), freed, has_standby))),
             token_index: Once::new(),
             tokens: database.collection(TOKENS),
             database,
@@ -150,22 +164,56 @@ async fn expire_tokens(tokens: Collection<Document>) {
         .keys(doc! { "time": 1 })
         .options(options)
         .build();
-    // Locks work without the right to do this. `doctor` says if it is missing.
-    let _ = tokens.create_index(index).await;
+    // No warning: an administrator may have created it, and withheld the right on purpose.
+    if tokens
+        .create_index(index)
+        .await
+        .is_err_and(|error| is_unauthorized(&error))
+    {
+        emit(|| {
+            tracing::info!(
+                target: LOCK,
+                "the MongoDB user lacks the right createIndex on the collection {TOKENS}, so the tokens of unused streams may never expire"
+            );
+        });
+    }
 }
 
 /// Sends the name of each stream whose lock is released, if the server has change streams.
-async fn watch_releases(locks: Collection<Document>, freed: broadcast::Sender<String>) {
+async fn watch_releases(
+    locks: Collection<Document>,
+    freed: broadcast::Sender<String>,
+    has_standby: CancellationToken,
+) {
+    has_standby.cancelled().await;
+    let mut has_logged = false;
     loop {
         let deletions = doc! { "$match": { "operationType": "delete" } };
-        if let Ok(mut events) = locks.watch().pipeline([deletions]).await {
-            while let Some(Ok(event)) = events.next().await {
-                let stream = event
-                    .document_key
-                    .and_then(|key| Some(key.get_str("_id").ok()?.to_owned()));
-                // This fails if no standby waits, and then nobody needs the message.
-                let _ = stream.map(|stream| freed.send(stream));
+        match locks
+            .watch()
+            .pipeline([deletions])
+            .max_await_time(WATCH_WAIT)
+            .await
+        {
+            Ok(mut events) => {
+                while let Some(Ok(event)) = events.next().await {
+                    let stream = event
+                        .document_key
+                        .and_then(|key| Some(key.get_str("_id").ok()?.to_owned()));
+                    // This fails if no standby waits, and then nobody needs the message.
+                    let _ = stream.map(|stream| freed.send(stream));
+                }
             }
+            Err(error) if is_unauthorized(&error) && !std::mem::replace(&mut has_logged, true) => {
+                emit(|| {
+                    tracing::info!(
+                        target: LOCK,
+                        "the MongoDB user lacks the right changeStream on the collection {LOCKS}, so a standby needs up to a second \
+                         to notice a release"
+                    );
+                });
+            }
+            Err(_) => {}
         }
         sleep(WATCH_AGAIN).await;
     }

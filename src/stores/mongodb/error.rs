@@ -20,18 +20,22 @@ pub(super) fn code(error: &Error) -> Option<i32> {
     }
 }
 
+pub(super) fn is_unauthorized(error: &Error) -> bool {
+    // Shared clusters of Atlas use another code.
+    matches!(&*error.kind, ErrorKind::Command(refusal)
+        if refusal.code == UNAUTHORIZED || refusal.message.contains("not allowed to do action"))
+}
+
 /// After a time-out or during a failover, we cannot know whether a write was applied.
 pub(super) fn explain(error: &Error) -> LockError {
     // The text of the error itself has the server's reply as a list of bytes.
     match &*error.kind {
-        ErrorKind::Authentication { message, .. } => LockError::ActionRequired(format!(
-            "MongoDB refuses the login ({message}). Check the user, and the password or the certificate. If the user belongs to another \
-             database, name that in the URL, for example with authSource=admin"
-        )),
-        // Shared clusters of Atlas use another code.
-        ErrorKind::Command(refusal)
-            if refusal.code == UNAUTHORIZED || refusal.message.contains("not allowed to do action") =>
-        {
+        ErrorKind::Authentication { message, .. } => refused_login(message),
+        // The login of another request was refused. The driver keeps only the text of that error.
+        ErrorKind::ConnectionPoolCleared { message, .. } if message.contains("Authentication failed") => {
+            refused_login("Authentication failed")
+        }
+        ErrorKind::Command(refusal) if is_unauthorized(error) => {
             LockError::ActionRequired(missing_right(&refusal.message))
         }
         ErrorKind::Write(WriteFailure::WriteConcernError(failure)) => LockError::Unknown(format!(
@@ -45,6 +49,13 @@ pub(super) fn explain(error: &Error) -> LockError {
         }
         kind => LockError::Unknown(format!("no usable answer from MongoDB: {kind}")),
     }
+}
+
+fn refused_login(message: &str) -> LockError {
+    LockError::ActionRequired(format!(
+        "MongoDB refuses the login ({message}). Check the user, and the password or the certificate. If the user belongs to another \
+         database, name that in the URL, for example with authSource=admin"
+    ))
 }
 
 /// The server does not say which right is missing, but it quotes the command, which begins with the collection.
@@ -68,6 +79,13 @@ pub(super) fn without_primary(topology: &TopologyDescription) -> Option<LockErro
         return None;
     }
     let servers: Vec<_> = topology.servers().into_values().collect();
+    // After a refused login, the driver does not use the server until it has checked it again. That must not look like an outage, or a
+    // standby would never give up.
+    for error in servers.iter().filter_map(ServerInfo::error) {
+        if let ErrorKind::Authentication { message, .. } = &*error.kind {
+            return Some(refused_login(message));
+        }
+    }
     let has = |role| servers.iter().any(|server| server.server_type() == role);
     let mut states: Vec<_> = servers.iter().map(describe).collect();
     states.sort();

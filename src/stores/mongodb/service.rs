@@ -275,6 +275,7 @@ impl LockService for MongoLockService {
             std::future::pending::<()>().await;
         }
         let mut freed = self.connection.freed.subscribe();
+        self.connection.has_standby.cancel();
         // An error means that messages were lost. Then this lock may be free too.
         let told = async { while freed.recv().await.is_ok_and(|freed| freed != stream.as_str()) {} };
         let _ = timeout(POLL_INTERVAL, told).await;

@@ -1,7 +1,10 @@
 //! A server that needs TLS, a client certificate and a login. Its role and its clean-up are those of `docs/stores.md`.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use leasewarden::{LockError, LockService, StreamName, stores::MongoLockService};
+use leasewarden_harness::{Process, SecuredMongo, Store, eventually_within};
 use mongodb::{
     Client, Database,
     bson::{DateTime, Document, doc},
@@ -11,6 +14,8 @@ use super::support::{long, prints, succeeds};
 use crate::{Mongo, certificates::certificates, eventually, instance, orders};
 
 const RUN: &str = "run job --no-wait -- echo it-leads";
+/// After a time-out, a standby logs its next problem only 30 s later, and the TTL until it gives up starts again.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 struct Server {
     mongo: Mongo,
@@ -161,6 +166,62 @@ async fn a_user_without_tokens_blocks_nobody(server: &Server) {
         "{error}"
     );
     prints("doctor", &url, 1, "the right insert on shop._leasewarden_tokens").await;
+}
+
+#[tokio::test]
+async fn a_standby_with_a_wrong_password_gives_up_and_each_missing_right_is_named() {
+    let mongo = SecuredMongo::replica_set().await;
+    let role = documented("createRole").next().unwrap();
+    let privileges = role.get_array("privileges").unwrap().iter();
+    let privileges: Vec<_> = privileges.map(|one| one.as_document().unwrap().clone()).collect();
+    let run = |url: &str, line: &str| {
+        let store = Store::at(url, ());
+        (
+            Process::start(store.command(&["run"]).args(line.split(' '))),
+            store,
+        )
+    };
+    let url = mongo.user("least", &privileges).await;
+    let locks = MongoLockService::new(&url).unwrap();
+    succeeds(async || locks.try_acquire(&orders(), &instance("a"), long()).await).await;
+    let (mut refused, _folder) = run(&url.replacen('@', "-wrong@", 1), "job -- true");
+
+    for (index, privilege) in privileges.iter().enumerate() {
+        let collection = privilege
+            .get_document("resource")
+            .unwrap()
+            .get_str("collection")
+            .unwrap();
+        for (number, action) in privilege.get_array("actions").unwrap().iter().enumerate() {
+            let mut fewer = privileges.clone();
+            fewer[index].get_array_mut("actions").unwrap().remove(number);
+            let action = action.as_str().unwrap();
+            let name = format!("user-{index}-{number}");
+            let url = mongo.user(&name, &fewer).await;
+            let line = match action {
+                "changeStream" => "orders --ttl=1h -- true".to_owned(),
+                "remove" => format!("{name} --ttl=1h -- true"),
+                _ => format!("{name} --ttl=1h -- sleep 600"),
+            };
+            let (process, _folder) = run(&url, &line);
+            eventually_within(PATIENCE, ("the log names", action, collection), async || {
+                let log = process.stderr();
+                let names_it = |line: &str| line.contains(action) && line.contains(collection);
+                log.lines().any(names_it).then_some(()).ok_or(log)
+            })
+            .await;
+        }
+    }
+    let readers = mongo.user("reader", &privileges[..1]).await;
+    prints(
+        "status",
+        &readers,
+        0,
+        "the right find on the collection _leasewarden_tokens",
+    )
+    .await;
+    refused.ends_within(PATIENCE).await;
+    refused.output().await.assert(69, "refuses the login");
 }
 
 #[tokio::test]
