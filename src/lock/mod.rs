@@ -30,6 +30,6 @@ pub use noop::NoopLockService;
 pub(crate) use request::granted;
 pub use request::{LockRequest, Operation};
 pub use service::{Grant, LockService, LockState, Notes};
-pub(crate) use service::{NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote};
+pub(crate) use service::{NOTE_LIFE, NOTE_MEMORY, NoteStore, REPLICAS_MAX, StoredNote};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
 pub(crate) use work::{Message, Outcome, WorkRecord, WorkReport};

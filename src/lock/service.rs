@@ -310,6 +310,9 @@ pub(crate) const NOTE_LIFE: Duration = Duration::from_secs(15);
 /// A note can be read for this long, so that a process finds that of one which has crashed in its place.
 pub(crate) const NOTE_MEMORY: Duration = Duration::from_secs(600);
 
+/// The most replicas that may spread in any store.
+pub(crate) const REPLICAS_MAX: u32 = 1000;
+
 /// Where replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
 ///
 /// Only the lock services of this crate can create one.
@@ -338,6 +341,18 @@ pub(crate) struct StoredNote {
 pub(crate) trait NoteStore: LockService {
     /// The notes that are no older than `max_age`. This changes nothing in the store.
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError>;
+
+    /// The rest of each note that counts and has `marker`, from there on. With this, a replica finds out whether it needs the notes at
+    /// all. `None` if reading them asks no server.
+    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
+        let _ = marker;
+        Ok(None)
+    }
+
+    /// The most replicas that may spread. Each reads the notes of all others, so their load grows with the square of their number.
+    fn replicas_max(&self) -> u32 {
+        REPLICAS_MAX
+    }
 
     /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError>;

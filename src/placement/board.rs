@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::note::Note;
+use super::note::{CLAIMS_MARKER, Claim, Note, claims_in};
 use crate::{
-    lock::{LockError, NOTE_LIFE, NOTE_MEMORY, Notes, StoredNote},
+    lock::{LockError, NOTE_LIFE, NOTE_MEMORY, Notes, REPLICAS_MAX, StoredNote},
     support::{log::emit, telemetry::ELECTION},
 };
 
@@ -14,8 +14,13 @@ use crate::{
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Each read overlaps the last one, because a write may become visible later than its time says.
 const OVERLAP: Duration = Duration::from_secs(2);
-/// The most replicas that spread, and commands, at one time.
-const SLOTS: u32 = 1000;
+/// How often a replica asks a server for claims, if it neither spreads nor stands by. This does not follow the TTL, which may be longer
+/// than a command waits.
+pub(super) const CLAIM_CHECK: Duration = Duration::from_secs(5);
+/// Commands have more slots than replicas, so that a pause works however many spread.
+const COMMAND_SLOTS: u32 = REPLICAS_MAX + 100;
+/// How long a replica that has found no slot acts like one that does not spread.
+const FULL_PAUSE: Duration = Duration::from_secs(60);
 /// How many slots one write tries.
 const TRIES: usize = 16;
 
@@ -23,6 +28,10 @@ pub(super) struct Board {
     store: Notes,
     slots: BTreeMap<u32, Slot>,
     last_read: Option<Instant>,
+    /// When the server last said that nobody claims a stream of this replica.
+    last_unclaimed: Option<Instant>,
+    /// Set while a replica waits, because all slots were in use.
+    full_until: Option<Instant>,
     own_slot: Option<u32>,
     /// The last note that was written, and when.
     written: Option<(Note, Instant)>,
@@ -48,6 +57,8 @@ impl Board {
             store,
             slots: BTreeMap::new(),
             last_read: None,
+            last_unclaimed: None,
+            full_until: None,
             own_slot: None,
             written: None,
             has_warned: false,
@@ -69,6 +80,32 @@ impl Board {
         self.slots.retain(|_, slot| slot.age() <= NOTE_MEMORY);
         self.last_read = Some(began);
         Ok(())
+    }
+
+    /// Reads the notes if a replica without a slot needs them: to find a slot, or because one of its streams is claimed.
+    pub(super) async fn read_if_needed(&mut self, own: &Note, spreads: bool) -> Result<(), LockError> {
+        self.full_until.take_if(|until| Instant::now() >= *until);
+        if own.has_streams() && ((spreads && self.full_until.is_none()) || self.may_be_claimed(own).await?) {
+            self.read().await?;
+        }
+        Ok(())
+    }
+
+    async fn may_be_claimed(&mut self, own: &Note) -> Result<bool, LockError> {
+        let is_ours = |claim: &Claim| own.has(claim.stream);
+        // Only a read shows that a claim was withdrawn.
+        if self.live().iter().flat_map(|note| &note.claims).any(is_ours) {
+            return Ok(true);
+        }
+        // A standby asks each time, because it must know of a claim before the leader stops.
+        let began = Instant::now();
+        if own.stands_by.is_empty() && self.last_unclaimed.is_some_and(|at| began - at < CLAIM_CHECK) {
+            return Ok(false);
+        }
+        let ends = self.store.0.read_note_ends(CLAIMS_MARKER).await?;
+        let may_be = ends.is_none_or(|ends| ends.iter().any(|end| claims_in(end).iter().any(is_ours)));
+        self.last_unclaimed = (!may_be).then_some(began);
+        Ok(may_be)
     }
 
     fn parse(&mut self, stored: &StoredNote) -> Option<Arc<Note>> {
@@ -113,9 +150,18 @@ impl Board {
         // A process in reserve holds back the others of its host, also while it waits to restart its work.
         let is_empty = !note.has_streams() && note.claims.is_empty() && !note.reserve;
         let is_fresh = |(last, at): &(Note, Instant)| last == note && at.elapsed() < HEARTBEAT;
-        if (is_empty && !self.is_shown()) || self.written.as_ref().is_some_and(is_fresh) {
+        if (is_empty && !self.is_shown())
+            || self.full_until.is_some()
+            || self.written.as_ref().is_some_and(is_fresh)
+        {
             return Ok(());
         }
+        let is_replica = note.has_streams() || note.reserve;
+        let limit = if is_replica {
+            self.store.0.replicas_max()
+        } else {
+            COMMAND_SLOTS
+        };
         let is_unused = |slot: &u32| {
             self.slots.get(slot).is_none_or(|slot| {
                 slot.age() >= NOTE_LIFE || slot.note.as_ref().is_some_and(|last| last.id == note.id)
@@ -124,12 +170,12 @@ impl Board {
         let slots: Vec<_> = self
             .own_slot
             .into_iter()
-            .chain((0..SLOTS).filter(is_unused))
+            .chain((0..limit).filter(is_unused))
             .take(TRIES)
             .collect();
         let (text, began) = (note.text(), Instant::now());
         self.written = None;
-        for slot in slots {
+        for &slot in &slots {
             // Before the request, because its reply may be lost.
             self.own_slot = Some(slot);
             if self.store.0.write_note(slot, &note.id, &text).await? {
@@ -139,8 +185,13 @@ impl Board {
             }
         }
         self.own_slot = None;
-        Err(LockError::Unknown(format!(
-            "found no free place for this replica's note. There are {SLOTS}"
+        if slots.len() == TRIES || !is_replica {
+            return Err(LockError::Unknown("found no free place for a note".to_owned()));
+        }
+        self.full_until = Some(Instant::now() + FULL_PAUSE);
+        Err(LockError::ActionRequired(format!(
+            "at most {limit} replicas can spread in this store, and each `run` process counts as one. Give each application a name \
+             prefix or a store of its own, or lead several streams in one process"
         )))
     }
 }
@@ -151,4 +202,62 @@ pub(crate) fn live_notes(notes: impl Iterator<Item = (Arc<Note>, Duration)>) -> 
     live.sort_by(|(a, a_age), (b, b_age)| (&a.id, a_age).cmp(&(&b.id, b_age)));
     live.dedup_by(|(later, _), (first, _)| later.id == first.id);
     live.into_iter().map(|(note, _)| note).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::{LockService, StreamName, election::simulation::Store};
+
+    #[tokio::test(start_paused = true)]
+    async fn without_a_slot_a_replica_waits_and_still_sees_the_claim_of_a_command() {
+        let store = Store::new()
+            .locks(&StreamName::new("notes").unwrap())
+            .notes()
+            .unwrap();
+        let note = |id: &str| Note {
+            id: id.to_owned(),
+            ..Note::default()
+        };
+        for slot in 0..REPLICAS_MAX {
+            assert!(
+                store
+                    .0
+                    .write_note(slot, "other", &note("other").text())
+                    .await
+                    .unwrap()
+            );
+        }
+        let own = Note {
+            leads: [(1, 7)].into(),
+            ..note("own")
+        };
+        let pause = Note {
+            claims: vec![Claim {
+                stream: 1,
+                token: 7,
+                to: None,
+            }],
+            ..note("pause")
+        };
+        let (mut replica, mut command) = (Board::new(store.clone()), Board::new(store));
+        replica.read_if_needed(&own, true).await.unwrap();
+        let refusal = replica.write(&own).await;
+        assert!(
+            matches!(refusal, Err(LockError::ActionRequired(_))),
+            "{refusal:?}"
+        );
+
+        command.read().await.unwrap();
+        command.write(&pause).await.unwrap();
+        replica.read_if_needed(&own, true).await.unwrap();
+        assert!(replica.live().contains(&Arc::new(pause)));
+        assert_eq!((replica.write(&own).await, replica.is_shown()), (Ok(()), false));
+
+        sleep(FULL_PAUSE).await;
+        replica.read_if_needed(&own, true).await.unwrap();
+        assert_eq!((replica.write(&own).await, replica.is_shown()), (Ok(()), true));
+    }
 }

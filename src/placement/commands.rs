@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::{
-    board::Board,
+    board::{Board, CLAIM_CHECK},
     note::{Claim, Note, key},
     state::NOTICE,
     view::View,
@@ -326,7 +326,7 @@ impl Command {
     fn gave_up(&self, result: &str) -> LockError {
         let why = match (&self.problem, &self.asked) {
             (Some(problem), _) => problem.to_string(),
-            (None, Some((leader, since))) if since.elapsed() > NOTICE * 2 => format!(
+            (None, Some((leader, since))) if since.elapsed() > CLAIM_CHECK + NOTICE * 2 => format!(
                 "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like earlier releases, other \
                  tools, and programs that call `lead` without a coordinator"
             ),

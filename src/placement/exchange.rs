@@ -19,7 +19,7 @@ use crate::{
     support::{backoff::backoff, last_logged::LastLogged, log::emit, mutex::lock, telemetry::ELECTION},
 };
 
-/// How often the notes are read, and the most often that a replica writes its own.
+/// How often the notes are read if they are needed, and the most often that a replica writes its own.
 const TICK: Duration = Duration::from_secs(1);
 /// The pause before the first note, so that it has all streams that start together. Also the shortest time between two reads.
 const GATHER: Duration = Duration::from_millis(50);
@@ -66,8 +66,7 @@ impl Exchange {
         let mut inherit_until = Some(Instant::now() + NOTE_LIFE * 2);
         loop {
             sleep(GATHER).await;
-            let is_needed = board.is_shown() || !lock(&self.state).attempts.is_empty();
-            let mut result = if is_needed { board.read().await } else { Ok(()) };
+            let mut result = self.read(board).await;
             self.show(board);
             self.obey_claims(&mut next_move);
             let is_tick = Instant::now() >= next_tick;
@@ -100,6 +99,17 @@ impl Exchange {
                 Ok(()) = notified => {}
             }
         }
+    }
+
+    async fn read(&self, board: &mut Board) -> Result<(), LockError> {
+        if board.is_shown() {
+            return board.read().await;
+        }
+        let (own, spreads) = {
+            let state = lock(&self.state);
+            (state.note(), state.settled_at.is_some())
+        };
+        board.read_if_needed(&own, spreads).await
     }
 
     fn show(&self, board: &Board) {
@@ -173,7 +183,11 @@ impl Exchange {
             if spreads {
                 tracing::warn!(target: ELECTION, %error, "cannot spread streams. Leader election goes on without that");
             } else {
-                tracing::debug!(target: ELECTION, %error, "cannot read the notes of replicas, so `pause` and `transfer` cannot stop this one");
+                // No warning, because a Role that lists its Leases by name forbids this on purpose.
+                tracing::info!(
+                    target: ELECTION, %error,
+                    "cannot read the notes of replicas, so `pause` and `transfer` cannot stop this one"
+                );
             }
         });
     }

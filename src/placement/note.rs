@@ -10,6 +10,9 @@ use sha2::{Digest, Sha256};
 pub(super) const STREAMS_MAX: usize = 10_000;
 const TEXT_MAX: usize = 250_000;
 
+/// Only the text of a note with claims has this. They come last, so that a server can send them without the rest.
+pub(super) const CLAIMS_MARKER: &str = r#""claims":[{"#;
+
 /// Stands for a stream: the first 8 bytes of the SHA-256 of its name.
 pub(super) type Key = u64;
 
@@ -81,6 +84,15 @@ impl Note {
     }
 }
 
+/// The claims in the end of a note, from [`CLAIMS_MARKER`] on. A damaged note has none.
+pub(super) fn claims_in(end: &str) -> Vec<Claim> {
+    #[derive(Deserialize)]
+    struct End {
+        claims: Vec<Claim>,
+    }
+    serde_json::from_str(&format!("{{{end}")).map_or_else(|_| Vec::new(), |end: End| end.claims)
+}
+
 fn pack<S: Serializer>(words: impl Iterator<Item = u64>, serializer: S) -> Result<S::Ok, S::Error> {
     let bytes: Vec<_> = words.flat_map(u64::to_be_bytes).collect();
     serializer.serialize_str(&BASE64.encode(&bytes))
@@ -139,6 +151,8 @@ mod tests {
         let keeping = FORMAT_1.replace(r#""claims""#, r#""keeps":"AAAAAAAAAAE=","claims""#);
         let note = Note::parse(&keeping).unwrap();
         assert_eq!((note.text(), note.keeps), (keeping, [1].into()));
+        let end = &FORMAT_1[FORMAT_1.find(CLAIMS_MARKER).unwrap()..];
+        assert_eq!(claims_in(end), note.claims);
         assert_eq!(key("abc"), 0xba78_16bf_8f01_cfea);
     }
 

@@ -70,6 +70,40 @@ async fn each_version_moves_and_pauses_the_other(store: Store) {
     );
 }
 
+/// Such replicas read the notes on a server only if one claims their stream.
+async fn each_version_stops_the_other_without_spreading(store: Store) {
+    let stages = Stage::both(&Release::latest(), store);
+    let round = async |first: &Stage, second: &Stage, stream: &str| {
+        let start = |stage: &Stage| {
+            let mut run = stage.command(&format!("run {stream} --ttl=1h -- sh -c"));
+            Process::start(run.arg("echo working; exec sleep 600"))
+        };
+        let mut leader = start(first);
+        leader.prints("working").await;
+        let mut standby = start(second);
+        standby.logs("standing by").await;
+        second.output(&format!("transfer {stream}")).await.success();
+        standby.prints("working").await;
+        first
+            .output(&format!("pause {stream} --reason=migration"))
+            .await
+            .success();
+        assert_eq!((leader.code().await, standby.code().await), (Some(76), Some(76)));
+    };
+    let [old, new] = &stages;
+    tokio::join!(round(old, new, "a"), round(new, old, "b"));
+}
+
+#[tokio::test]
+async fn on_redis_each_version_stops_the_other_without_spreading() {
+    each_version_stops_the_other_without_spreading(Store::redis().await).await;
+}
+
+#[tokio::test]
+async fn on_mongodb_each_version_stops_the_other_without_spreading() {
+    each_version_stops_the_other_without_spreading(Store::mongodb().await).await;
+}
+
 async fn a_pause_holds_back(release: &Release, store: Store) {
     let prefix = store.namespace().map(|_| ("LEASEWARDEN_NAME_PREFIX", "shop"));
     let [released, today] = Stage::both(release, store);

@@ -6,6 +6,8 @@
 mod certificates;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod commands;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod cost;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(all(feature = "cli", target_os = "linux"))]

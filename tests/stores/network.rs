@@ -1,10 +1,10 @@
-//! A network that can deliver requests late.
+//! A network that can deliver requests late, and that keeps what it has carried.
 
 use std::sync::{Arc, Mutex};
 
 use leasewarden::{LockError, LockService, Ttl};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, copy},
+    io::{AsyncReadExt, AsyncWriteExt},
     net::{
         TcpListener, TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
@@ -19,6 +19,8 @@ pub(crate) struct Network {
     pub port: u16,
     /// Whether requests are delivered. Each connection keeps the one that it began with.
     delivers: Arc<Mutex<watch::Sender<bool>>>,
+    /// The requests, and the replies.
+    carried: [Arc<Mutex<Vec<u8>>>; 2],
 }
 
 impl Network {
@@ -27,18 +29,50 @@ impl Network {
         let port = listener.local_addr().unwrap().port();
         let delivers = Arc::new(Mutex::new(watch::Sender::new(true)));
         let current = Arc::clone(&delivers);
+        let carried = [Arc::default(), Arc::default()];
+        let [sent, received] = carried.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(server) = TcpStream::connect(("127.0.0.1", server)).await else {
                     continue;
                 };
-                let (requests, mut to_client) = client.into_split();
-                let (mut replies, to_server) = server.into_split();
-                tokio::spawn(forward(requests, to_server, current.lock().unwrap().subscribe()));
-                tokio::spawn(async move { copy(&mut replies, &mut to_client).await });
+                let (requests, to_client) = client.into_split();
+                let (replies, to_server) = server.into_split();
+                tokio::spawn(forward(
+                    requests,
+                    to_server,
+                    current.lock().unwrap().subscribe(),
+                    Arc::clone(&sent),
+                ));
+                tokio::spawn(forward(
+                    replies,
+                    to_client,
+                    watch::channel(true).1,
+                    Arc::clone(&received),
+                ));
             }
         });
-        Self { port, delivers }
+        Self {
+            port,
+            delivers,
+            carried,
+        }
+    }
+
+    /// How often this text was in the requests.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn sent(&self, text: &str) -> usize {
+        String::from_utf8_lossy(&self.carried[0].lock().unwrap())
+            .matches(text)
+            .count()
+    }
+
+    /// How often this text was in the replies.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn received(&self, text: &str) -> usize {
+        String::from_utf8_lossy(&self.carried[1].lock().unwrap())
+            .matches(text)
+            .count()
     }
 
     /// Keeps what is sent on the present connections, until the returned sender sends `true`. New connections are not affected.
@@ -50,14 +84,16 @@ impl Network {
 }
 
 async fn forward(
-    mut requests: OwnedReadHalf,
-    mut to_server: OwnedWriteHalf,
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
     mut delivers: watch::Receiver<bool>,
+    carried: Arc<Mutex<Vec<u8>>>,
 ) {
     let mut buffer = vec![0; 1 << 16];
-    while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+    while let Ok(length @ 1..) = from.read(&mut buffer).await {
+        carried.lock().unwrap().extend(&buffer[..length]);
         if delivers.wait_for(|delivers| *delivers).await.is_err()
-            || to_server.write_all(&buffer[..length]).await.is_err()
+            || to.write_all(&buffer[..length]).await.is_err()
         {
             return;
         }

@@ -160,6 +160,17 @@ async fn nobody_leads_during_a_pause() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_does_not_spread_stops_within_8_s_and_no_standby_gets_in_between() {
+    let (world, admin) = world(Kind::Plain, 3).await;
+    for step in 0..10_u8 {
+        admin.pause("s0", "why", None, secs(8.0)).await.unwrap();
+        assert_eq!(world.log().moves, usize::from(step));
+        admin.resume("s0").await.unwrap();
+        world.run(5.0 + 0.55 * f64::from(step)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_does_not_listen_is_named() {
     let (world, admin) = world(Kind::Old, 1).await;
     says(
@@ -179,7 +190,7 @@ async fn a_leader_that_does_not_listen_is_named() {
 async fn a_command_that_ends_at_any_moment_strands_no_stream() {
     let (world, admin) = world(Kind::Plain, 2).await;
     for step in 0..45 {
-        let (moment, before) = (secs(f64::from(step) / 10.0), world.log().moves);
+        let (moment, before) = (secs(f64::from(step) / 5.0), world.log().moves);
         if admin.pause("s0", "why", None, moment).await.is_ok() {
             admin.resume("s0").await.unwrap();
         }

@@ -128,6 +128,15 @@ impl NoteStore for Connection {
         notes
     }
 
+    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
+        if self.world.lag.is_none() {
+            return Ok(None);
+        }
+        let end = |note: &StoredNote| Some(note.text[note.text.find(marker)?..].to_owned());
+        let notes = self.read_notes(crate::lock::NOTE_LIFE).await?;
+        Ok(Some(notes.iter().filter_map(end).collect()))
+    }
+
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
         self.check()?;
         sleep(secs(0.003)).await;

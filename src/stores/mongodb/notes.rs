@@ -19,18 +19,25 @@ fn age() -> Document {
     doc! { "$abs": { "$subtract": [{ "$toLong": "$$NOW" }, written] } }
 }
 
-#[async_trait]
-impl NoteStore for MongoLockService {
-    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+impl MongoLockService {
+    /// Reads the notes that are no older than `max_age`, and passes them through the stages `then`.
+    async fn recent_notes(&self, max_age: Duration, then: Vec<Document>) -> Result<Vec<Document>, LockError> {
         let recent = [
             doc! { "$match": { "_id": { "$gte": 0 } } },
             doc! { "$set": { "age": age() } },
             doc! { "$match": { "age": { "$lte": millis(max_age) } } },
         ];
-        let notes: Vec<Document> = self
-            .connection
-            .call(|store| async { store.tokens.aggregate(recent).await?.try_collect().await })
-            .await?;
+        let stages = recent.into_iter().chain(then);
+        self.connection
+            .call(|store| async { store.tokens.aggregate(stages).await?.try_collect().await })
+            .await
+    }
+}
+
+#[async_trait]
+impl NoteStore for MongoLockService {
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
+        let notes = self.recent_notes(max_age, Vec::new()).await?;
         let note = |note: &Document| {
             Some(StoredNote {
                 slot: note.get_i64("_id").ok()?.try_into().ok()?,
@@ -39,6 +46,19 @@ impl NoteStore for MongoLockService {
             })
         };
         Ok(notes.iter().filter_map(note).collect())
+    }
+
+    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
+        let cut = vec![
+            // A damaged note must not make the request fail.
+            doc! { "$set": { "note": { "$convert": { "input": "$note", "to": "string", "onError": "" } } } },
+            doc! { "$set": { "start": { "$indexOfBytes": ["$note", marker] } } },
+            doc! { "$match": { "start": { "$gte": 0 } } },
+            doc! { "$project": { "end": { "$substrBytes": ["$note", "$start", -1] } } },
+        ];
+        let ends = self.recent_notes(NOTE_LIFE, cut).await?;
+        let end = |note: &Document| Some(note.get_str("end").ok()?.to_owned());
+        Ok(Some(ends.iter().filter_map(end).collect()))
     }
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {

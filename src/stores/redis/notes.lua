@@ -1,31 +1,44 @@
 -- Reads or writes the notes of replicas. They are in one hash, with three fields for each slot. Times are in milliseconds.
+-- A read with a marker returns only the ends of the notes that have it.
 
 local key, time = KEYS[2], redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
-local limit, slot, writer, text, memory = tonumber(ARGV[1]), ARGV[2], ARGV[3], ARGV[4], tonumber(ARGV[5])
+local action, limit = ARGV[1], tonumber(ARGV[2])
 
 -- HGETALL is the only way to read that the rights of locks allow.
-local notes, fields = {}, redis.call('HGETALL', key)
-for i = 1, #fields, 2 do
-    notes[fields[i]] = fields[i + 1]
+local fields = redis.call('HGETALL', key)
+
+-- Most calls with a marker find nothing, and need no table.
+local notes
+local function value_of(field)
+    if not notes then
+        notes = {}
+        for i = 1, #fields, 2 do
+            notes[fields[i]] = fields[i + 1]
+        end
+    end
+    return notes[field]
 end
 
 -- After a failover, the clock may be behind that of the last master.
 local function age(number)
-    return math.abs(now - (tonumber(notes[number .. ':written']) or 0))
+    return math.abs(now - (tonumber(value_of(number .. ':written')) or 0))
 end
 
-if not slot then
-    local recent = {}
-    for field, value in pairs(notes) do
-        if #field < 10 and field:match('^%d+$') and age(field) <= limit then
-            table.insert(recent, { tonumber(field), age(field), value })
+if action ~= 'write' then
+    local marker, recent = ARGV[3], {}
+    for i = 1, #fields, 2 do
+        local field, value = fields[i], fields[i + 1]
+        local start = not marker or value:find(marker, 1, true)
+        if start and #field < 10 and field:match('^%d+$') and age(field) <= limit then
+            table.insert(recent, marker and value:sub(start) or { tonumber(field), age(field), value })
         end
     end
     return recent
 end
 
-if notes[slot .. ':writer'] ~= writer and age(slot) < limit then
+local slot, writer, text, memory = ARGV[3], ARGV[4], ARGV[5], tonumber(ARGV[6])
+if value_of(slot .. ':writer') ~= writer and age(slot) < limit then
     return 0
 end
 -- Each call reads all slots, so those that no replica needs any more must go.

@@ -15,7 +15,9 @@ static SCRIPT: Script = Script::new(include_str!("notes.lua"));
 #[async_trait]
 impl NoteStore for RedisLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
-        let notes: Vec<(u32, u64, Vec<u8>)> = self.eval(&SCRIPT, &self.prefix, millis(max_age)).await?;
+        let notes: Vec<(u32, u64, Vec<u8>)> = self
+            .eval(&SCRIPT, &self.prefix, ("read", millis(max_age)))
+            .await?;
         let note = |(slot, age, text): (_, _, Vec<u8>)| StoredNote {
             slot,
             age: Duration::from_millis(age),
@@ -24,8 +26,30 @@ impl NoteStore for RedisLockService {
         Ok(notes.into_iter().map(note).collect())
     }
 
+    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
+        let arguments = ("read", millis(NOTE_LIFE), marker);
+        let ends: Vec<Vec<u8>> = self.eval(&SCRIPT, &self.prefix, arguments).await?;
+        Ok(Some(
+            ends.iter()
+                .map(|end| String::from_utf8_lossy(end).into())
+                .collect(),
+        ))
+    }
+
+    /// Each call passes all notes through Lua, on the one thread that also serves the locks.
+    fn replicas_max(&self) -> u32 {
+        200
+    }
+
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
-        let arguments = (millis(NOTE_LIFE), slot, writer, text, millis(NOTE_MEMORY));
+        let arguments = (
+            "write",
+            millis(NOTE_LIFE),
+            slot,
+            writer,
+            text,
+            millis(NOTE_MEMORY),
+        );
         self.eval(&SCRIPT, &self.prefix, arguments).await
     }
 }
