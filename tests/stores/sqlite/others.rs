@@ -125,10 +125,12 @@ async fn notes_of_another_user_block_no_leader_and_a_pause_names_them() {
             fs::write(foreign, "").unwrap();
             give_away(foreign, mode);
         }
-        let _leader = leader(&file).await;
+        let leader = leader(&file).await;
         output(&mut leasewarden(&file, PAUSE))
             .await
             .assert(1, &blame(&notes));
+        // The owner of the notes could write a pause, and only the leader knows why it does not stop.
+        leader.logs(&blame(&notes)).await;
     });
     join_all(cases).await;
 }
