@@ -144,7 +144,8 @@ pub(super) async fn run_command(
             Ending::Failed(cause.unwrap_or_else(|| format!("exit code {code}")))
         }
     };
-    if is_interrupted(code) {
+    // Some programs answer the SIGTERM of a move with the exit code for Ctrl-C.
+    if may_be_interrupted && is_interrupted(code) && !stop.has(StopReason::Moved) {
         stop.request(StopReason::Shutdown);
     }
     Ok((code, ending))
