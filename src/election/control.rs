@@ -56,7 +56,7 @@ impl LeaderElector {
     /// ```
     ///
     /// # Errors
-    /// [`LockError::ActionRequired`] if it is already paused for another reason. [`LockError::Unknown`] if the leader has not stopped
+    /// [`LockError::ActionRequired`] if another pause lasts at least as long. One that ends earlier is replaced. [`LockError::Unknown`] if the leader has not stopped
     /// after `timeout`.
     ///
     /// # Cancellation
@@ -78,9 +78,9 @@ impl LeaderElector {
     /// Ends the [`pause`](Self::pause) of `stream`. Returns false if it was not paused. This never releases the lock of a leader.
     ///
     /// # Errors
-    /// [`LockError::Unknown`] if it may still be paused.
+    /// [`LockError::ActionRequired`] if the operator holds the pause for `spec.paused`. [`LockError::Unknown`] if it may still be paused.
     pub async fn resume(&self, stream: impl AsRef<str>) -> Result<bool, LockError> {
-        self.command(stream.as_ref()).await?.resume().await
+        self.command(stream.as_ref()).await?.resume(false).await
     }
 
     /// The names of the replicas that stand by for `stream`. Only those that [`spread`](super::LeaderElectionCoordinator::spread) are

@@ -274,6 +274,10 @@ impl Instance {
     /// grant ends. Returns false if the lock should be released now.
     async fn extend_to(&self, end: Moment, valid_until: Moment, report: &WorkReport) -> bool {
         let clock = self.locks.clock();
+        let report = WorkReport {
+            is_minimum_hold: true,
+            ..report.clone()
+        };
         for failures in 1.. {
             let now = clock.now();
             if now >= end {

@@ -152,7 +152,7 @@ impl Work {
             has_recovered: is_well && well_until.since(self.began) >= RECOVERY,
             watchdog,
             lag: facts.lag.map(|(at, lag)| lag + now.since(at)),
-            never_renews: false,
+            ..WorkReport::default()
         }
     }
 }

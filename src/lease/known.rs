@@ -21,7 +21,8 @@ use super::{
     write::{self, Write},
 };
 use crate::lock::{
-    Grant, InstanceId, LockError, LockState, Moment, NotHeld, Operation, StreamName, Ttl, WorkReport,
+    FencingToken, Grant, InstanceId, LockError, LockState, Moment, NotHeld, Operation, StreamName, Ttl,
+    WorkReport,
 };
 
 /// The next step of a call.
@@ -44,6 +45,8 @@ pub(crate) struct InstanceState {
     pub(crate) container: Option<MarkHash>,
     /// Stored with each write. No decision depends on it.
     pub(crate) report: Option<WorkReport>,
+    /// See [`LockRequest::replaces`](crate::lock::LockRequest::replaces).
+    pub(crate) replaces: Option<FencingToken>,
     /// The TTL of the last call.
     pub(crate) ttl: Ttl,
     pub(crate) grant: Option<Grant>,
@@ -58,6 +61,7 @@ impl InstanceState {
             writer,
             container: None,
             report: None,
+            replaces: None,
             ttl: Ttl::DEFAULT,
             grant: None,
             unconfirmed: None,
@@ -359,13 +363,14 @@ impl Known {
         let holder = lease.holder_who_may_act();
         let mine = holder == Some(own.id.as_str());
         let expired = now >= self.expires();
+        let is_replaced = own.replaces.is_some() && own.replaces == lease.shown_token();
         // A grant that has ended never becomes valid again. The next one has a new token.
         let valid = |grant: &&Grant| mine && own.has_written(lease) && now < grant.valid_until;
         match (operation, own.grant.as_ref().filter(valid)) {
             (Operation::Acquire | Operation::Renew, Some(grant)) => {
                 Step::Write(Box::new(write::renewal(lease, now, wall, own, grant)))
             }
-            (Operation::Acquire, None) if mine || expired || holder.is_none() => {
+            (Operation::Acquire, None) if mine || expired || holder.is_none() || is_replaced => {
                 self.acquire(lease, now, wall, own)
             }
             // This process has no grant: another process acquired the lock under the same id, or a release got no reply. Acquire it again,

@@ -19,7 +19,8 @@ use super::{
     wire::{Lease, NOTE},
 };
 use crate::lock::{
-    Clock, InstanceId, LockError, LockService, Moment, NOTE_LIFE, NoteStore, StoredNote, StreamName,
+    Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, NoteStore, StoredNote,
+    StreamName,
 };
 
 /// The time limit of a request.
@@ -192,5 +193,14 @@ impl NoteStore for LeaseLockService {
         let stream = self.stream(name);
         self.record(name).await?;
         Ok(stream.known().lease.is_some())
+    }
+
+    /// Sends no request, because the caller has just read the lock.
+    async fn minimum_hold(&self, name: &StreamName) -> Result<Option<LockState>, LockError> {
+        let stream = self.stream(name);
+        let known = stream.known();
+        let work = known.lease.as_ref().and_then(Lease::work);
+        let state = known.state(self.clock.now(), self.clock.wall(), None);
+        Ok(state.filter(|_| work.is_some_and(|work| work.minimum_hold)))
     }
 }

@@ -34,8 +34,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment, Notes, Operation,
-        StreamName, Ttl, WorkReport, granted, random_below,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
+        Notes, Operation, StreamName, Ttl, WorkReport, granted, random_below,
     },
     support::runtime::runtime,
 };
@@ -69,6 +69,7 @@ struct Request {
     grace_period: Duration,
     container: Option<MarkHash>,
     report: Option<WorkReport>,
+    replaces: Option<FencingToken>,
 }
 
 /// Locks on Kubernetes: one `coordination.k8s.io/v1` Lease for each stream.
@@ -135,6 +136,7 @@ impl LeaseLockService {
             grace_period: request.grace_period,
             container,
             report: request.report.clone(),
+            replaces: request.replaces,
         };
         on_our_runtime(async move {
             let grant = service.ask(&stream, &id, call).await?;
@@ -273,7 +275,7 @@ impl LeaseLockService {
         if operation == Operation::Acquire {
             own.container = request.container;
         }
-        own.report = request.report;
+        (own.report, own.replaces) = (request.report, request.replaces);
         let limit = own.ttl.holder_share().min(CALL_MAX);
         let (call, left) = match (operation, held_until) {
             (Operation::Release, Some(_)) => (Call::Handover, limit),

@@ -25,6 +25,15 @@ pub(crate) fn pause_reason(holder: &str) -> Option<&str> {
     holder.strip_prefix(PREFIX).filter(|rest| rest.ends_with(')'))
 }
 
+/// The operator pauses in the name of this user.
+pub(crate) const DECLARED: &str = "spec.paused";
+
+/// Whether this holder is a pause that the operator holds for a `ChangeStreamLeader`.
+pub(crate) fn is_declared_pause(holder: &str) -> bool {
+    let user = pause_reason(holder).and_then(|reason| reason.strip_suffix(')')?.strip_suffix(DECLARED));
+    user.is_some_and(|before| before.ends_with(" ("))
+}
+
 /// The Pod or host in the id of an instance. The id is that name, an underscore and a random part, as with client-go. The name may have
 /// underscores too.
 pub(crate) fn replica_name(holder: &str) -> &str {

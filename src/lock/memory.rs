@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::{
     clock::{Clock, Moment, SystemClock},
     error::{LockError, NotHeld},
+    request::{LockRequest, Operation},
     service::{Grant, LockService, LockState, NOTE_LIFE, NoteStore, Notes, StoredNote},
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
@@ -118,6 +119,32 @@ impl InMemoryLockService {
         self.change(|locks| locks.failing = failing);
     }
 
+    fn acquire(
+        &self,
+        stream: &StreamName,
+        instance: &InstanceId,
+        ttl: Ttl,
+        replaces: Option<FencingToken>,
+    ) -> Result<Grant, LockError> {
+        let (clock, process) = (&*self.store.clock, self.process);
+        self.change(|locks| {
+            locks.check()?;
+            match locks.records.get_mut(stream) {
+                Some(record) if replaces.is_some() && record.grant.token == replaces => {}
+                Some(record) if record.holder != instance.as_str() && clock.now() < record.expires => {
+                    return Err(record.held());
+                }
+                Some(record)
+                    if record.holder == instance.as_str() && record.continues(process, clock.now()) =>
+                {
+                    return Ok(record.renew(ttl, clock));
+                }
+                _ => {}
+            }
+            Ok(locks.acquire(stream, instance.as_str(), ttl, process, clock))
+        })
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut Locks) -> T) -> T {
         let answer = change(&mut self.store.locks());
         self.store.changes.send_replace(());
@@ -193,22 +220,7 @@ impl LockService for InMemoryLockService {
         instance: &InstanceId,
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
-        let (clock, process) = (&*self.store.clock, self.process);
-        self.change(|locks| {
-            locks.check()?;
-            match locks.records.get_mut(stream) {
-                Some(record) if record.holder != instance.as_str() && clock.now() < record.expires => {
-                    return Err(record.held());
-                }
-                Some(record)
-                    if record.holder == instance.as_str() && record.continues(process, clock.now()) =>
-                {
-                    return Ok(record.renew(ttl, clock));
-                }
-                _ => {}
-            }
-            Ok(locks.acquire(stream, instance.as_str(), ttl, process, clock))
-        })
+        self.acquire(stream, instance, ttl, None)
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
@@ -244,6 +256,15 @@ impl LockService for InMemoryLockService {
             }
             Ok(())
         })
+    }
+
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let (stream, instance, ttl) = (request.stream, request.instance, request.ttl);
+        match request.operation {
+            Operation::Acquire => self.acquire(stream, instance, ttl, request.replaces).map(Some),
+            Operation::Renew => self.renew(stream, instance, ttl).await.map(Some),
+            Operation::Release => self.release(stream, instance).await.map(|()| None),
+        }
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     error::LockError,
     service::Grant,
-    types::{InstanceId, StreamName, Ttl},
+    types::{FencingToken, InstanceId, StreamName, Ttl},
     work::WorkReport,
 };
 
@@ -43,6 +43,9 @@ pub struct LockRequest<'a> {
     pub crash_takeover: bool,
     /// How the work is doing. A store that cannot keep it with the same write ignores it.
     pub(crate) report: Option<WorkReport>,
+    /// An acquisition also succeeds while the holder with this token has the lock. That holder must do no work: it is a pause or a
+    /// minimum hold. A release before the acquisition would let a standby start in between.
+    pub(crate) replaces: Option<FencingToken>,
 }
 
 impl<'a> LockRequest<'a> {
@@ -56,6 +59,7 @@ impl<'a> LockRequest<'a> {
             grace_period: Duration::ZERO,
             crash_takeover: false,
             report: None,
+            replaces: None,
         }
     }
 }

@@ -372,4 +372,10 @@ pub(crate) trait NoteStore: LockService {
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
         Ok(self.record(stream).await?.is_some())
     }
+
+    /// The lock's record, if its holder has said that only a minimum hold is left.
+    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        let _ = stream;
+        Ok(None)
+    }
 }

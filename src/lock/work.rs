@@ -85,6 +85,9 @@ pub(crate) struct WorkReport {
     pub(crate) lag: Option<Duration>,
     /// Whether the holder takes the lock for the whole length of its job, as `ShedLock` does. Then no renewal is ever overdue.
     pub(crate) never_renews: bool,
+    /// Whether the lock only stays held so that the job does not run again too soon. An outcome alone does not prove that no work runs:
+    /// a remote client of `serve` may go on after its connection has broken.
+    pub(crate) is_minimum_hold: bool,
 }
 
 /// A store's record of the work, as JSON. Later versions may add fields, which this one drops.
@@ -113,6 +116,9 @@ pub(crate) struct WorkRecord {
     pub(crate) lag_s: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) never_renews: bool,
+    /// The holder says that no work runs, so a pause may take the lock from it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) minimum_hold: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -175,6 +181,7 @@ impl WorkRecord {
     }
 
     fn update(&mut self, report: &WorkReport) {
+        self.minimum_hold |= report.is_minimum_hold;
         // Several requests may carry the same outcome, and it counts once.
         if self.outcome.is_some() {
             return;

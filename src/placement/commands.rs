@@ -1,5 +1,7 @@
 //! Transfers, pauses and resumes a stream. A command claims the stream in a note of its own, and withdraws that when it ends.
 
+mod pause;
+
 use std::{sync::Arc, time::Duration};
 
 use tokio::{
@@ -14,13 +16,13 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    FencingToken, InstanceId, LockError, LockService, LockState, StreamName, Ttl, pause_holder, pause_reason,
+    FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, pause_reason,
     replica_name,
 };
 
 /// How often to look at the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Outside Kubernetes, a stream has no record between two leaders. So it is unknown only after this many looks.
+/// In a file that only older versions use, a stream has no record between two leaders. So it is unknown only after this many looks.
 const LOOKS: usize = 8;
 /// How often a single request is tried, if it gets no answer.
 const TRIES: usize = 3;
@@ -31,12 +33,15 @@ const CLEAN_UP: Duration = Duration::from_secs(5);
 pub(crate) struct Command {
     locks: Arc<dyn LockService>,
     stream: StreamName,
+    store: Notes,
     board: Board,
     note: Note,
     /// The last leader that was asked to stop, and since when.
     asked: Option<(String, Instant)>,
     /// Whether the lock was seen free since then.
     has_stopped: bool,
+    /// Whether the stream was seen paused. A command that fails must not end that pause.
+    has_met_pause: bool,
     /// The last error that may pass.
     problem: Option<LockError>,
 }
@@ -48,40 +53,69 @@ impl Command {
         stream: StreamName,
         user: &str,
     ) -> Result<Self, LockError> {
+        let mut command = Self::for_any_stream(locks, stream, user).await?;
+        if command.is_known().await? {
+            Ok(command)
+        } else {
+            Err(command.unknown_stream())
+        }
+    }
+
+    pub(crate) async fn for_any_stream(
+        locks: Arc<dyn LockService>,
+        stream: StreamName,
+        user: &str,
+    ) -> Result<Self, LockError> {
         let store = locks
             .notes()
             .ok_or_else(|| refusal("this lock service cannot pass messages between replicas".to_owned()))?;
-        let mut board = Board::new(store.clone());
-        for look in 1.. {
-            let is_known = persist(|| store.0.has_stream(&stream)).await?;
-            match board.read().await {
-                Err(LockError::Unknown(_)) if look < TRIES => continue,
-                read => read?,
-            }
-            if is_known || View::new(board.live()).standbys(stream.as_str()).is_some() {
-                break;
-            }
-            if look == LOOKS {
-                return Err(refusal(format!(
-                    "there is no stream {stream:?}. `leasewarden status` lists the streams. Check the store, the namespace and the name prefix"
-                )));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
         let note = Note {
             id: InstanceId::unique(user)?.to_string(),
             name: user.to_owned(),
             ..Note::default()
         };
-        Ok(Self {
+        let mut command = Self {
             locks,
             stream,
-            board,
+            board: Board::new(store.clone()),
+            store,
             note,
             asked: None,
             has_stopped: false,
+            has_met_pause: false,
             problem: None,
-        })
+        };
+        command.read_notes().await?;
+        Ok(command)
+    }
+
+    /// Whether the store has a trace of the stream, or a replica that spreads names it.
+    pub(crate) async fn is_known(&mut self) -> Result<bool, LockError> {
+        for _ in 0..LOOKS {
+            if persist(|| self.store.0.has_stream(&self.stream)).await? || self.standbys().is_some() {
+                return Ok(true);
+            }
+            sleep(POLL_INTERVAL).await;
+            self.read_notes().await?;
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn unknown_stream(&self) -> LockError {
+        refusal(format!(
+            "there is no stream {:?}. `leasewarden status` lists the streams. Check the store, the namespace and the name prefix",
+            self.stream
+        ))
+    }
+
+    async fn read_notes(&mut self) -> Result<(), LockError> {
+        for _ in 1..TRIES {
+            match self.board.read().await {
+                Err(LockError::Unknown(_)) => {}
+                read => return read,
+            }
+        }
+        self.board.read().await
     }
 
     pub(crate) fn standbys(&self) -> Option<Vec<String>> {
@@ -165,6 +199,11 @@ impl Command {
             let leader = leader
                 .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
             self.refuse_if_paused(&leader.holder)?;
+            if persist(|| self.store.0.minimum_hold(stream)).await?.is_some() {
+                return Err(refusal(format!(
+                    "the work on {stream} has ended, and only its minimum hold is left, so there is nothing to transfer"
+                )));
+            }
             if leader.token.is_some() {
                 return Ok(leader);
             }
@@ -215,68 +254,6 @@ impl Command {
                 list(named.iter().map(|note| &note.id))
             ),
         }))
-    }
-
-    /// Succeeds when nobody can lead any more. Gives up when `stop` completes, and then leaves no pause behind.
-    pub(crate) async fn pause(
-        mut self,
-        reason: &str,
-        length: Ttl,
-        stop: impl Future<Output = ()>,
-    ) -> Result<(), LockError> {
-        let holder = pause_holder(reason, &self.note.name)?;
-        let before = self.holder().await?;
-        let was_paused = before.is_some_and(|before| before.holder == holder.as_str());
-        let paused = select! {
-            biased;
-            paused = self.hold(&holder, length) => Some(paused),
-            () = stop => None,
-        };
-        self.withdraw().await;
-        if !matches!(paused, Some(Ok(()))) && !was_paused {
-            // A request without a reply may have been applied.
-            let released = timeout(CLEAN_UP, self.locks.release(&self.stream, &holder)).await;
-            if paused.is_none() && !matches!(released, Ok(Ok(()))) {
-                return Err(self.gave_up("may be paused or not. `leasewarden status` shows which"));
-            }
-        }
-        paused.unwrap_or_else(|| {
-            Err(self.gave_up(if was_paused {
-                "is still paused"
-            } else {
-                "is not paused"
-            }))
-        })
-    }
-
-    async fn hold(&mut self, holder: &InstanceId, length: Ttl) -> Result<(), LockError> {
-        let stream = self.stream.clone();
-        loop {
-            let leader = match self.locks.try_acquire(&stream, holder, length).await {
-                Ok(_) => return Ok(()),
-                Err(error) if error.is_definite() => self.locks.lock_state(&stream).await,
-                Err(error) => Err(error),
-            };
-            match self.tolerate(leader)?.flatten() {
-                Some(leader) => {
-                    self.refuse_if_paused(&leader.holder)?;
-                    self.claim(&leader, Some(self.note.id.clone())).await?;
-                    let _ = timeout(POLL_INTERVAL * 4, self.locks.changed(&stream, holder, false)).await;
-                }
-                None => sleep(POLL_INTERVAL).await,
-            }
-        }
-    }
-
-    /// Ends a pause, but never a leadership. Returns whether the stream was paused.
-    pub(crate) async fn resume(self) -> Result<bool, LockError> {
-        let state = self.holder().await?;
-        let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {
-            return Ok(false);
-        };
-        let holder = InstanceId::new(pause.holder)?;
-        persist(|| self.locks.release(&self.stream, &holder)).await?;
-        Ok(true)
     }
 
     async fn holder(&self) -> Result<Option<LockState>, LockError> {

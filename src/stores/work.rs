@@ -22,6 +22,12 @@ impl StoredLock {
         (!self.is_released).then_some(self.state)
     }
 
+    /// The answer of [`NoteStore::minimum_hold`](crate::lock::NoteStore::minimum_hold).
+    pub(super) fn minimum_hold(self) -> Option<LockState> {
+        let is_hold = self.work.as_ref().is_some_and(|work| work.minimum_hold);
+        self.record().filter(|_| is_hold)
+    }
+
     /// Whether its last work has failed, or the work before that.
     pub(crate) fn has_failures(&self) -> bool {
         has_failures(self.work.as_ref())
@@ -49,8 +55,11 @@ pub(super) fn from_json(json: &str) -> Option<WorkRecord> {
 pub(super) struct Entry {
     /// The record as if no leadership had come before, as JSON.
     pub(super) record: String,
-    /// Whether it has an outcome. Then no later entry of the same leadership replaces it.
+    /// Whether it has an outcome. Then later entries of the same leadership do not replace it.
     pub(super) has_ended: bool,
+    /// Whether it begins a minimum hold. Only such an entry replaces one that has ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_hold: bool,
     /// Why this leadership counts as a failure: if it has ended, or else if somebody takes over its expired lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failure: Option<Message>,
@@ -77,6 +86,7 @@ impl Entry {
         Some(Self {
             record: to_json(&own)?,
             has_ended: own.outcome.is_some(),
+            is_hold: own.minimum_hold,
             failure: (successor.failures > 0).then(|| successor.failure.unwrap_or_else(|| Message::new(""))),
             ends_failures: after(1)?.failures == own.failures,
         })

@@ -171,6 +171,24 @@ async fn a_leader_that_does_not_spread_stops_within_8_s_and_no_standby_gets_in_b
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_standby_of_the_first_release_may_win_against_a_pause_which_then_names_it() {
+    let mut failures = 0;
+    for seed in 0..10 {
+        fastrand::seed(seed);
+        let (mut world, admin) = world(Kind::Plain, 1).await;
+        world.join_as("old", Kind::Old, [0]);
+        let paused = admin.pause("s0", "why", None, MINUTE).await;
+        world.run(30.0).await;
+        assert_eq!(world.leader("s0").is_none(), paused.is_ok());
+        if paused.is_err() {
+            says(paused, "is not paused. old_");
+            failures += 1;
+        }
+    }
+    assert!(failures > 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_does_not_listen_is_named() {
     let (world, admin) = world(Kind::Old, 1).await;
     says(

@@ -21,7 +21,7 @@ use crate::{
         DeploymentMode, LeaderElectionCoordinator, StopReason,
         simulation::{Store, elector_of, secs},
     },
-    lock::{Clock, InMemoryLockService, NoteStore, Notes, StoredNote},
+    lock::{Clock, InMemoryLockService, LockRequest, NoteStore, Notes, Operation, StoredNote},
     support::mutex::lock,
 };
 
@@ -100,6 +100,16 @@ impl LockService for Connection {
     async fn release(&self, stream: &StreamName, id: &InstanceId) -> Result<(), LockError> {
         self.check()?;
         self.world.store.release(stream, id).await
+    }
+
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let (stream, id, ttl) = (request.stream, request.instance, request.ttl);
+        match request.operation {
+            _ if request.replaces.is_some() => self.world.store.lock_request(request).await,
+            Operation::Acquire => self.try_acquire(stream, id, ttl).await.map(Some),
+            Operation::Renew => self.renew(stream, id, ttl).await.map(Some),
+            Operation::Release => self.release(stream, id).await.map(|()| None),
+        }
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {

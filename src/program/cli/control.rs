@@ -61,7 +61,10 @@ pub(crate) struct Transfer {
 /// only when nobody can lead. The pause lasts until `leasewarden resume`, or until
 /// the time of --for has passed. `leasewarden status` shows it with its reason.
 ///
-/// To change the length of your pause, run this again with the same reason.
+/// A job is also paused between its runs, and during its minimum hold, which ends.
+///
+/// Anybody can extend a pause: run this with a later end. No work runs in between.
+/// To shorten your own pause, run this again with the same reason.
 ///
 /// On Kubernetes, you need the permissions get, create, update, list and watch on
 /// Leases.
@@ -81,6 +84,10 @@ pub(crate) struct Pause {
     /// End the pause after this time. Default: never.
     #[arg(long = "for", value_name = "DURATION", value_parser = length)]
     length: Option<Ttl>,
+
+    /// Also pause a stream that the store does not know, for example before its first start.
+    #[arg(long)]
+    allow_unknown: bool,
 
     /// How long to wait for the leader to stop.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "60s")]
@@ -105,6 +112,11 @@ pub(crate) struct Resume {
     #[arg(value_name = "STREAM")]
     stream: StreamName,
 
+    /// Also end a pause that comes from spec.paused of a ChangeStreamLeader. Use this only if no operator runs.
+    #[arg(long)]
+    #[allow(clippy::doc_markdown)]
+    force: bool,
+
     #[command(flatten)]
     store: Store,
 }
@@ -118,7 +130,14 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
 }
 
 pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
-    let command = command(&args.store, args.stream.clone()).await?;
+    let mut command =
+        Command::for_any_stream(args.store.connect().await?, args.stream.clone(), &user()).await?;
+    if !args.allow_unknown && !command.is_known().await? {
+        let unknown = command.unknown_stream();
+        return Err(
+            format!("{unknown}. If it has not run yet, or not for a long time, add --allow-unknown").into(),
+        );
+    }
     let length = args.length.unwrap_or(Ttl::MAX);
     command
         .pause(&args.reason, length, give_up(args.timeout)?)
@@ -130,7 +149,10 @@ pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
 }
 
 pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
-    let was_paused = command(&args.store, args.stream.clone()).await?.resume().await?;
+    let was_paused = command(&args.store, args.stream.clone())
+        .await?
+        .resume(args.force)
+        .await?;
     let result = if was_paused {
         "is resumed"
     } else {
@@ -147,12 +169,15 @@ fn length(text: &str) -> Result<Ttl, String> {
 }
 
 async fn command(store: &Store, stream: StreamName) -> Result<Command, Box<dyn Error>> {
+    Ok(Command::new(store.connect().await?, stream, &user()).await?)
+}
+
+fn user() -> String {
     let names = ["USER", "LOGNAME", "POD_NAME"]
         .into_iter()
         .flat_map(std::env::var);
     let mut names = names.filter(|name| InstanceId::unique(name).is_ok());
-    let user = names.next().unwrap_or_else(|| "unknown user".to_owned());
-    Ok(Command::new(store.connect().await?, stream, &user).await?)
+    names.next().unwrap_or_else(|| "unknown user".to_owned())
 }
 
 /// After Ctrl-C too, the command must withdraw its request.

@@ -85,6 +85,9 @@ impl Observation {
         let own_end = || written_by.and_then(|time| earlier.end(time));
         let cut_short = |how| own_end().or_else(|| Some(earlier.end_as(how, self.written)));
         let end = match gap {
+            Gap::None if self.is_pause() && (earlier.is_pause() || earlier.is_minimum_hold()) => {
+                cut_short(Ended::Released)
+            }
             Gap::None if self.holding == Holding::Held => cut_short(Ended::TakenOver),
             // Other tools release a lock by removing the holder.
             Gap::None => cut_short(Ended::Released),

@@ -15,7 +15,9 @@ use super::{
     held::{Held, until_now},
     work::ClientWork,
 };
-use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
+use crate::{
+    FencingToken, InstanceId, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock,
+};
 
 /// How many callers may lead or wait at the same time.
 const CALLERS: usize = 1000;
@@ -45,6 +47,8 @@ pub(super) struct App {
     pub(super) led: Mutex<Led>,
     /// Until when the lock of a client that has stalled stays held.
     pub(super) stalled: Mutex<HashMap<StreamName, Moment>>,
+    /// The instance that has last left a minimum hold with `end`, and the end of that hold.
+    pub(super) holds: Mutex<Expiring<(InstanceId, Moment)>>,
     /// Whether all callers run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream.
@@ -62,6 +66,7 @@ impl App {
             held: Held::default(),
             led: Mutex::default(),
             stalled: Mutex::default(),
+            holds: Mutex::default(),
             is_local,
             leaders: Mutex::default(),
             callers: Arc::new(Semaphore::new(CALLERS)),

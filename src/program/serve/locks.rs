@@ -16,7 +16,8 @@ use super::{
 };
 use crate::{
     FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
-    lock::{self, LockRequest, Operation, Outcome, WorkReport, granted},
+    lock::{self, Clock, LockRequest, Moment, Operation, Outcome, SystemClock, WorkReport, granted},
+    support::mutex,
 };
 
 /// The instance that asks for a lock, and its TTL.
@@ -94,6 +95,19 @@ impl App {
         Ok(instance)
     }
 
+    /// Refuses an instance during its own minimum hold. The lock would go on saying that no work runs, and a pause would trust that.
+    fn working_instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
+        let instance = self.instance(stream, name)?;
+        let is_own = |(holder, end): &(InstanceId, Moment)| *holder == instance && SystemClock.now() < *end;
+        if mutex::lock(&self.holds).entries.get(stream).is_some_and(is_own) {
+            let text = format!(
+                "{instance} has ended its work, and left a minimum hold. Choose a new instance for each run"
+            );
+            return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
+        }
+        Ok(instance)
+    }
+
     /// Remembers what the lock service has answered.
     fn answer(
         &self,
@@ -124,7 +138,7 @@ pub(super) async fn acquire(
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     app.takes_new_locks()?;
-    let (instance, ttl) = (app.instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
+    let (instance, ttl) = (app.working_instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
     let request = LockRequest {
         report: reports.first(),
         ..LockRequest::new(Operation::Acquire, &stream, &instance, ttl)
@@ -138,7 +152,7 @@ pub(super) async fn renew(
     StreamPath(stream): StreamPath,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    let (instance, ttl) = (app.instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
+    let (instance, ttl) = (app.working_instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
     let answer = app.locks.renew(&stream, &instance, ttl).await;
     app.answer(&stream, &instance, answer)
 }
@@ -168,12 +182,20 @@ pub(super) async fn end(
         report: Some(WorkReport {
             outcome: ending.outcome.or(Some(Outcome::Stopped)),
             problem: ending.failure,
+            is_minimum_hold: hold.is_some(),
             ..WorkReport::default()
         }),
         ..LockRequest::new(operation, &stream, &instance, ttl(hold)?)
     };
     app.held.remove(&stream, instance.as_str());
-    app.locks.lock_request(request).await?;
+    let length = request.ttl.as_duration();
+    let answer = app.locks.lock_request(request).await;
+    if hold.is_some() && !answer.as_ref().is_err_and(LockError::is_definite) {
+        let (mut holds, now) = (mutex::lock(&app.holds), SystemClock.now());
+        holds.sweep(|(_, end)| now < *end);
+        holds.entries.insert(stream, (instance, now + length));
+    }
+    answer?;
     Ok(NoContent)
 }
 

@@ -9,8 +9,8 @@ use mongodb::bson::{Document, doc};
 
 use super::{connection::update, service::MongoLockService};
 use crate::{
-    lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
-    stores::millis,
+    lock::{LockError, LockState, NOTE_LIFE, NoteStore, StoredNote, StreamName},
+    stores::{StoredLock, millis},
 };
 
 /// In milliseconds. After a failover, the clock may be behind that of the last primary.
@@ -72,5 +72,16 @@ impl NoteStore for MongoLockService {
         Ok(written
             .await?
             .is_some_and(|note| note.get_str("writer").ok() == Some(writer)))
+    }
+
+    async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
+        let token = self
+            .connection
+            .call(|store| store.tokens.find_one(doc! { "_id": stream.as_str() }));
+        Ok(token.await?.is_some() || self.unreleased(stream).await?.is_some())
+    }
+
+    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        Ok(self.unreleased(stream).await?.and_then(StoredLock::minimum_hold))
     }
 }

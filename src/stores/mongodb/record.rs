@@ -25,6 +25,7 @@ pub(super) struct Claim {
     pub(super) process: String,
     pub(super) ttl: Ttl,
     pub(super) entry: Option<Entry>,
+    pub(super) replaces: Option<FencingToken>,
     /// The result for the instance if the request succeeds, except for the token.
     pub(super) grant: Grant,
 }
@@ -40,6 +41,10 @@ impl Claim {
         let continues = doc! { "$and": [is_held.clone(), is_this_process.clone(), is_valid.clone()] };
         let may_have_it = if only_renews {
             doc! { "$and": [is_held, { "$or": [is_valid, { "$not": [is_this_process.clone()] }] }] }
+        } else if let Some(token) = self.replaces {
+            // FlowWarden keeps our field when it takes over.
+            let is_replaced = doc! { "$eq": [["$leasewarden.token", "$leasewarden.instanceId"], [token.get(), "$instanceId"]] };
+            doc! { "$or": [is_mine.clone(), is_over(), is_replaced] }
         } else {
             doc! { "$or": [is_mine.clone(), is_over()] }
         };

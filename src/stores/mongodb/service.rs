@@ -18,7 +18,7 @@ use super::{
 use crate::{
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, NotHeld,
-        Notes, Operation, StreamName, SystemClock, Ttl, WorkReport, granted,
+        Notes, Operation, StreamName, SystemClock, Ttl, WorkReport, granted, pause_reason,
     },
     stores::{StoredLock, micros, work::Entry},
     support::{runtime::runtime, telemetry::LOCK},
@@ -86,6 +86,7 @@ impl MongoLockService {
             process: self.process.clone(),
             ttl: request.ttl,
             entry: Entry::of(request),
+            replaces: request.replaces,
             grant: Grant::new(SystemClock.now(), request.ttl, None),
         }
     }
@@ -195,8 +196,8 @@ async fn write(
     // The token is created only now, so it is higher than those of all earlier holders. It counts only if this instance still has the lock,
     // because the next holder may already have a lower one. That is why an acquisition takes three writes.
     let drawn = store.next_token(stream).await;
-    if drawn.is_err() && !only_renews {
-        // This instance cannot lead, for example because it lacks a right. It must not block the others.
+    if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
+        // This instance cannot lead, for example because it lacks a right. It must not block the others. But a pause may have replaced one.
         let _ = store.locks.delete_one(claim.record()).await;
     }
     let drawn = drawn?.unwrap_or_default();

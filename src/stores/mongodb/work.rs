@@ -52,7 +52,7 @@ pub(super) fn fields(entry: Option<&Entry>, continues: &Document, is_mine: &Docu
         Bson::Null,
     ] };
     keeps(
-        &doc! { "$and": [continues, has_ended] },
+        &doc! { "$and": [continues, has_ended, !entry.is_hold] },
         work.into(),
         earlier.into(),
     )

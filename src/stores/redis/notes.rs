@@ -6,8 +6,8 @@ use async_trait::async_trait;
 
 use super::{script::Script, service::RedisLockService};
 use crate::{
-    lock::{LockError, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote},
-    stores::millis,
+    lock::{LockError, LockState, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote, StreamName},
+    stores::{StoredLock, millis},
 };
 
 static SCRIPT: Script = Script::new(include_str!("notes.lua"));
@@ -51,5 +51,13 @@ impl NoteStore for RedisLockService {
             millis(NOTE_MEMORY),
         );
         self.eval(&SCRIPT, &self.prefix, arguments).await
+    }
+
+    async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
+        self.has_trace(stream).await
+    }
+
+    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        Ok(self.stored(stream).await?.and_then(StoredLock::minimum_hold))
     }
 }

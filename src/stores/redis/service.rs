@@ -176,12 +176,20 @@ impl RedisLockService {
         }))
     }
 
+    /// Whether the lock is held, or Redis still has its last token.
+    pub(super) async fn has_trace(&self, stream: &StreamName) -> Result<bool, LockError> {
+        let (_, is_held, _, _, _, token, _): Answer =
+            self.run("read", stream, "", SystemClock.now(), "").await?;
+        Ok(is_held || token > 0)
+    }
+
     async fn claim(&self, request: &LockRequest<'_>, entry: &str) -> Result<Grant, LockError> {
         let (instance, ttl, sent) = (request.instance, request.ttl, SystemClock.now());
         let more = (
             entry,
             micros(Grant::new(sent, ttl, None).valid_until),
             ttl.as_millis(),
+            request.replaces.map(FencingToken::get),
         );
         let action = request.operation.as_str();
         let answer: Answer = self

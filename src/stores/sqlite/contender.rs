@@ -8,7 +8,7 @@ use super::{
     table::{Record, Request, Table},
 };
 use crate::{
-    lock::{Grant, LockError, NotHeld},
+    lock::{FencingToken, Grant, LockError, NotHeld},
     support::{log::emit, telemetry::LOCK},
 };
 
@@ -45,6 +45,7 @@ impl Contender {
         crash_takeover: bool,
     ) -> Decision {
         let earlier = match self.holders.current(table, &request.stream)? {
+            Some(record) if request.replaces.map(FencingToken::get) == Some(record.token) => None,
             Some(record) if record.holder != request.instance.as_str() => return Ok(Err(record.held())),
             // An expired grant is not extended, not even for the same holder: it gets a new token.
             Some(_) => table

@@ -13,8 +13,8 @@ use super::{
     service::SqliteLockService,
 };
 use crate::{
-    lock::{LockError, NOTE_LIFE, NoteStore, StoredNote},
-    stores::millis,
+    lock::{LockError, LockState, NOTE_LIFE, NoteStore, StoredNote, StreamName},
+    stores::{StoredLock, millis},
     support::runtime::runtime,
 };
 
@@ -95,5 +95,16 @@ impl NoteStore for SqliteLockService {
             Ok(open(file)?.execute(WRITE, (slot, writer, now(), text, millis(NOTE_LIFE)))? > 0)
         })
         .await
+    }
+
+    async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
+        let stream = stream.clone();
+        self.queue.call(move |_, table| table.has_stream(&stream)).await
+    }
+
+    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        let stream = stream.clone();
+        let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
+        Ok(stored.and_then(StoredLock::minimum_hold))
     }
 }

@@ -4,7 +4,7 @@
 
 use std::{collections::HashMap, path::Path, time::SystemTime};
 
-use rusqlite::{Connection, OptionalExtension, Result, Statement};
+use rusqlite::{Connection, OptionalExtension, Result, Statement, ToSql};
 
 use super::process_lock::has_ended;
 use crate::{
@@ -51,6 +51,12 @@ const WRITE: &str = "INSERT OR REPLACE INTO locks
         coalesce(?1, max(?8, 1 + coalesce((SELECT seq FROM sqlite_sequence WHERE name = 'locks'), 0))),
         ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10
     ) RETURNING token";
+
+/// The streams whose row in `locks` may be gone, and the day on which it was last needed. So a job can be paused between its runs.
+const PAST_STREAMS: &str = "CREATE TABLE IF NOT EXISTS past_streams (stream TEXT PRIMARY KEY, day INTEGER NOT NULL) STRICT, WITHOUT ROWID";
+
+/// Long enough for a monthly job.
+const FORGET_STREAMS: &str = "DELETE FROM past_streams WHERE day < unixepoch() / 86400 - 40";
 
 /// The row of a lock.
 #[derive(Clone)]
@@ -100,6 +106,7 @@ pub(super) struct Request {
     pub(super) stream: StreamName,
     pub(super) instance: InstanceId,
     pub(super) report: Option<WorkReport>,
+    pub(super) replaces: Option<FencingToken>,
     ttl: Ttl,
     sent: Moment,
 }
@@ -110,6 +117,7 @@ impl Request {
             stream: request.stream.clone(),
             instance: request.instance.clone(),
             report: request.report,
+            replaces: request.replaces,
             ttl: request.ttl,
             sent: SystemClock.now(),
         }
@@ -267,10 +275,32 @@ impl<'a> Table<'a> {
     /// Deletes the locks that expired a day ago. They remain after a crash, a minimum hold or a failure.
     pub(super) fn delete_expired(&self) -> Result<()> {
         // The wall clock may jump, so it only decides among the locks that have expired.
-        let delete = "DELETE FROM locks WHERE ?1 NOT BETWEEN written AND expires AND expires_at < unixepoch('now', '-1 day') * 1000";
-        self.connection
-            .execute(delete, [micros(SystemClock.now())])
-            .map(drop)
+        let expired = "?1 NOT BETWEEN written AND expires AND expires_at < unixepoch('now', '-1 day') * 1000";
+        self.delete(expired, micros(SystemClock.now()))?;
+        self.connection.execute_batch(FORGET_STREAMS)
+    }
+
+    /// Deletes the rows that meet a condition with one parameter, and remembers their streams. That writes once a day for each.
+    fn delete(&self, condition: &str, value: impl ToSql) -> Result<()> {
+        let remember = format!(
+            "INSERT INTO past_streams SELECT stream, unixepoch() / 86400 FROM locks WHERE {condition}
+                ON CONFLICT DO UPDATE SET day = excluded.day WHERE day != excluded.day"
+        );
+        self.connection.execute_batch(PAST_STREAMS)?;
+        self.connection.execute(&remember, [&value])?;
+        let delete = format!("DELETE FROM locks WHERE {condition}");
+        self.connection.execute(&delete, [&value]).map(drop)
+    }
+
+    pub(super) fn has_stream(&mut self, stream: &StreamName) -> Result<bool> {
+        if self.row(stream)?.is_some() {
+            return Ok(true);
+        }
+        self.connection.execute_batch(PAST_STREAMS)?;
+        let mut past = self
+            .connection
+            .prepare("SELECT 1 FROM past_streams WHERE stream = ?1")?;
+        past.exists([stream.as_str()])
     }
 
     pub(crate) fn release(
@@ -293,8 +323,6 @@ impl<'a> Table<'a> {
             );
             return self.connection.execute(KEEP_RELEASED, values).map(drop);
         }
-        self.connection
-            .execute("DELETE FROM locks WHERE stream = ?1", [stream.as_str()])
-            .map(drop)
+        self.delete("stream = ?1", stream.as_str())
     }
 }

@@ -122,7 +122,10 @@ async fn w4_a_minimum_hold_that_runs_out_is_a_finished_run() {
     let end = json!({"instance": "a", "outcome": "finished", "hold_ms": 3000});
     let ended = Instant::now();
     server.report("end", end).await;
-    assert_eq!(work(&ns).await, json!({"outcome": "finished", "finished": 1}));
+    assert_eq!(
+        work(&ns).await,
+        json!({"outcome": "finished", "finished": 1, "minimum_hold": true})
+    );
     assert_eq!(server.get("/is-leader/orders").await.0, 503);
 
     let status = output(&mut ns.command(&["status"])).await;
@@ -136,6 +139,30 @@ async fn w4_a_minimum_hold_that_runs_out_is_a_finished_run() {
     server.report("end", end).await;
     assert!(ns.is_free("orders").await);
     assert_eq!(work(&ns).await["failure"], "no\\u000adisk");
+}
+
+#[tokio::test]
+async fn a_pause_takes_over_a_minimum_hold_in_which_its_instance_cannot_work_again() {
+    let ns = Namespace::new("http-pause").await;
+    let server = Server::start(&ns, &[]).await;
+    let claim = json!({"instance": "a", "ttl_ms": LONG});
+    assert_eq!(server.announce("acquire", &claim).send().await.status, 200);
+    server
+        .report(
+            "end",
+            json!({"instance": "a", "outcome": "finished", "hold_ms": LONG}),
+        )
+        .await;
+    for action in ["acquire", "renew"] {
+        let reply = server.post(action, claim.clone()).await;
+        assert!(
+            reply.status == 409 && reply.body.contains("new instance"),
+            "{reply:?}"
+        );
+    }
+    output(&mut ns.command(&["pause", "orders", "--reason=x"]))
+        .await
+        .assert(0, "is paused");
 }
 
 #[tokio::test]

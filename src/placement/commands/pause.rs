@@ -1,0 +1,152 @@
+//! Pauses and resumes a stream. A pause is a holder of the lock that does no work.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::{
+    select,
+    time::{sleep, timeout},
+};
+
+use super::{CLEAN_UP, Command, POLL_INTERVAL, persist, refusal};
+use crate::lock::{
+    InstanceId, LockError, LockRequest, LockState, NOTE_LIFE, Operation, Ttl, is_declared_pause,
+    pause_holder, pause_reason,
+};
+
+const UNCERTAIN: &str = "may be paused or not. `leasewarden status` shows which";
+
+impl Command {
+    /// Succeeds when nobody can lead any more. Gives up when `stop` completes, and then leaves no new pause behind.
+    pub(crate) async fn pause(
+        mut self,
+        reason: &str,
+        length: Ttl,
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), LockError> {
+        let holder = pause_holder(reason, &self.note.name)?;
+        let before = self.holder().await?;
+        self.has_met_pause = before.is_some_and(|before| pause_reason(&before.holder).is_some());
+        let paused = self.hold_until(&holder, length, stop).await;
+        if !matches!(paused, Some(Ok(()))) && !self.has_met_pause {
+            // A request without a reply may have been applied.
+            let released = timeout(CLEAN_UP, self.locks.release(&self.stream, &holder)).await;
+            if paused.is_none() && !matches!(released, Ok(Ok(()))) {
+                return Err(self.gave_up(UNCERTAIN));
+            }
+        }
+        paused.unwrap_or_else(|| Err(self.not_paused()))
+    }
+
+    /// Acquires the lock for `holder`. Returns `None` if `stop` completes first. The last request may still be applied then.
+    pub(crate) async fn hold_until(
+        &mut self,
+        holder: &InstanceId,
+        length: Ttl,
+        stop: impl Future<Output = ()>,
+    ) -> Option<Result<(), LockError>> {
+        let paused = select! {
+            biased;
+            paused = self.hold(holder, length) => Some(paused),
+            () = stop => None,
+        };
+        self.withdraw().await;
+        paused
+    }
+
+    /// Why [`hold_until`](Self::hold_until) has not got the lock in time.
+    pub(crate) fn not_paused(&self) -> LockError {
+        self.gave_up(if self.has_met_pause {
+            UNCERTAIN
+        } else {
+            "is not paused"
+        })
+    }
+
+    async fn hold(&mut self, holder: &InstanceId, length: Ttl) -> Result<(), LockError> {
+        let stream = self.stream.clone();
+        let mut request = LockRequest::new(Operation::Acquire, &stream, holder, length);
+        loop {
+            let other = match self.locks.lock_request(request.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.is_definite() => self.locks.lock_state(&stream).await,
+                Err(error) => Err(error),
+            };
+            let Some(other) = self.tolerate(other)?.flatten() else {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            };
+            if self.may_replace(&other, holder, length).await? && other.token != request.replaces {
+                request.replaces = other.token;
+                continue;
+            }
+            // If the other is a pause, this makes the standbys let us go first when it ends.
+            self.claim(&other, Some(self.note.id.clone())).await?;
+            let patience = if pause_reason(&other.holder).is_some() {
+                NOTE_LIFE / 4
+            } else {
+                POLL_INTERVAL * 4
+            };
+            let _ = timeout(patience, self.locks.changed(&stream, holder, false)).await;
+        }
+    }
+
+    /// Whether to take the lock from `other` at once, and not wait for its release.
+    async fn may_replace(
+        &mut self,
+        other: &LockState,
+        holder: &InstanceId,
+        length: Ttl,
+    ) -> Result<bool, LockError> {
+        let Some(reason) = pause_reason(&other.holder) else {
+            let hold = self.store.0.minimum_hold(&self.stream).await;
+            return Ok(self
+                .tolerate(hold)?
+                .flatten()
+                .is_some_and(|hold| hold.token == other.token));
+        };
+        self.has_met_pause = true;
+        // The operator waits for the pause of a person, and takes the lock again after it. So neither ends the other's.
+        if is_declared_pause(&other.holder) || is_declared_pause(holder.as_str()) {
+            return Ok(is_declared_pause(&other.holder));
+        }
+        if extends(holder.as_str(), length, other, self.locks.clock().wall()) {
+            return Ok(true);
+        }
+        Err(refusal(format!(
+            "{} is paused: {reason}. That pause lasts at least as long as yours, so it stays. Only its user can shorten it, with the same reason",
+            self.stream
+        )))
+    }
+
+    /// Ends a pause, but never a leadership. Returns whether the stream was paused. Without `force`, it leaves the operator's pause alone.
+    pub(crate) async fn resume(self, force: bool) -> Result<bool, LockError> {
+        let state = self.holder().await?;
+        let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {
+            return Ok(false);
+        };
+        if is_declared_pause(&pause.holder) && !force {
+            return Err(refusal(format!(
+                "{} is {}, so the operator would pause it again. Remove spec.paused from its ChangeStreamLeader. If no operator ends the \
+                 pause, run `leasewarden resume --force`",
+                self.stream, pause.holder
+            )));
+        }
+        let holder = InstanceId::new(pause.holder)?;
+        persist(|| self.locks.release(&self.stream, &holder)).await?;
+        Ok(true)
+    }
+}
+
+/// Whether a new pause ends later than `pause`, or only repeats it under another user's name. Scripts rely on the refusal of all others,
+/// because they must not resume a pause that is not theirs.
+fn extends(holder: &str, length: Ttl, pause: &LockState, now: SystemTime) -> bool {
+    let left = pause
+        .expires_at
+        .map_or(Duration::MAX, |end| end.duration_since(now).unwrap_or_default());
+    if left < Ttl::MAX.as_duration() / 2 {
+        return length.as_duration() > left;
+    }
+    let [reason, other] =
+        [holder, &pause.holder].map(|holder| holder.rsplit_once(" (").map(|(reason, _)| reason));
+    length == Ttl::MAX && reason == other
+}
