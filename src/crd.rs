@@ -1,6 +1,6 @@
 //! The resource `ChangeStreamLeader`. It shows the leader of a stream in `kubectl get csleaders`.
 //!
-//! The operator writes it. No lock depends on it: the lock is the Lease that `status.leaseName` names.
+//! The operator writes its status. The lock is the Lease that `status.leaseName` names, and only `spec.paused` has an effect on that.
 //!
 //! This prints who leads each stream:
 //!
@@ -197,6 +197,33 @@ pub struct ChangeStreamLeaderSpec {
         )
     )]
     pub alert_labels: BTreeMap<String, String>,
+
+    /// Keeps all instances from leading, until you remove this field or delete this object. The leader finishes its work first, so work
+    /// may run until the condition Working says Paused. Ready is False until then. The operator must be set to pause in this namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+}
+
+/// Keeps all instances from leading, until you remove this field or delete this object.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pause {
+    /// Why the stream is paused, for others to read. One line of at most 500 bytes.
+    #[schemars(length(min = 1, max = 500), regex(pattern = r"^\P{Cc}+$"))]
+    #[x_kube(
+        validation = Rule::new("size(bytes(self)) <= 500").message("reason must be at most 500 bytes long"),
+        validation = Rule::new("size(self.trim()) > 0").message("reason must not be blank")
+    )]
+    pub reason: String,
+}
+
+impl Pause {
+    /// A pause for this reason.
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self {
+            reason: reason.into(),
+        }
+    }
 }
 
 impl ChangeStreamLeaderSpec {
@@ -207,6 +234,7 @@ impl ChangeStreamLeaderSpec {
             lease_name: None,
             status_policy: None,
             alert_labels: BTreeMap::new(),
+            paused: None,
         }
     }
 }
@@ -285,7 +313,7 @@ pub struct ChangeStreamLeaderStatus {
     #[x_kube(merge_strategy = ListMerge::Atomic)]
     pub history: Vec<PastLeader>,
 
-    /// Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the
+    /// Ready: the Lease can be used and shown, and spec.paused is in effect if it is set. It is also True if nobody leads. Held: an instance leads. The reason says why, and the
     /// message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle,
     /// Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

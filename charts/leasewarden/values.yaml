@@ -79,6 +79,11 @@ operator:
     namespaces: []
     # -- Watch only the Pods with these labels, such as `app=orders`. Empty: all Pods of those namespaces.
     podSelector: ""
+  pause:
+    # @schema {items: {type: string, minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"}, uniqueItems: true}
+    # -- In these namespaces, pause each stream whose ChangeStreamLeader has `spec.paused`. They must exist. The operator gets
+    # permission to create and update their Leases.
+    namespaces: []
   # -- Kubernetes Events on each ChangeStreamLeader.
   events: true
   leaderElection:

@@ -113,6 +113,28 @@ spec:
                 nullable: true
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                 type: string
+              paused:
+                description: >-
+                  Keeps all instances from leading, until you remove this field or delete this
+                  object. The leader finishes its work first, so work may run until the condition
+                  Working says Paused. Ready is False until then. The operator must be set to pause in
+                  this namespace.
+                nullable: true
+                properties:
+                  reason:
+                    description: Why the stream is paused, for others to read. One line of at most 500 bytes.
+                    maxLength: 500
+                    minLength: 1
+                    pattern: ^\P{Cc}+$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: reason must be at most 500 bytes long
+                      rule: size(bytes(self)) <= 500
+                    - message: reason must not be blank
+                      rule: size(self.trim()) > 0
+                required:
+                - reason
+                type: object
               statusPolicy:
                 description: "When the status is written. Full: on every change of leadership or state, and in between to keep expirationTime and the lag up to date. TransitionsOnly: only on changes of leadership or state, and without expirationTime and the lag."
                 enum:
@@ -156,7 +178,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: "Ready: the Lease can be used and shown. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle, Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed."
+                description: "Ready: the Lease can be used and shown, and spec.paused is in effect if it is set. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle, Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

@@ -16,9 +16,11 @@ misspelt names are refused by values.schema.json. */}}
 {{- if and (eq $v.scope "Namespaced") $v.rbac.aggregate -}}
 {{- $no = append $no "rbac.aggregate: needs scope=Cluster, because only ClusterRoles can be aggregated" -}}
 {{- end -}}
-{{- range $v.operator.crashTakeover.namespaces -}}
+{{- range $feature := list "crashTakeover" "pause" -}}
+{{- range (get $v.operator $feature).namespaces -}}
 {{- if and (eq $v.scope "Namespaced") (not (has . (include "leasewarden.namespaces" $ | fromJsonArray))) -}}
-{{- $no = append $no (printf "operator.crashTakeover.namespaces: the operator does not serve %s. Add it to `namespaces`" .) -}}
+{{- $no = append $no (printf "operator.%s.namespaces: the operator does not serve %s. Add it to `namespaces`" $feature .) -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- if and $v.operator.crashTakeover.podSelector (not $v.operator.crashTakeover.namespaces) -}}
@@ -114,7 +116,7 @@ misspelt names are refused by values.schema.json. */}}
 {{- end -}}
 {{- range $v.extraArgs -}}
 {{- $flag := regexFind "^-(-[a-z-]+|[a-z])" . -}}
-{{- if has $flag (list "--namespace" "-n" "--discovery" "--crash-takeover-namespace" "--crash-takeover-pod-selector" "--delete-unused-leases-after" "--status-policy" "--status-writes-per-second" "--leader-election" "--leader-election-lease-name" "--leader-election-namespace" "--leader-election-ttl" "--metrics-bind-address" "--metrics-secure" "--metrics-cert-dir" "--health-probe-bind-address" "--events" "--log" "--log-format") -}}
+{{- if has $flag (list "--namespace" "-n" "--discovery" "--crash-takeover-namespace" "--crash-takeover-pod-selector" "--pause-namespace" "--delete-unused-leases-after" "--status-policy" "--status-writes-per-second" "--leader-election" "--leader-election-lease-name" "--leader-election-namespace" "--leader-election-ttl" "--metrics-bind-address" "--metrics-secure" "--metrics-cert-dir" "--health-probe-bind-address" "--events" "--log" "--log-format") -}}
 {{- $no = append $no (printf "extraArgs: %s is set by the chart. Use its values instead" $flag) -}}
 {{- end -}}
 {{- end -}}

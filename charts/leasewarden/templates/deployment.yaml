@@ -77,6 +77,9 @@ spec:
             {{- range .crashTakeover.namespaces }}
             - --crash-takeover-namespace={{ . }}
             {{- end }}
+            {{- range .pause.namespaces }}
+            - --pause-namespace={{ . }}
+            {{- end }}
             {{- with .crashTakeover.podSelector }}
             - {{ printf "--crash-takeover-pod-selector=%s" . | quote }}
             {{- end }}

@@ -31,6 +31,7 @@ use crate::{
 /// With --events=false, it does not need the last line. With
 /// --delete-unused-leases-after, it also needs delete on Leases. In each
 /// --crash-takeover-namespace, it needs list and watch on Pods, and update on Leases.
+/// In each --pause-namespace, it needs create and update on Leases.
 ///
 /// In its own namespace, it also needs this, except with --leader-election=false:
 ///
@@ -116,6 +117,12 @@ pub(crate) struct Args {
         value_name = "SELECTOR"
     )]
     pub(crate) crash_takeover_pod_selector: Option<String>,
+
+    /// In this namespace, pause each stream whose ChangeStreamLeader has spec.paused. For several, repeat the option or separate them
+    /// with commas. Default: none.
+    #[arg(long, env = "LEASEWARDEN_PAUSE_NAMESPACE", value_name = "NAME", value_parser = namespace, value_delimiter = ',')]
+    #[allow(clippy::doc_markdown)]
+    pub(crate) pause_namespace: Vec<String>,
 
     /// Let several replicas elect the one that writes. With =false, run only one replica.
     #[arg(
@@ -259,6 +266,7 @@ impl Args {
     pub(crate) fn checked(mut self) -> Result<Self, String> {
         self.namespace.retain(|name| !name.is_empty());
         self.crash_takeover_namespace.retain(|name| !name.is_empty());
+        self.pause_namespace.retain(|name| !name.is_empty());
         self.crash_takeover_pod_selector
             .take_if(|selector| selector.is_empty());
         if self.metrics_secure && !self.namespace.is_empty() {
@@ -268,14 +276,15 @@ impl Args {
                 .into());
         }
         let is_watched = |name: &&String| self.namespace.is_empty() || self.namespace.contains(name);
-        if let Some(name) = self
-            .crash_takeover_namespace
-            .iter()
-            .find(|name| !is_watched(name))
-        {
-            return Err(format!(
-                "--crash-takeover-namespace: the operator does not watch {name}. Add it to --namespace"
-            ));
+        for (option, names) in [
+            ("--crash-takeover-namespace", &self.crash_takeover_namespace),
+            ("--pause-namespace", &self.pause_namespace),
+        ] {
+            if let Some(name) = names.iter().find(|name| !is_watched(name)) {
+                return Err(format!(
+                    "{option}: the operator does not watch {name}. Add it to --namespace"
+                ));
+            }
         }
         if self.crash_takeover_pod_selector.is_some() && self.crash_takeover_namespace.is_empty() {
             return Err("--crash-takeover-pod-selector needs --crash-takeover-namespace".into());

@@ -178,7 +178,15 @@ pub(crate) fn object(stream: &ObservedStream) -> serde_json::Result<Option<Chang
             object
         }
     };
-    object.status = Some(status(stream, object.metadata.generation, StatusPolicy::Full));
+    let mut status = status(stream, object.metadata.generation, StatusPolicy::Full);
+    if object.spec.paused.is_some() && stream.pause().is_none() {
+        let text = "spec.paused is not in effect. Only the operator knows why: `kubectl describe csleaders` shows its answer.";
+        let since = status
+            .condition(READY)
+            .map_or(details.observed_at, |ready| ready.last_transition_time.0);
+        replace_ready(&mut status, &Condition::new(Reason::Pausing, text, since));
+    }
+    object.status = Some(status);
     Ok(Some(object))
 }
 
@@ -224,6 +232,14 @@ pub(crate) fn status(
         }
     }
     status
+}
+
+/// For what the Lease alone does not show.
+pub(crate) fn replace_ready(status: &mut ChangeStreamLeaderStatus, ready: &Condition) {
+    status.conditions.retain(|condition| condition.type_ != READY);
+    add_condition(status, READY, ready);
+    // It stays the first one.
+    status.conditions.rotate_right(1);
 }
 
 pub(crate) fn add_condition(status: &mut ChangeStreamLeaderStatus, type_: &str, condition: &Condition) {

@@ -10,7 +10,10 @@ use super::{
     observation::{Holding, whole_seconds},
     work::State,
 };
-use crate::{lock::Outcome, program::text::shorten};
+use crate::{
+    lock::{Outcome, is_declared_pause},
+    program::text::shorten,
+};
 
 /// Above this TTL, a lock that has not expired is no sign that its holder still runs.
 const LONG_TTL: Duration = Duration::from_secs(300);
@@ -23,6 +26,10 @@ pub(crate) enum Reason {
     TTLTooLong,
     LeaseNotLabelled,
     FencingTokenUnusable,
+    // Of `Ready`, for `spec.paused`. It also has `RequestRefused`.
+    Pausing,
+    LeaderDoesNotStop,
+    PauseNotEnabled,
     // Of `Ready` and `Held`.
     LeaseConflict,
     // Of `Held`.
@@ -180,6 +187,19 @@ fn ready(lease: &ObservedLease, lease_name: &str, now: Timestamp) -> Verdict {
 fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason, &'static str) {
     let expired = lease.lock.has_expired(now);
     match lease.lock.holding {
+        Holding::Held
+            if !expired
+                && lease
+                    .lock
+                    .term
+                    .as_ref()
+                    .is_some_and(|term| is_declared_pause(&term.holder)) =>
+        {
+            (
+                Reason::Paused,
+                "The stream is paused, so nobody leads. The holder says why. To end the pause, remove spec.paused.",
+            )
+        }
         Holding::Held if !expired && lease.lock.is_pause() => (
             Reason::Paused,
             "The stream is paused, so nobody leads. The holder says why. `leasewarden resume` ends the pause.",

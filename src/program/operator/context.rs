@@ -6,7 +6,7 @@ use std::{
 };
 
 use kube::{
-    Client,
+    Client, Config,
     api::{DynamicObject, PostParams},
     runtime::reflector::ObjectRef,
 };
@@ -21,6 +21,8 @@ pub(crate) const MANAGER: &str = "leasewarden-operator";
 /// The state that all scopes share.
 pub(crate) struct Operator {
     pub(crate) client: Client,
+    /// For lock services, which have clients of their own.
+    pub(crate) config: Config,
     pub(crate) connection: Arc<Connection>,
     pub(crate) args: Args,
     pub(crate) requests: Arc<Requests>,

@@ -10,6 +10,7 @@
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
 //! | `selected_pods` | knows which Pods match the selector of crash takeover |
+//! | `pause` | holds the pauses that `spec.paused` asks for, and ends them |
 //! | `names` | names discovered objects |
 //! | `budget` | limits how many statuses show an `expirationTime`, and how often a lag is written |
 //! | `slots`, `turns` | limit how much of the operator one namespace gets, and how often something happens |
@@ -26,7 +27,7 @@
 //! [`observe`](super::observe) decides what a status says. The command line and the dashboard show the same.
 //!
 //! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
-//! operator grants no locks, so your leaders keep running if it is down.
+//! operator grants no locks to instances, so your leaders keep running if it is down.
 
 mod adoption;
 mod budget;
@@ -42,6 +43,7 @@ mod metadata;
 mod metrics;
 mod names;
 mod overdue;
+mod pause;
 mod reconcile;
 mod requests;
 mod scope;

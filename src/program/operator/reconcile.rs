@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::{
     change,
     context::{Operator, write_params},
-    crash_takeover, discovery, metadata, overdue,
+    crash_takeover, discovery, metadata, overdue, pause,
     requests::LONGEST_PAUSE,
     scope::Scope,
     slots::Slots,
@@ -94,6 +94,7 @@ pub(crate) async fn run(scope: Arc<Scope>, stop: Stopping) {
     tokio::select! {
         _ = async { tokio::join!(statuses, discovery) } => {}
         () = crash_takeover::watch_pods(&scope) => {}
+        () = pause::run(&scope) => {}
         never = overdue::watch(&scope) => match never {},
         () = &mut late => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
     }
@@ -185,6 +186,7 @@ fn ignore_missing(result: kube::Result<Action>) -> kube::Result<Action> {
 }
 
 async fn reconcile_lease(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
+    pause::reconcile(&scope, &*lease, &lease.name_any());
     // If the release fails, the stream must still be shown.
     let released = crash_takeover::reconcile(&lease, &scope).await;
     released.and(discovery::reconcile(lease, scope).await)
@@ -194,6 +196,7 @@ async fn reconcile_lease(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::
 async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::Result<Action> {
     let operator = &scope.operator;
     let lease_name = lease_name_of(&object);
+    pause::reconcile(&scope, &*object, &lease_name);
     let policy = object.spec.status_policy.unwrap_or(operator.args.status_policy());
     let before = object.status.clone().unwrap_or_default();
     let compare = |lease: &Option<Arc<ObservedLease>>, as_of: Option<Timestamp>| {
@@ -206,6 +209,7 @@ async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::
             let condition = condition.after(resource::condition(&before, CRASH_TAKEOVER).as_ref());
             resource::add_condition(&mut wanted, CRASH_TAKEOVER, &condition);
         }
+        pause::show(&scope, &object, lease.as_deref(), &mut wanted, now);
         let reason = reason_to_write(&before, &wanted, now);
         (wanted, reason)
     };

@@ -31,6 +31,7 @@ use super::{
     metadata::strip,
     names::{SUFFIX, is_discovered},
     overdue,
+    pause::Pauses,
     selected_pods::SelectedPods,
 };
 use crate::{
@@ -59,6 +60,7 @@ pub(crate) struct Scope {
     pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
     /// By namespace. Empty if crash takeover has no selector.
     pub(crate) selected_pods: Mutex<HashMap<String, SelectedPods>>,
+    pub(crate) pauses: Pauses,
     /// The names of `objects`, by the namespace and the name of their Lease.
     by_lease: Mutex<HashMap<(String, String), Vec<String>>>,
     /// Whether the Leases and the objects have a first list. kube's `wait_until_ready` wakes only the last task that has asked.
@@ -85,6 +87,7 @@ impl Scope {
             objects,
             refusals: Mutex::default(),
             selected_pods: Mutex::default(),
+            pauses: Pauses::default(),
             by_lease: Mutex::default(),
             listed: Sender::default(),
             queues: Mutex::default(),

@@ -53,6 +53,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let operator = Arc::new(Operator {
         events: args.events.then(|| Events::new(client.clone(), &name)),
         client,
+        config: config.clone(),
         connection,
         budget: Mutex::new(Budget::new(args.status_writes_per_second)),
         overdue: Mutex::new(overdue::turns()),

@@ -6,6 +6,7 @@ mod blindness;
 mod budget;
 mod crash_takeover;
 mod crd;
+mod declared_pauses;
 mod discovery;
 mod events;
 mod failures;

@@ -77,6 +77,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
                 "discovery": false, "statusPolicy": "TransitionsOnly", "statusWritesPerSecond": 5, "events": false,
                 "deleteUnusedLeasesAfter": "24h",
                 "crashTakeover": {"namespaces": [other], "podSelector": "app in (a, b)"},
+                "pause": {"namespaces": [other]},
                 "leaderElection": {"leaseName": "elected", "ttl": "30s"},
                 "log": {"format": "text", "filter": "leasewarden=debug,info"},
             }}),

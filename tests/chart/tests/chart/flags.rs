@@ -20,6 +20,7 @@ pub(crate) const AGREED: [&str; 19] = [
     "--keep-lease",
     "--crash-takeover-namespace",
     "--crash-takeover-pod-selector",
+    "--pause-namespace",
     "--events",
     "--leader-election",
     "--leader-election-lease-name",

@@ -249,3 +249,22 @@ fn argo_cds_health_check_follows_the_state() {
         );
     }
 }
+
+#[test]
+fn argo_cds_sync_waves_go_on_once_a_declared_pause_is_in_effect() {
+    for (state, ready, reason, status) in [
+        ("NoLeader", "False", "Pausing", "Progressing"),
+        ("Leading", "False", "LeaderDoesNotStop", "Degraded"),
+        ("Paused", "True", "UpToDate", "Healthy"),
+    ] {
+        let object = json!({
+            "metadata": {"generation": 2},
+            "spec": {"paused": {"reason": "migration"}},
+            "status": {"observedGeneration": 2, "conditions": [
+                {"type": "Ready", "status": ready, "reason": reason, "message": "m"},
+                {"type": "Working", "status": "False", "reason": state, "message": "m"},
+            ]},
+        });
+        assert_eq!(health(&object)["status"], status, "{object}");
+    }
+}

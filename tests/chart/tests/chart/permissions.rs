@@ -204,6 +204,19 @@ async fn crash_takeover_adds_permissions_only_in_its_namespaces() {
 }
 
 #[tokio::test]
+async fn pauses_add_permissions_only_in_their_namespaces() {
+    let installed = install(|other| json!({"operator": {"pause": {"namespaces": [other]}}})).await;
+    let (own, other) = (installed.own.name(), installed.other.name());
+    let more = ["create,update leases.coordination.k8s.io"];
+    installed
+        .may_exactly(FULLNAME, own, other, &both(&OPERATOR, &more))
+        .await;
+    installed
+        .may_exactly(FULLNAME, own, "kube-system", &OPERATOR)
+        .await;
+}
+
+#[tokio::test]
 async fn features_that_are_off_need_no_permissions() {
     let installed = install(|_| {
         json!({"scope": "Namespaced", "replicaCount": 1, "operator": {

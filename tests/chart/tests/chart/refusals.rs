@@ -16,6 +16,10 @@ fn values_that_cannot_work_together_are_refused_with_a_reason() {
             "operator.crashTakeover.namespaces: the operator does not serve shop",
         ),
         (
+            json!({"scope": "Namespaced", "operator": {"pause": {"namespaces": ["shop"]}}}),
+            "operator.pause.namespaces: the operator does not serve shop",
+        ),
+        (
             json!({"operator": {"crashTakeover": {"podSelector": "app=a"}}}),
             "operator.crashTakeover.podSelector: needs",
         ),

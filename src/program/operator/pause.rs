@@ -1,0 +1,336 @@
+//! Holds the pause that `spec.paused` asks for, and ends it when no object asks for it any more.
+//!
+//! The name of the holder tells the operator's pauses from those of people. So the operator needs no finalizer and no memory.
+//! A leader may take minutes to stop. That must not delay a status, so each change runs beside the reconciliations.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use jiff::Timestamp;
+use kube::{Api, ResourceExt, api::ListParams, runtime::reflector::ObjectRef};
+use tokio::{
+    select,
+    sync::{Notify, Semaphore},
+    time::{sleep, timeout},
+};
+
+use super::{requests::LONGEST_PAUSE, scope::Scope};
+use crate::{
+    InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, READY},
+    lease::{lease_name, prefix_of},
+    lock::{DECLARED, chain, is_declared_pause, pause_holder},
+    placement::commands::Command,
+    program::{
+        observe::{
+            lease::ObservedLease,
+            observation::Holding,
+            resource::{self, lease_name_of},
+            state::{Condition, Reason},
+        },
+        targets,
+    },
+    support::{backoff::backoff, mutex::lock},
+};
+
+/// After this time, the status says that the leader does not stop. The operator then asks again.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How many streams of a namespace change at the same time. Each needs a place for a note.
+const AT_ONCE: usize = 32;
+/// How often a change that is under way checks that it is still wanted, and how long the watch gets to bring its result.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
+
+/// The changes that are due in one scope.
+#[derive(Default)]
+pub(crate) struct Pauses {
+    due: Mutex<HashSet<Key>>,
+    wake: Notify,
+    /// Why the last try has failed.
+    problems: Mutex<HashMap<Key, (Reason, String)>>,
+    /// By namespace and name prefix. Each watches its Leases, so it lives only while it is needed.
+    services: Mutex<HashMap<(String, String), Weak<LeaseLockService>>>,
+}
+
+type Key = ObjectRef<ObservedLease>;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Pause { stream: String, reason: String },
+    Resume { stream: String, holder: String },
+}
+
+fn key(within: &impl ResourceExt, lease: &str) -> Key {
+    ObjectRef::new(lease).within(&within.namespace().unwrap_or_default())
+}
+
+fn namespace(key: &Key) -> &str {
+    key.namespace.as_deref().unwrap_or_default()
+}
+
+fn is_enabled(scope: &Scope, key: &Key) -> bool {
+    scope
+        .operator
+        .args
+        .pause_namespace
+        .iter()
+        .any(|name| name == namespace(key))
+}
+
+/// The holder of the Lease, if that is a pause.
+fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
+    let lock = &lease.lock;
+    let is_paused = lock.is_pause() && lock.holding == Holding::Held && !lock.has_expired(now);
+    Some(lock.term.as_ref().filter(|_| is_paused)?.holder.as_str())
+}
+
+/// The change that this Lease needs. If several objects ask for a pause, the first by name gives the reason.
+fn next_step(scope: &Scope, key: &Key) -> Option<Step> {
+    let lease = scope.leases.locks.get(key);
+    let holder = lease
+        .as_ref()
+        .and_then(|lease| pause_of(lease, scope.operator.connection.now()));
+    let mut objects = scope.objects_of(namespace(key), &key.name);
+    objects.retain(|object| {
+        object.spec.paused.is_some()
+            && lease
+                .as_ref()
+                .is_none_or(|lease| lease.may_lock(&object.spec.stream_name))
+    });
+    let Some(object) = objects.iter().min_by_key(|object| &object.metadata.name) else {
+        return Some(Step::Resume {
+            holder: holder.filter(|holder| is_declared_pause(holder))?.to_owned(),
+            stream: lease.as_ref()?.stream().to_owned(),
+        });
+    };
+    let (stream, reason) = (&object.spec.stream_name, &object.spec.paused.as_ref()?.reason);
+    let is_done = pause_holder(reason, DECLARED).is_ok_and(|own| holder == Some(own.as_str()));
+    (!is_done).then(|| Step::Pause {
+        stream: stream.clone(),
+        reason: reason.clone(),
+    })
+}
+
+/// Starts the change that this Lease needs, if there is one. `within` is anything in its namespace.
+pub(crate) fn reconcile(scope: &Scope, within: &impl ResourceExt, lease: &str) {
+    let key = key(within, lease);
+    if is_enabled(scope, &key) && next_step(scope, &key).is_some() {
+        lock(&scope.pauses.due).insert(key);
+        scope.pauses.wake.notify_one();
+    }
+}
+
+/// Carries out the changes, until dropped. Whoever writes next finds those that are left.
+pub(crate) async fn run(scope: &Scope) {
+    let namespaces = scope.operator.args.pause_namespace.iter();
+    let turns: HashMap<_, _> = namespaces
+        .map(|name| (name.as_str(), Semaphore::new(AT_ONCE)))
+        .collect();
+    let (mut changes, mut running) = (FuturesUnordered::new(), HashSet::new());
+    lock(&scope.pauses.problems).clear();
+    loop {
+        select! {
+            () = scope.pauses.wake.notified() => {}
+            Some(key) = changes.next() => {
+                running.remove(&key);
+                // It may have become due again after its last look.
+                lock(&scope.pauses.due).extend(next_step(scope, &key).map(|_| key));
+            }
+        }
+        for key in std::mem::take(&mut *lock(&scope.pauses.due)) {
+            if let Some(turns) = turns.get(namespace(&key)).filter(|_| running.insert(key.clone())) {
+                changes.push(converge(scope, key, turns));
+            }
+        }
+    }
+}
+
+/// Tries until the Lease needs no change any more.
+async fn converge(scope: &Scope, key: Key, turns: &Semaphore) -> Key {
+    let (mut failures, mut last) = (0, None);
+    while let Some(step) = next_step(scope, &key) {
+        if last.as_ref() != Some(&step) {
+            failures = 0;
+            report(scope, &key, None);
+        }
+        let turn = select! {
+            biased;
+            () = is_outdated(scope, &key, &step) => continue,
+            turn = turns.acquire() => turn,
+        };
+        // Boxed, so that thousands of streams that wait for their turn keep no room for it.
+        let result = Box::pin(carry_out(scope, &key, &step)).await;
+        drop(turn);
+        let rest = match result {
+            Ok(Some(why)) => {
+                report(scope, &key, Some((Reason::LeaderDoesNotStop, why)));
+                // A standby would take the lock if the leader stopped now.
+                Duration::ZERO
+            }
+            Ok(None) => {
+                report(scope, &key, None);
+                LOOK_AGAIN
+            }
+            Err(error) => {
+                let reason = if matches!(error, LockError::Unknown(_)) {
+                    Reason::Pausing
+                } else {
+                    Reason::RequestRefused
+                };
+                report(scope, &key, Some((reason, error.to_string())));
+                failures += 1;
+                backoff(LOOK_AGAIN, LONGEST_PAUSE, failures)
+            }
+        };
+        let _ = timeout(rest, is_outdated(scope, &key, &step)).await;
+        last = Some(step);
+    }
+    report(scope, &key, None);
+    key
+}
+
+async fn is_outdated(scope: &Scope, key: &Key, step: &Step) {
+    while next_step(scope, key).as_ref() == Some(step) {
+        sleep(LOOK_AGAIN).await;
+    }
+}
+
+/// Returns an explanation if the leader has not stopped in time.
+async fn carry_out(scope: &Scope, key: &Key, step: &Step) -> Result<Option<String>, LockError> {
+    let (Step::Pause { stream, .. } | Step::Resume { stream, .. }) = step;
+    let stream = StreamName::new(stream)?;
+    let locks = service(scope, key, &stream)?;
+    match step {
+        Step::Pause { reason, .. } => {
+            let holder = pause_holder(reason, DECLARED)?;
+            let mut command = Command::for_any_stream(locks, stream, DECLARED).await?;
+            let stop = async { drop(timeout(PATIENCE, is_outdated(scope, key, step)).await) };
+            if let Some(held) = command.hold_until(&holder, Ttl::MAX, stop).await {
+                return held.map(|()| None);
+            }
+            let lease = scope.leases.locks.get(key);
+            let is_paused =
+                lease.is_some_and(|lease| pause_of(&lease, scope.operator.connection.now()).is_some());
+            let is_late = !is_paused && next_step(scope, key).as_ref() == Some(step);
+            Ok(is_late.then(|| command.not_paused().to_string()))
+        }
+        Step::Resume { holder, .. } => {
+            if !is_wanted(scope, key, &stream).await? {
+                locks.release(&stream, &InstanceId::new(holder)?).await?;
+            }
+            Ok(None)
+        }
+    }
+}
+
+/// Asks the API server, because work must not start only because this replica's watch is late.
+async fn is_wanted(scope: &Scope, key: &Key, stream: &StreamName) -> Result<bool, LockError> {
+    let escaped = stream
+        .as_str()
+        .replace('\\', r"\\")
+        .replace(',', r"\,")
+        .replace('=', r"\=");
+    let params = ListParams::default().fields(&format!("spec.streamName={escaped}"));
+    let objects = Api::<ChangeStreamLeader>::namespaced(scope.operator.client.clone(), namespace(key));
+    match objects.list(&params).await {
+        Ok(objects) => Ok(objects
+            .iter()
+            .any(|object| object.spec.paused.is_some() && lease_name_of(object) == key.name)),
+        Err(error) => Err(LockError::Unknown(format!(
+            "cannot list the ChangeStreamLeaders: {}",
+            chain(&error)
+        ))),
+    }
+}
+
+/// The lock service that uses this Lease for the stream.
+fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLockService>, LockError> {
+    let prefix = prefix_of(&key.name);
+    let plain = key.name.strip_prefix(&format!("{prefix}.")).unwrap_or(&key.name);
+    if plain != lease_name(stream.as_str()) {
+        return Err(LockError::ActionRequired(format!(
+            "no instance of Leasewarden uses Lease {} for stream {stream:?}. `leasewarden status -o wide` shows the right leaseName",
+            key.name
+        )));
+    }
+    let mut services = lock(&scope.pauses.services);
+    services.retain(|_, service| service.strong_count() > 0);
+    let known = services
+        .entry((namespace(key).to_owned(), prefix.to_owned()))
+        .or_default();
+    if let Some(service) = known.upgrade() {
+        return Ok(service);
+    }
+    let mut builder = LeaseLockService::builder(scope.operator.config.clone()).namespace(namespace(key));
+    if !prefix.is_empty() {
+        builder = builder.name_prefix(prefix);
+    }
+    let service = Arc::new(
+        builder
+            .build()
+            .map_err(|error| LockError::ActionRequired(chain(&error)))?,
+    );
+    *known = Arc::downgrade(&service);
+    Ok(service)
+}
+
+/// Logs a new problem, and has the statuses show it.
+fn report(scope: &Scope, key: &Key, problem: Option<(Reason, String)>) {
+    let mut problems = lock(&scope.pauses.problems);
+    if problems.get(key) == problem.as_ref() {
+        return;
+    }
+    problems.remove(key);
+    if let Some((reason, why)) = problem {
+        tracing::warn!(target: targets::OPERATOR_RECONCILE, namespace = namespace(key), lease = key.name, %reason, "spec.paused is not followed yet: {why}");
+        problems.insert(key.clone(), (reason, why));
+    }
+    for object in scope.objects_of(namespace(key), &key.name) {
+        scope.reconcile_object(&object);
+    }
+}
+
+/// Makes `Ready` false while the Lease differs from `spec.paused`, so that Helm and Flux wait.
+pub(crate) fn show(
+    scope: &Scope,
+    object: &ChangeStreamLeader,
+    lease: Option<&ObservedLease>,
+    status: &mut ChangeStreamLeaderStatus,
+    now: Timestamp,
+) {
+    let holder = lease.and_then(|lease| pause_of(lease, now));
+    let is_wanted = object.spec.paused.is_some();
+    if (!is_wanted && !holder.is_some_and(is_declared_pause))
+        || resource::reason(status, READY) == Some(Reason::LeaseConflict)
+    {
+        return;
+    }
+    let key = key(object, &lease_name_of(object));
+    let problem = lock(&scope.pauses.problems).get(&key).cloned();
+    let (reason, message) = match problem {
+        _ if !is_enabled(scope, &key) && next_step(scope, &key).is_some() => {
+            let text = "The operator neither starts nor ends pauses in this namespace. Add it to the chart's value operator.pause.namespaces.";
+            (Reason::PauseNotEnabled, text.to_owned())
+        }
+        Some((reason, why)) => (
+            reason,
+            format!("The operator cannot follow spec.paused yet, and keeps trying: {why}"),
+        ),
+        None if is_wanted && holder.is_none() => (
+            Reason::Pausing,
+            "The operator is pausing the stream. Work may still run.".to_owned(),
+        ),
+        None => return,
+    };
+    let before = object
+        .status
+        .as_ref()
+        .and_then(|status| resource::condition(status, READY));
+    resource::replace_ready(
+        status,
+        &Condition::new(reason, message, now).after(before.as_ref()),
+    );
+}
