@@ -44,6 +44,8 @@ pub(crate) struct Command {
     has_met_pause: bool,
     /// The last error that may pass.
     problem: Option<LockError>,
+    /// When the store last gave an answer.
+    answered: Instant,
 }
 
 impl Command {
@@ -84,6 +86,7 @@ impl Command {
             has_stopped: false,
             has_met_pause: false,
             problem: None,
+            answered: Instant::now(),
         };
         command.read_notes().await?;
         Ok(command)
@@ -284,7 +287,7 @@ impl Command {
 
     /// Returns `None` for an error that may pass.
     fn tolerate<T>(&mut self, answer: Result<T, LockError>) -> Result<Option<T>, LockError> {
-        self.problem = answer.as_ref().err().cloned();
+        (self.problem, self.answered) = (answer.as_ref().err().cloned(), Instant::now());
         match answer {
             Err(LockError::Unknown(_)) => Ok(None),
             answer => answer.map(Some),
@@ -303,6 +306,7 @@ impl Command {
     fn gave_up(&self, result: &str) -> LockError {
         let why = match (&self.problem, &self.asked) {
             (Some(problem), _) => problem.to_string(),
+            (None, _) if self.answered.elapsed() > CLEAN_UP => "The store does not answer".to_owned(),
             (None, Some((leader, since))) if since.elapsed() > CLAIM_CHECK + NOTICE * 2 => format!(
                 "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like earlier releases, other \
                  tools, and programs that call `lead` without a coordinator"
