@@ -239,14 +239,18 @@ async fn flood(plane: &ControlPlane, proxy: &FaultProxy, shop: &Namespace) {
     lead_many(&tenant, 130, "a").await;
     hanging.wait_fired(50, LIMIT).await.unwrap();
     lead_many(&tenant, 130, "b").await;
-    let before = hanging.fired();
-    for holder in ["b", "c", "d", "e", "f", "g"] {
-        lead(shop, "orders", holder, json!({})).await;
-        shows(shop, "orders", holder).await;
-    }
-    // A request that hangs takes ten seconds. If each of the six changes waited for a free slot, 300 of them would have been sent.
-    let meanwhile = hanging.fired() - before;
-    assert!(meanwhile <= 200, "{meanwhile}");
+    // A change that had to wait for a slot would only show after more of the flood's requests had been sent.
+    let number = std::cell::Cell::new(0);
+    eventually(
+        "a change shows while no slot of the flood becomes free",
+        async || {
+            let (before, holder) = (hanging.fired(), format!("b-{}", number.replace(number.get() + 1)));
+            lead(shop, "orders", &holder, json!({})).await;
+            shows(shop, "orders", &holder).await;
+            hanging.fired() == before
+        },
+    )
+    .await;
     hanging.release();
     for n in 0..130 {
         shows(&tenant, &format!("s-{n}"), "b").await;

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The options that the chart may pass to `leasewarden operator`.
-pub(crate) const AGREED: [&str; 19] = [
+pub(crate) const AGREED: [&str; 20] = [
     "--namespace",
     "--discovery",
     "--status-policy",

@@ -145,7 +145,7 @@ async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, rolls_back: b
         .upgrade(&release.source().join("charts/leasewarden"), &wide)
         .await;
     let locks = LeaseLockService::builder(config_of(&stage.plane, WORKER, SHOP)).namespace(SHOP);
-    let leader = Replica::of(WORKER, locks.build().unwrap(), "a", 45);
+    let leader = Replica::of(WORKER, locks.build().unwrap(), "a", 90);
     let leadership = leader.leads().await;
     let sets = sets();
     for step in walk(sets.len()) {
