@@ -47,8 +47,8 @@ pub(super) struct App {
     pub(super) led: Mutex<Led>,
     /// Until when the lock of a client that has stalled stays held.
     pub(super) stalled: Mutex<HashMap<StreamName, Moment>>,
-    /// The instance that has last left a minimum hold with `end`, and the end of that hold.
-    pub(super) holds: Mutex<Expiring<(InstanceId, Moment)>>,
+    /// The instances that may have left a minimum hold with `end`, and the end of each hold.
+    pub(super) holds: Mutex<Expiring<Vec<(InstanceId, Moment)>>>,
     /// Whether all callers run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream.

@@ -99,13 +99,31 @@ impl App {
     fn working_instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = self.instance(stream, name)?;
         let is_own = |(holder, end): &(InstanceId, Moment)| *holder == instance && SystemClock.now() < *end;
-        if mutex::lock(&self.holds).entries.get(stream).is_some_and(is_own) {
+        if mutex::lock(&self.holds)
+            .entries
+            .get(stream)
+            .is_some_and(|holds| holds.iter().any(is_own))
+        {
             let text = format!(
                 "{instance} has ended its work, and left a minimum hold. Choose a new instance for each run"
             );
             return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
         }
         Ok(instance)
+    }
+
+    fn remember_hold(&self, stream: &StreamName, instance: &InstanceId, length: Ttl) {
+        let (mut all, now) = (mutex::lock(&self.holds), SystemClock.now());
+        all.sweep(|holds| holds.iter().any(|(_, end)| now < *end));
+        let holds = all.entries.entry(stream.clone()).or_default();
+        holds.retain(|(holder, end)| holder != instance && now < *end);
+        holds.push((instance.clone(), now + length.as_duration()));
+    }
+
+    fn forget_hold(&self, stream: &StreamName, instance: &InstanceId) {
+        if let Some(holds) = mutex::lock(&self.holds).entries.get_mut(stream) {
+            holds.retain(|(holder, _)| holder != instance);
+        }
     }
 
     /// Remembers what the lock service has answered.
@@ -165,6 +183,7 @@ pub(super) async fn release(
     let instance = app.instance(&stream, release.instance)?;
     app.held.remove(&stream, instance.as_str());
     app.locks.release(&stream, &instance).await?;
+    app.forget_hold(&stream, &instance);
     Ok(NoContent)
 }
 
@@ -188,12 +207,16 @@ pub(super) async fn end(
         ..LockRequest::new(operation, &stream, &instance, ttl(hold)?)
     };
     app.held.remove(&stream, instance.as_str());
-    let length = request.ttl.as_duration();
+    // Before the request, because it may be applied even if the client goes away and this call is dropped.
+    if hold.is_some() {
+        app.remember_hold(&stream, &instance, request.ttl);
+    }
     let answer = app.locks.lock_request(request).await;
-    if hold.is_some() && !answer.as_ref().is_err_and(LockError::is_definite) {
-        let (mut holds, now) = (mutex::lock(&app.holds), SystemClock.now());
-        holds.sweep(|(_, end)| now < *end);
-        holds.entries.insert(stream, (instance, now + length));
+    if answer
+        .as_ref()
+        .map_or_else(LockError::is_definite, Option::is_none)
+    {
+        app.forget_hold(&stream, &instance);
     }
     answer?;
     Ok(NoContent)

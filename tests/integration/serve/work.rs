@@ -160,6 +160,14 @@ async fn a_pause_takes_over_a_minimum_hold_in_which_its_instance_cannot_work_aga
             "{reply:?}"
         );
     }
+    assert_eq!(server.post("release", json!({"instance": "a"})).await.status, 204);
+    assert_eq!(server.announce("acquire", &claim).send().await.status, 200);
+    server
+        .report(
+            "end",
+            json!({"instance": "a", "outcome": "finished", "hold_ms": LONG}),
+        )
+        .await;
     output(&mut ns.command(&["pause", "orders", "--reason=x"]))
         .await
         .assert(0, "is paused");
