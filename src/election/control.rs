@@ -56,7 +56,7 @@ impl LeaderElector {
     /// ```
     ///
     /// # Errors
-    /// [`LockError::ActionRequired`] if another pause lasts at least as long. One that ends earlier is replaced. [`LockError::Unknown`] if the leader has not stopped
+    /// [`LockError::ActionRequired`] if it is already paused for another reason, or by somebody else for longer. [`LockError::Unknown`] if the leader has not stopped
     /// after `timeout`.
     ///
     /// # Cancellation

@@ -207,15 +207,15 @@ async fn a_second_person_extends_a_pause_without_a_gap(store: &Store) {
         .await;
     lee("pause --reason=migration --for=10m")
         .await
-        .assert(1, "lasts at least as long");
+        .assert(1, "lasts longer than yours");
     lee("pause --reason=backup --for=2h")
         .await
-        .assert(0, "is paused for");
-    stream.says("who", 1, "is paused: backup (lee)").await;
-    stream.pause().await;
-    lee("pause --reason=backup")
+        .assert(1, "give the same reason");
+    lee("pause --reason=migration --for=2h")
         .await
-        .assert(1, "is paused: migration (kim)");
+        .assert(0, "is paused for");
+    stream.says("who", 1, "is paused: migration (lee)").await;
+    stream.pause().await;
     lee("pause --reason=migration")
         .await
         .assert(0, "until you resume it");

@@ -1,6 +1,6 @@
 //! Pauses and resumes a stream. A pause is a holder of the lock that does no work.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use tokio::{
     select,
@@ -105,17 +105,21 @@ impl Command {
                 .is_some_and(|hold| hold.token == other.token));
         };
         self.has_met_pause = true;
-        // The operator waits for the pause of a person, and takes the lock again after it. So neither ends the other's.
-        if is_declared_pause(&other.holder) || is_declared_pause(holder.as_str()) {
+        // The operator waits for the pause of a person, so that it never ends that.
+        if is_declared_pause(holder.as_str()) {
             return Ok(is_declared_pause(&other.holder));
         }
-        if extends(holder.as_str(), length, other, self.locks.clock().wall()) {
+        let advice = if is_declared_pause(&other.holder) {
+            "It stays paused until somebody removes spec.paused from its ChangeStreamLeader"
+        } else if without_user(holder.as_str()) != without_user(&other.holder) {
+            // A script must not get a pause that another one is about to resume.
+            "To extend that pause, give the same reason"
+        } else if !lasts_as_long(length, other, self.locks.clock().wall()) {
+            "That pause lasts longer than yours, and only its user can shorten it"
+        } else {
             return Ok(true);
-        }
-        Err(refusal(format!(
-            "{} is paused: {reason}. That pause lasts at least as long as yours, so it stays. Only its user can shorten it, with the same reason",
-            self.stream
-        )))
+        };
+        Err(refusal(format!("{} is paused: {reason}. {advice}", self.stream)))
     }
 
     /// Ends a pause, but never a leadership. Returns whether the stream was paused. Without `force`, it leaves the operator's pause alone.
@@ -137,16 +141,13 @@ impl Command {
     }
 }
 
-/// Whether a new pause ends later than `pause`, or only repeats it under another user's name. Scripts rely on the refusal of all others,
-/// because they must not resume a pause that is not theirs.
-fn extends(holder: &str, length: Ttl, pause: &LockState, now: SystemTime) -> bool {
+fn without_user(pause: &str) -> &str {
+    pause.rsplit_once(" (").map_or(pause, |(reason, _)| reason)
+}
+
+fn lasts_as_long(length: Ttl, pause: &LockState, now: SystemTime) -> bool {
     let left = pause
         .expires_at
-        .map_or(Duration::MAX, |end| end.duration_since(now).unwrap_or_default());
-    if left < Ttl::MAX.as_duration() / 2 {
-        return length.as_duration() > left;
-    }
-    let [reason, other] =
-        [holder, &pause.holder].map(|holder| holder.rsplit_once(" (").map(|(reason, _)| reason));
-    length == Ttl::MAX && reason == other
+        .map(|end| end.duration_since(now).unwrap_or_default());
+    length == Ttl::MAX || left.is_some_and(|left| length.as_duration() >= left)
 }

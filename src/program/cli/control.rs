@@ -63,8 +63,8 @@ pub(crate) struct Transfer {
 ///
 /// A job is also paused between its runs, and during its minimum hold, which ends.
 ///
-/// Anybody can extend a pause: run this with a later end. No work runs in between.
-/// To shorten your own pause, run this again with the same reason.
+/// To change the length of a pause, run this again with the same reason. No work runs
+/// in between. Anybody can extend a pause, but only its user can shorten it.
 ///
 /// On Kubernetes, you need the permissions get, create, update, list and watch on
 /// Leases.

@@ -64,7 +64,9 @@ fn is_adopted(object: &ChangeStreamLeader) -> bool {
         .labels()
         .get(MANAGED_BY.0)
         .is_some_and(|manager| manager != MANAGED_BY.1);
-    is_changed || is_applied_by_server || is_applied_by_client || has_other_manager
+    // A copy of a discovered object has its labels, also in a rebuilt cluster.
+    let is_paused = object.spec.paused.is_some();
+    is_changed || is_paused || is_applied_by_server || is_applied_by_client || has_other_manager
 }
 
 /// The name of the Lease that an object is about.

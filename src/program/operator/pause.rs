@@ -162,7 +162,7 @@ async fn converge(scope: &Scope, key: Key, turns: &Semaphore) -> Key {
             turn = turns.acquire() => turn,
         };
         // Boxed, so that thousands of streams that wait for their turn keep no room for it.
-        let result = Box::pin(carry_out(scope, &key, &step)).await;
+        let result = Box::pin(carry_out(scope, &key, &step, turns)).await;
         drop(turn);
         let rest = match result {
             Ok(Some(why)) => {
@@ -199,7 +199,12 @@ async fn is_outdated(scope: &Scope, key: &Key, step: &Step) {
 }
 
 /// Returns an explanation if the leader has not stopped in time.
-async fn carry_out(scope: &Scope, key: &Key, step: &Step) -> Result<Option<String>, LockError> {
+async fn carry_out(
+    scope: &Scope,
+    key: &Key,
+    step: &Step,
+    turns: &Semaphore,
+) -> Result<Option<String>, LockError> {
     let (Step::Pause { stream, .. } | Step::Resume { stream, .. }) = step;
     let stream = StreamName::new(stream)?;
     let locks = service(scope, key, &stream)?;
@@ -207,14 +212,23 @@ async fn carry_out(scope: &Scope, key: &Key, step: &Step) -> Result<Option<Strin
         Step::Pause { reason, .. } => {
             let holder = pause_holder(reason, DECLARED)?;
             let mut command = Command::for_any_stream(locks, stream, DECLARED).await?;
-            let stop = async { drop(timeout(PATIENCE, is_outdated(scope, key, step)).await) };
+            let is_paused = || {
+                let lease = scope.leases.locks.get(key);
+                lease.is_some_and(|lease| pause_of(&lease, scope.operator.connection.now()).is_some())
+            };
+            let stop = async {
+                // Behind the pause of a person, the claim stays unless others need the turn. Without it, a standby would be next.
+                while timeout(PATIENCE, is_outdated(scope, key, step)).await.is_err()
+                    && is_paused()
+                    && turns.available_permits() > 0
+                {
+                    report(scope, key, None);
+                }
+            };
             if let Some(held) = command.hold_until(&holder, Ttl::MAX, stop).await {
                 return held.map(|()| None);
             }
-            let lease = scope.leases.locks.get(key);
-            let is_paused =
-                lease.is_some_and(|lease| pause_of(&lease, scope.operator.connection.now()).is_some());
-            let is_late = !is_paused && next_step(scope, key).as_ref() == Some(step);
+            let is_late = !is_paused() && next_step(scope, key).as_ref() == Some(step);
             Ok(is_late.then(|| command.not_paused().to_string()))
         }
         Step::Resume { holder, .. } => {
@@ -277,7 +291,7 @@ fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLoc
     Ok(service)
 }
 
-/// Logs a new problem, and has the statuses show it.
+/// Has the statuses show a new problem. Only the first of its kind in a namespace is logged, because a missing Role affects all streams.
 fn report(scope: &Scope, key: &Key, problem: Option<(Reason, String)>) {
     let mut problems = lock(&scope.pauses.problems);
     if problems.get(key) == problem.as_ref() {
@@ -285,7 +299,15 @@ fn report(scope: &Scope, key: &Key, problem: Option<(Reason, String)>) {
     }
     problems.remove(key);
     if let Some((reason, why)) = problem {
-        tracing::warn!(target: targets::OPERATOR_RECONCILE, namespace = namespace(key), lease = key.name, %reason, "spec.paused is not followed yet: {why}");
+        if !problems
+            .iter()
+            .any(|(other, (same, _))| other.namespace == key.namespace && *same == reason)
+        {
+            tracing::warn!(
+                target: targets::OPERATOR_RECONCILE, namespace = namespace(key), lease = key.name, %reason,
+                "spec.paused is not followed yet, here and maybe for other streams: {why}"
+            );
+        }
         problems.insert(key.clone(), (reason, why));
     }
     for object in scope.objects_of(namespace(key), &key.name) {

@@ -172,15 +172,25 @@ async fn it_never_ends_the_pause_of_a_person() {
         Some("paused: migration (kim)"),
     );
     let pause = ["pause", "orders", "--reason=migration", "--for=1h"];
-    stage.write_object("orders", paused("orders")).await;
+    // As a copy of a discovered object has them.
+    let mut copy = ChangeStreamLeader::new("orders", paused("orders"));
+    let labels = json!({"app.kubernetes.io/managed-by": "leasewarden", "leasewarden.dev/discovered": "true"});
+    copy.metadata.labels = serde_json::from_value(labels).unwrap();
+    stage
+        .objects()
+        .create(&PostParams::default(), &copy)
+        .await
+        .unwrap();
     stage.holder_is("orders", own).await;
-    stage.command(&pause, 0, "is paused").await;
-    stage.holder_is("orders", kims).await;
-    stage.command(&["resume", "orders"], 0, "is resumed").await;
-    stage.holder_is("orders", own).await;
+    stage
+        .command(&pause, 1, "until somebody removes spec.paused")
+        .await;
+    stage.set_paused("orders", None).await.unwrap();
+    stage.holder_is("orders", None).await;
 
     stage.command(&pause, 0, "is paused").await;
-    for reason in [None, Some("again"), None] {
+    stage.holder_is("orders", kims).await;
+    for reason in [Some("again"), None] {
         let generation = stage
             .set_paused("orders", reason)
             .await
@@ -197,6 +207,10 @@ async fn it_never_ends_the_pause_of_a_person() {
     stage.set_paused("other", None).await.unwrap();
     stage.holder_is("other", None).await;
     stage.command(&["who", "orders"], 1, "migration (kim)").await;
+
+    stage.set_paused("orders", Some("migration")).await.unwrap();
+    stage.command(&["resume", "orders"], 0, "is resumed").await;
+    stage.holder_is("orders", own).await;
 }
 
 #[tokio::test]
