@@ -23,7 +23,10 @@ use crate::{
     crd::ChangeStreamLeader,
     lease::wire::LABEL_SELECTOR,
     program::{
-        admin::Finding::{self, Fine, Fix, Hint},
+        admin::{
+            Finding::{self, Fine, Fix, Hint},
+            HIDDEN,
+        },
         cli::{doctor::Args, print::step},
         observe::{LeaseReader, explain, lease::ObservedLease},
     },
@@ -89,11 +92,15 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         return Ok(false);
     }
     let is_named = lease.is_some();
-    let names = match lease {
-        Some(name) => vec![name],
-        None => permissions.named_leases().await,
-    };
+    let listed = permissions.named_leases().await;
+    let is_limited = !listed.is_empty();
+    let names = lease.map_or(listed, |name| vec![name]);
     report(permissions.check(&names).await)?;
+    if is_limited {
+        let text =
+            "this Role lists Leases by name, so leaders with it cannot be paused, transferred or spread";
+        report(vec![Hint(text.to_owned())])?;
+    }
     report(locks(&streams, &names, is_named).await)?;
     report(operator(&streams).await)?;
     report(webhooks(&streams.client, args.ttl).await)?;
@@ -189,11 +196,13 @@ async fn operator(streams: &LeaseReader) -> Vec<Finding> {
         }
         Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
     }
-    let params = ListParams::default().fields(&format!("metadata.name={OPERATOR}"));
-    let leases = match streams.api::<ObservedLease>(true).list(&params).await {
+    let params = ListParams::default().labels(&format!("{}={}", HIDDEN.0, HIDDEN.1));
+    let mut leases = match streams.api::<ObservedLease>(true).list(&params).await {
         Ok(leases) => leases.items,
         Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
     };
+    // The chart names it after the release, and adds its own name if that lacks it.
+    leases.retain(|lease| lease.name_any() == OPERATOR || lease.name_any().ends_with("leasewarden"));
     let finding = |lease: &ObservedLease| {
         let namespace = lease.namespace().unwrap_or_default();
         match lease.lock.end(streams.now()) {
@@ -206,7 +215,7 @@ async fn operator(streams: &LeaseReader) -> Vec<Finding> {
     };
     if leases.is_empty() {
         return vec![Hint(format!(
-            "the CRD of the operator is installed, but there is no Lease {OPERATOR}. If the operator is not running, \
+            "the CRD of the operator is installed, but there is no Lease {OPERATOR} or leasewarden. If the operator is not running, \
              `kubectl get csleaders` is out of date"
         ))];
     }

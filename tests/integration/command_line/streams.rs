@@ -102,7 +102,19 @@ async fn with_an_operator_the_earlier_leaders_are_known() {
     assert_eq!(history.stderr, "");
     shows(&["status", "orders"], &["second", "Released"]).await;
     let runs = format!("ok    the operator runs in namespace {}\n", place.ns.name());
-    shows(&["doctor"], &[&runs]).await;
+    // The chart gives the operator's Lease another name.
+    let system = crate::support::Namespace::new("system").await;
+    granted(&system.locks(), "leasewarden", "operator", secs(600)).await;
+    let hidden = kube::api::Patch::Merge(
+        serde_json::json!({"metadata": {"labels": {"leasewarden.dev/discovery": "disabled"}}}),
+    );
+    let leases = system.api::<k8s_openapi::api::coordination::v1::Lease>();
+    leases
+        .patch("leasewarden", &Default::default(), &hidden)
+        .await
+        .unwrap();
+    let chart = format!("ok    the operator runs in namespace {}\n", system.name());
+    shows(&["doctor"], &[&runs, &chart]).await;
 }
 
 #[tokio::test]
