@@ -198,7 +198,7 @@ pub struct ChangeStreamLeaderSpec {
     )]
     pub alert_labels: BTreeMap<String, String>,
 
-    /// Keeps all instances from leading, until you remove this field or delete this object. The leader finishes its work first, so work
+    /// Keeps all instances from leading, until you remove this field or delete this object. The leader is asked to stop, so work
     /// may run until the condition Working says Paused. Ready is False until then. The operator must be set to pause in this namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,

@@ -80,7 +80,8 @@ impl LeaderElector {
     /// # Errors
     /// [`LockError::ActionRequired`] if the operator holds the pause for `spec.paused`. [`LockError::Unknown`] if it may still be paused.
     pub async fn resume(&self, stream: impl AsRef<str>) -> Result<bool, LockError> {
-        self.command(stream.as_ref()).await?.resume(false).await
+        let ended = self.command(stream.as_ref()).await?.resume(false).await?;
+        Ok(ended.is_some())
     }
 
     /// The names of the replicas that stand by for `stream`. Only those that [`spread`](super::LeaderElectionCoordinator::spread) are

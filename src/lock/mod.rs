@@ -24,7 +24,9 @@ pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock};
 pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
-pub(crate) use holder::{DECLARED, is_declared_pause, pause_holder, pause_reason, replica_name};
+pub(crate) use holder::{
+    DECLARED, how_to_resume, is_declared_pause, pause_holder, pause_reason, replica_name,
+};
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use request::granted;

@@ -16,8 +16,8 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, pause_reason,
-    replica_name,
+    FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, how_to_resume,
+    pause_reason, replica_name,
 };
 
 /// How often to look at the lock.
@@ -297,8 +297,9 @@ impl Command {
     fn refuse_if_paused(&self, holder: &str) -> Result<(), LockError> {
         pause_reason(holder).map_or(Ok(()), |reason| {
             Err(refusal(format!(
-                "{} is paused: {reason}. Resume it first",
-                self.stream
+                "{} is paused: {reason}. {}",
+                self.stream,
+                how_to_resume(reason)
             )))
         })
     }
@@ -309,7 +310,7 @@ impl Command {
             (None, _) if self.answered.elapsed() > CLEAN_UP => "The store does not answer".to_owned(),
             (None, Some((leader, since))) if since.elapsed() > CLAIM_CHECK + NOTICE * 2 => format!(
                 "{leader} has not handed over. It may still be finishing its work. Or it does not listen, like earlier releases, other \
-                 tools, and programs that call `lead` without a coordinator"
+                 tools, programs that call `lead` without a coordinator, and those whose Role lists Leases by name"
             ),
             _ => "The request was withdrawn early. A hand-over takes a few seconds".to_owned(),
         };

@@ -122,11 +122,11 @@ impl Command {
         Err(refusal(format!("{} is paused: {reason}. {advice}", self.stream)))
     }
 
-    /// Ends a pause, but never a leadership. Returns whether the stream was paused. Without `force`, it leaves the operator's pause alone.
-    pub(crate) async fn resume(self, force: bool) -> Result<bool, LockError> {
+    /// Ends a pause, but never a leadership. Returns its reason and user, if there was one. Without `force`, it leaves the operator's pause alone.
+    pub(crate) async fn resume(self, force: bool) -> Result<Option<String>, LockError> {
         let state = self.holder().await?;
         let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {
-            return Ok(false);
+            return Ok(None);
         };
         if is_declared_pause(&pause.holder) && !force {
             return Err(refusal(format!(
@@ -137,7 +137,7 @@ impl Command {
         }
         let holder = InstanceId::new(pause.holder)?;
         persist(|| self.locks.release(&self.stream, &holder)).await?;
-        Ok(true)
+        Ok(pause_reason(holder.as_str()).map(str::to_owned))
     }
 }
 

@@ -57,7 +57,8 @@ pub(crate) struct Transfer {
 ///
 ///   leasewarden pause orders --reason "schema migration" --for 2h
 ///
-/// The leader finishes its work. This command then takes the lock, so it succeeds
+/// The leader is asked to stop: under `leasewarden run`, its command gets SIGTERM, even
+/// if that is a job. When the work has ended, this command takes the lock. So it succeeds
 /// only when nobody can lead. The pause lasts until `leasewarden resume`, or until
 /// the time of --for has passed. `leasewarden status` shows it with its reason.
 ///
@@ -149,15 +150,13 @@ pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
 }
 
 pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
-    let was_paused = command(&args.store, args.stream.clone())
+    let ended = command(&args.store, args.stream.clone())
         .await?
         .resume(args.force)
         .await?;
-    let result = if was_paused {
-        "is resumed"
-    } else {
-        "was not paused"
-    };
+    let result = ended.map_or("was not paused".to_owned(), |pause| {
+        format!("is resumed. It was paused: {pause}")
+    });
     say(&format!("{} {result}", args.stream))
 }
 

@@ -66,7 +66,11 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     }
     let streams = args.store.streams().await?;
     if let Some(reason) = streams.get(&args.stream).await?.pause() {
-        return Err(format!("the stream is paused: {reason}. Use `leasewarden resume`").into());
+        return Err(format!(
+            "the stream is paused: {reason}. {}",
+            crate::lock::how_to_resume(reason)
+        )
+        .into());
     }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {

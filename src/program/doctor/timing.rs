@@ -72,6 +72,7 @@ pub(super) fn long_hold(holder: &str, lock: &str, left: Duration, remedy: &str) 
 pub(super) fn pause(stream: &str, holder: &str) -> Option<Finding> {
     let reason = crate::lock::pause_reason(holder)?;
     Some(Finding::Hint(format!(
-        "{stream} is paused: {reason}. `leasewarden resume` ends that"
+        "{stream} is paused: {reason}. {}",
+        crate::lock::how_to_resume(reason)
     )))
 }
