@@ -90,7 +90,7 @@ async fn w4_java_frameworks_get_their_locks_and_shedlock_reports_finished_runs()
     );
     assert_eq!(
         server.work("s2").await,
-        json!({"outcome": "finished", "finished": 1})
+        json!({"outcome": "finished", "finished": 1, "minimum_hold": true})
     );
     assert!(server.namespace().is_held("s2").await);
     // The run after a `lockAtLeastFor` that has run out.

@@ -116,9 +116,9 @@ spec:
               paused:
                 description: >-
                   Keeps all instances from leading, until you remove this field or delete this
-                  object. The leader finishes its work first, so work may run until the condition
-                  Working says Paused. Ready is False until then. The operator must be set to pause in
-                  this namespace.
+                  object. The leader is asked to stop, so work may run until the condition Working
+                  says Paused. Ready is False until then. The operator must be set to pause in this
+                  namespace.
                 nullable: true
                 properties:
                   reason:

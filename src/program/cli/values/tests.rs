@@ -42,6 +42,12 @@ fn table(arg: &Arg) -> Vec<(String, Option<String>)> {
             ("7070", None),
             (":70700", None),
         ]
+    } else if arg.get_long() == Some("keep-lease") {
+        &[
+            (" shop/007\r", Some("shop/007")),
+            ("orders", None),
+            ("shop/", None),
+        ]
     } else if is::<u8>(arg) || is::<u32>(arg) || is::<u64>(arg) || is::<usize>(arg) {
         &[("010", Some("10")), ("-1", None), ("1,5", None)]
     } else if is::<String>(arg) || is::<PathBuf>(arg) {
