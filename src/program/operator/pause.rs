@@ -216,7 +216,7 @@ async fn carry_out(
                 let lease = scope.leases.locks.get(key);
                 lease.is_some_and(|lease| pause_of(&lease, scope.operator.connection.now()).is_some())
             };
-            let stop = async {
+            let give_up = async {
                 // Behind the pause of a person, the claim stays unless others need the turn. Without it, a standby would be next.
                 while timeout(PATIENCE, is_outdated(scope, key, step)).await.is_err()
                     && is_paused()
@@ -225,7 +225,7 @@ async fn carry_out(
                     report(scope, key, None);
                 }
             };
-            if let Some(held) = command.hold_until(&holder, Ttl::MAX, stop).await {
+            if let Some(held) = command.hold_until(&holder, Ttl::MAX, give_up).await {
                 return held.map(|()| None);
             }
             let is_late = !is_paused() && next_step(scope, key).as_ref() == Some(step);
