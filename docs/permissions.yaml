@@ -6,6 +6,7 @@
 #      kubectl create rolebinding leasewarden-worker -n NAMESPACE --role leasewarden-worker --serviceaccount NAMESPACE:NAME
 # 3. If you run the operator, bind the other two Roles to its service account in the same way. If it serves all namespaces,
 #    create `leasewarden-operator` as a ClusterRole with the same rules instead.
+# 4. In each `--pause-namespace`, also bind `leasewarden-worker` to the operator.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
