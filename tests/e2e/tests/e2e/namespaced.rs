@@ -46,7 +46,7 @@ fn it_works_without_cluster_wide_permissions() {
     assert_eq!(
         own("lw-leasewarden"),
         [
-            "changestreamleaders.leasewarden.dev [] [] [list watch create delete]",
+            "changestreamleaders.leasewarden.dev [] [] [list watch create patch delete]",
             "changestreamleaders.leasewarden.dev/status [] [] [update]",
             "events.events.k8s.io [] [] [create patch]",
             "leases.coordination.k8s.io [] [] [get list watch create]",
