@@ -329,10 +329,11 @@ leasewarden_settings() {
     [[ $lw_base = *://* ]] || lw_base=http://$lw_base
     lw_base=${lw_base%"${lw_base##*[!/]}"} lw_bearer=''
     [ -n "${LEASEWARDEN_TOKEN_FILE:-}" ] || return 0
-    lw_pattern='^[[:space:]]*([ -~]*[!-~])[[:space:]]*$'
+    # Editors on Windows begin a file with a byte order mark.
+    lw_pattern=$'^(\xef\xbb\xbf)?[[:space:]]*([ -~]*[!-~])[[:space:]]*$'
     [[ $(cat -- "$LEASEWARDEN_TOKEN_FILE") =~ $lw_pattern ]] ||
         leasewarden_fail "the token file $LEASEWARDEN_TOKEN_FILE must have one line of ASCII text" || return
-    lw_bearer=${BASH_REMATCH[1]}
+    lw_bearer=${BASH_REMATCH[2]}
 }
 
 leasewarden_check_ttl() { [[ $1 =~ ^(0|[1-9][0-9]*)$ ]] || leasewarden_fail "the TTL must be a number of milliseconds, but is ${1@Q}"; }

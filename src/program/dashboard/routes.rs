@@ -1,14 +1,13 @@
 //! Serves the page's files and its data, and keeps other web pages from reading them.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
     extract::{RawQuery, Request},
     http::{
         HeaderMap, HeaderValue, StatusCode,
-        header::{CONTENT_TYPE, HOST, ORIGIN},
-        uri::Authority,
+        header::{CONTENT_TYPE, ORIGIN},
     },
     middleware::{Next, from_fn},
     response::{IntoResponse, Response},
@@ -21,6 +20,7 @@ use super::{
     commands::Commands,
     view::{Query, view},
 };
+use crate::program::http::host;
 
 /// How long a request waits for the first list. So the page has it at once, and not only with its next request.
 const FIRST_READ: Duration = Duration::from_secs(2);
@@ -100,24 +100,12 @@ async fn guard(request: Request, next: Next) -> Response {
 }
 
 fn refusal(headers: &HeaderMap) -> Option<&'static str> {
-    let host = headers
-        .get(HOST)
-        .and_then(|host| host.to_str().ok())
-        .unwrap_or_default();
-    // A web page can point its own name at 127.0.0.1 (DNS rebinding). The browser then takes the dashboard for a part of that page.
-    if !is_loopback(host) {
+    let host = host::of(headers);
+    if !host::is_loopback(host) {
         return Some("open the dashboard as 127.0.0.1 or localhost, and not by another name\n");
     }
     let is_foreign = headers
         .get(ORIGIN)
         .is_some_and(|origin| *origin != format!("http://{host}"));
     is_foreign.then_some("requests from other web pages are not allowed\n")
-}
-
-/// The port does not matter, because `ssh -L` may change it.
-fn is_loopback(host: &str) -> bool {
-    host.parse::<Authority>().is_ok_and(|authority| {
-        let name = authority.host().trim_matches(['[', ']']);
-        name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-    })
 }

@@ -2,6 +2,7 @@
 
 mod address;
 mod auth;
+pub(crate) mod host;
 #[cfg(unix)]
 pub(crate) mod listen;
 mod probes;

@@ -1,10 +1,13 @@
-//! Checks the bearer token of each request, limits the number of requests, and counts the replies.
+//! Keeps web pages out, checks the bearer token of each request, limits the number of requests, and counts the replies.
 
 use std::{fs, path::PathBuf, sync::Arc};
 
 use axum::{
     extract::{MatchedPath, Request, State},
-    http::{StatusCode, header::ORIGIN},
+    http::{
+        HeaderMap, StatusCode,
+        header::{ACCEPT_LANGUAGE, ORIGIN, USER_AGENT},
+    },
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -16,7 +19,10 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use super::problem::{Code, Problem};
-use crate::program::{http::bearer_token, targets};
+use crate::program::{
+    http::{bearer_token, host},
+    targets,
+};
 
 /// How many requests may run at the same time. Those of `lead` count only until they begin to wait.
 const REQUESTS: usize = 256;
@@ -53,11 +59,19 @@ impl Guard {
         let Some(file) = &self.token_file else {
             return Ok(None);
         };
-        let text = fs::read_to_string(file)
+        let bytes = fs::read(file)
             .map_err(|error| format!("cannot read the token file {}: {error}", file.display()))?;
-        match text.trim() {
+        // Editors on Windows begin a file with a byte order mark. The clients skip it too.
+        match String::from_utf8_lossy(&bytes)
+            .trim_start_matches('\u{feff}')
+            .trim()
+        {
             "" => Err(format!(
                 "the token file {} is empty. Write a token into it",
+                file.display()
+            )),
+            token if !token.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t')) => Err(format!(
+                "the token file {} must have one line of ASCII text, because no client can send anything else",
                 file.display()
             )),
             token => Ok(Some(token.to_owned())),
@@ -78,7 +92,9 @@ impl Guard {
                 "the server cannot read its token file. Its log says why",
             )
         })?;
-        let Some(token) = token else { return Ok(()) };
+        let Some(token) = token else {
+            return refuse_rebinding(request);
+        };
         // Comparing the hashes takes the same time for each wrong token.
         let is_right = |sent: &str| Sha256::digest(sent) == Sha256::digest(&token);
         if bearer_token(request.headers()).is_some_and(is_right) {
@@ -88,6 +104,23 @@ impl Guard {
             "send the header Authorization: Bearer TOKEN, with the token from the server's --token-file";
         Err(Problem::new(StatusCode::UNAUTHORIZED, Code::Unauthorized, text))
     }
+}
+
+/// A browser sends no `Origin` with a GET to the page's own name. Other programs may use any name, such as that of a Unix socket or a mesh.
+fn refuse_rebinding(request: &Request) -> Result<(), Problem> {
+    let headers = request.headers();
+    if request.method().is_safe() && is_browser(headers) && !host::is_loopback(host::of(headers)) {
+        let text = "requests from web pages are not allowed. In a browser, open this server as 127.0.0.1 or localhost";
+        return Err(Problem::new(StatusCode::FORBIDDEN, Code::Unauthorized, text));
+    }
+    Ok(())
+}
+
+/// A page can change the values of these headers, but cannot remove them.
+fn is_browser(headers: &HeaderMap) -> bool {
+    let agent = headers.get(USER_AGENT);
+    headers.contains_key(ACCEPT_LANGUAGE)
+        || agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
 pub(super) async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {

@@ -108,6 +108,18 @@ async fn other_machines_need_the_token() {
     // Somebody replaces the token.
     std::fs::write(&file, "new").unwrap();
     assert_eq!(server.get_as(Some("new"), "/metrics").await.status, 200);
+    // As an editor on Windows saves it.
+    std::fs::write(&file, "\u{feff}newer\r\n").unwrap();
+    assert_eq!(server.get_as(Some("newer"), "/metrics").await.status, 200);
+    for no_client_can_send in [
+        &b"two\nlines"[..],
+        "geheimnisvöll".as_bytes(),
+        b"\xff\xfeu\x001\x006\x00",
+    ] {
+        std::fs::write(&file, no_client_can_send).unwrap();
+        let said = refusal(&mut Server::command(&ns, &[&option])).await;
+        assert!(said.contains("must have one line of ASCII text"), "{said}");
+    }
 }
 
 #[tokio::test]
@@ -119,6 +131,41 @@ async fn web_pages_are_refused() {
         lead.header("Origin", "https://example.com").send().await.status,
         403
     );
+    let browsers = [("User-Agent", "Mozilla/5.0"), ("Accept-Language", "*")];
+    let program = [("User-Agent", "curl/8.11.1")];
+    for (method, path, host, headers, status) in [
+        (
+            "GET",
+            "/v1/streams/orders",
+            "example.com:7070",
+            &browsers[..],
+            403,
+        ),
+        ("GET", "/metrics", "localhost.example.com", &browsers, 403),
+        ("GET", "/metrics", "localhost:8080", &browsers, 200),
+        ("GET", "/metrics", "[::1]:7070", &browsers, 200),
+        ("GET", "/metrics", "locks.internal:7070", &program, 200),
+        // Node.js's fetch and PowerShell look like browsers, but send no Origin.
+        (
+            "POST",
+            "/v1/streams/orders/lead",
+            "locks.internal:7070",
+            &browsers,
+            200,
+        ),
+    ] {
+        for (name, value) in headers {
+            let request = server
+                .request(method, path)
+                .header("Host", host)
+                .header(name, value);
+            assert_eq!(
+                request.open().await.unwrap().status,
+                status,
+                "{path} {host} {name}"
+            );
+        }
+    }
 }
 
 #[tokio::test]
