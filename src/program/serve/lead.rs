@@ -10,76 +10,26 @@ use axum::{
 };
 use futures_util::stream::unfold;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Serialize;
 use tokio::{select, sync::watch, time::sleep};
 
 use super::{
     app::App,
     held::{Grant, millis, until_now},
     json::{Json, StreamPath},
-    locks::ttl,
+    options::{Lead, Options},
     problem::{Code, Problem},
     work::{ClientWork, Parting, Reports},
 };
 use crate::{
-    Leadership, StreamName, Ttl,
-    election::{StopReason, check_watchdog},
+    Leadership, StreamName,
+    election::StopReason,
     lock::{Clock, Moment, SystemClock},
     support::mutex::lock,
 };
 
-/// Half of the 5 seconds that [`Line`] promises, so that a line that is late still keeps the promise.
-const LONGEST_PAUSE: Duration = Duration::from_millis(2500);
-
 /// A release that waits for longer may never be sent, because the server exits 20 s after SIGTERM. Then a renewal carries the outcome.
 const EXIT_MARGIN: Duration = Duration::from_secs(15);
-
-/// Options for leading a stream.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Lead {
-    /// How long the lock stays held if the server crashes, in milliseconds. Default: 15000.
-    ttl_ms: Option<u64>,
-    /// Ends your leadership if your work shows no progress for this many milliseconds. At least 100. Default: no watchdog.
-    #[schemars(with = "Option<u64>")]
-    watchdog_ms: Option<Value>,
-}
-
-/// The options of a caller.
-#[derive(Debug, Clone, Copy, Default)]
-struct Options {
-    ttl: Ttl,
-    watchdog: Option<Duration>,
-    reports: Reports,
-}
-
-impl Options {
-    fn new(lead: &Lead, reports: Reports) -> Result<Self, Problem> {
-        let watchdog = match lead.watchdog_ms.as_ref().map(Value::as_u64) {
-            None => None,
-            Some(Some(millis)) => Some(check_watchdog(Duration::from_millis(millis))?),
-            Some(None) => {
-                let text = "watchdog_ms must be a whole number of milliseconds, such as 60000. Leave it out to have no watchdog";
-                return Err(Problem::bad_request(text));
-            }
-        };
-        Ok(Self {
-            ttl: ttl(lead.ttl_ms)?,
-            watchdog,
-            reports,
-        })
-    }
-
-    fn has_reports(self) -> bool {
-        self.reports != Reports::Nothing || self.watchdog.is_some()
-    }
-
-    /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.
-    fn progress_pause(self) -> Option<Duration> {
-        Some((self.watchdog? / 4).min(self.ttl.as_duration() / 3))
-    }
-}
 
 /// A line of the response. There is one at least every 5 seconds. If none arrives for longer, the connection is broken.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -153,11 +103,6 @@ pub(super) async fn lead(
     Ok(Lines(lines))
 }
 
-/// The longest time between two lines.
-fn pause(ttl: Ttl) -> Duration {
-    (ttl.as_duration() / 6).clamp(Duration::from_millis(50), LONGEST_PAUSE)
-}
-
 impl App {
     /// Leads until the caller has closed its connection, which also closes `tell`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, tell: watch::Sender<Line>) {
@@ -169,16 +114,18 @@ impl App {
             }
         };
         let key = (stream.clone(), leadership.instance().to_owned());
-        let work = ClientWork::new(leadership.clone(), options.reports);
+        let work = ClientWork::new(leadership.clone(), options);
         self.led().insert(key.clone(), Some(work));
         let (parting, promised) = self.send_terms(&leadership, options, asked, tell).await;
         self.held.remove(stream, leadership.instance());
         let work = self.led().get_mut(&key).and_then(Option::take);
+        // Otherwise, a job that runs more often than once in a TTL would be skipped.
+        let is_done = options.is_job() && work.as_ref().is_some_and(ClientWork::has_ended);
         if let Some(work) = work {
             work.end(parting, promised);
         }
         // A remote caller may still work when its connection has closed. So may one that does not read its lines.
-        if !self.is_local || matches!(parting, Parting::Overdue | Parting::Stalled) {
+        if !(self.is_local || is_done) || matches!(parting, Parting::Overdue | Parting::Stalled) {
             if parting != Parting::Stalled
                 && options.has_reports()
                 && SystemClock.now() + EXIT_MARGIN < promised
@@ -192,40 +139,6 @@ impl App {
         }
         leadership.release().await;
         self.led().remove(&key);
-    }
-
-    async fn compete(
-        &self,
-        stream: &StreamName,
-        options: Options,
-        tell: &watch::Sender<Line>,
-    ) -> Result<Leadership, Problem> {
-        let mut elector = self.elector.clone().ttl(options.ttl);
-        if !options.has_reports() {
-            elector = elector.without_reports();
-        }
-        if let Some(watchdog) = options.watchdog {
-            elector = elector.watchdog(watchdog)?;
-        }
-        let give_up = || async {
-            loop {
-                select! {
-                    () = tell.closed() => return,
-                    () = self.stop.cancelled() => return,
-                    () = sleep(pause(options.ttl)) => tell.send_modify(|_| {}),
-                }
-            }
-        };
-        // After a stall, the election gives other replicas a head start. That must not be over before the lock is free.
-        let stalled_until = lock(&self.stalled).get(stream).copied();
-        if let Some(until) = stalled_until {
-            select! {
-                () = SystemClock.sleep_until(until) => {}
-                () = give_up() => return Err(Problem::stopping()),
-            }
-        }
-        let answer = elector.lead_unless(stream, give_up()).await;
-        Ok(answer.ok_or_else(Problem::stopping)??)
     }
 
     /// Tells the caller until when it leads. Returns why it no longer does, and the latest time that it was promised.
@@ -285,7 +198,7 @@ impl App {
                 _ = leadership.renewed(Some(seen)) => {}
                 () = self.stop.cancelled(), if !stopping => {}
                 () = stop.requested(), if !stopping => {}
-                () = sleep(pause(options.ttl)) => {}
+                () = sleep(options.line_pause()) => {}
             }
         };
         (parting, promised)

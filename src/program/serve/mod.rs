@@ -5,6 +5,7 @@
 //! | `start`, `routes` | start and stop the server, and list its routes |
 //! | `app` | the state that all requests share |
 //! | `lead` | **keeps a lock renewed while a caller's connection is open** |
+//! | `options`, `compete` | read the options of such a caller, and wait for its lock |
 //! | `work` | takes the progress and the outcome of a caller's work |
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
@@ -14,6 +15,7 @@
 //! | `guard` | the limits and the bearer token |
 
 mod app;
+mod compete;
 mod expiring;
 mod guard;
 mod held;
@@ -23,6 +25,7 @@ mod lead;
 mod leader;
 mod locks;
 mod openapi;
+mod options;
 mod problem;
 mod routes;
 mod start;

@@ -15,10 +15,12 @@ use serde::Deserialize;
 use super::{
     app::App,
     json::{Json, StreamPath},
+    options::Options,
     problem::{Code, Problem},
 };
 use crate::{
     Leadership, StreamName,
+    election::StopReason,
     lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport, replica_name},
 };
 
@@ -137,20 +139,25 @@ pub(super) enum Parting {
 /// The work of a client of `lead`. Its outcome counts only when the client stops to lead, so that the watchdog watches until then.
 pub(super) struct ClientWork {
     leadership: Leadership,
-    reports: Reports,
+    options: Options,
     /// A client that gives up its wait may close the connection just as it gets the lock. Only progress proves that it knew.
     has_begun: bool,
     ending: Option<Ending>,
 }
 
 impl ClientWork {
-    pub(super) fn new(leadership: Leadership, reports: Reports) -> Self {
+    pub(super) fn new(leadership: Leadership, options: Options) -> Self {
         Self {
             leadership,
-            reports,
+            options,
             has_begun: false,
             ending: None,
         }
+    }
+
+    /// Whether the client has sent its outcome.
+    pub(super) fn has_ended(&self) -> bool {
+        self.ending.is_some()
     }
 
     /// Tells the election how the work has ended. The lock may stay held until `promised`.
@@ -158,14 +165,22 @@ impl ClientWork {
         let ending = self.ending.unwrap_or_else(|| match parting {
             Parting::Overdue => Ending::failed("did not stop within a TTL, for a move or a pause"),
             Parting::Lost | Parting::Stalled => Ending::UNKNOWN,
-            Parting::Closed if self.reports == Reports::Nothing => Ending::UNKNOWN,
+            Parting::Closed if self.options.reports == Reports::Nothing => Ending::UNKNOWN,
             Parting::Closed if self.has_begun => Ending::failed("closed its connection without an outcome"),
             Parting::Closed | Parting::ClosedOnRequest => Ending::STOPPED,
         });
+        let has_run = self.has_begun || self.options.reports == Reports::Nothing;
+        if !has_run && ending.outcome == Some(Outcome::Stopped) && !self.options.min_hold.is_zero() {
+            // As after a move, the election then skips the minimum hold, which would keep the job from running anywhere.
+            self.leadership.stop().request(StopReason::Moved);
+        }
         if let Some(failure) = ending.failure {
             self.leadership.fail(failure);
         }
-        match ending.outcome {
+        // The election takes a job without an outcome for finished, but this one may have crashed.
+        let is_closed_job =
+            self.options.is_job() && matches!(parting, Parting::Closed | Parting::ClosedOnRequest);
+        match ending.outcome.or(is_closed_job.then_some(Outcome::Stopped)) {
             Some(outcome) => self.leadership.end_work(outcome),
             // Work that has ended cannot stall while its lock waits for the release.
             None => self.leadership.progress_at(promised),

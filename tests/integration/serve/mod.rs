@@ -1,5 +1,6 @@
 //! `leasewarden serve`, as programs use it.
 
+mod jobs;
 mod label;
 mod lead;
 mod limits;

@@ -2,7 +2,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{
-    LeaderElector, LockService,
+    LeaderElector, LockService, Ttl,
     election::simulation::{Fault, Store},
     lock::InMemoryLockService,
 };

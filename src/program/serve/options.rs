@@ -1,0 +1,82 @@
+//! The options of a request to lead.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{locks::ttl, problem::Problem, work::Reports};
+use crate::{Ttl, election::check_watchdog};
+
+/// Options for leading a stream.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[allow(clippy::struct_field_names, reason = "the names say their unit to callers")]
+pub(super) struct Lead {
+    /// How long the lock stays held if the server crashes, in milliseconds. Default: 15000.
+    ttl_ms: Option<u64>,
+    /// Ends your leadership if your work shows no progress for this many milliseconds. At least 100. Default: no watchdog.
+    #[schemars(with = "Option<u64>")]
+    watchdog_ms: Option<Value>,
+    /// Gives up with the code `held` if another instance still leads after this many milliseconds. 0 tries once. Default: no limit.
+    #[schemars(with = "Option<u64>")]
+    wait_ms: Option<Value>,
+    /// Keeps the lock for at least this many milliseconds after it was acquired, even if you close the connection sooner. Default: 0.
+    #[schemars(with = "Option<u64>")]
+    min_hold_ms: Option<Value>,
+}
+
+/// The options of a caller.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Options {
+    pub(super) ttl: Ttl,
+    pub(super) watchdog: Option<Duration>,
+    pub(super) wait: Option<Duration>,
+    pub(super) min_hold: Duration,
+    pub(super) reports: Reports,
+}
+
+impl Options {
+    pub(super) fn new(lead: &Lead, reports: Reports) -> Result<Self, Problem> {
+        let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
+        let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
+        Ok(Self {
+            ttl: ttl(lead.ttl_ms)?,
+            watchdog: watchdog.map(check_watchdog).transpose()?,
+            wait: time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?,
+            min_hold: min_hold.unwrap_or_default(),
+            reports,
+        })
+    }
+
+    /// Only a report marks a minimum hold. Without the mark, its end would look like a crash.
+    pub(super) fn has_reports(self) -> bool {
+        self.reports != Reports::Nothing || self.watchdog.is_some() || !self.min_hold.is_zero()
+    }
+
+    pub(super) fn is_job(self) -> bool {
+        self.wait.is_some() || !self.min_hold.is_zero()
+    }
+
+    /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.
+    pub(super) fn progress_pause(self) -> Option<Duration> {
+        Some((self.watchdog? / 4).min(self.ttl.as_duration() / 3))
+    }
+
+    /// The longest time between two lines. It is at most half of the 5 seconds that callers are promised, so that a line may be late.
+    pub(super) fn line_pause(self) -> Duration {
+        (self.ttl.as_duration() / 6).clamp(Duration::from_millis(50), Duration::from_millis(2500))
+    }
+}
+
+fn time(field: &str, value: Option<&Value>, without: &str) -> Result<Option<Duration>, Problem> {
+    let millis = value.map(|value| {
+        value.as_u64().ok_or_else(|| {
+            Problem::bad_request(format!(
+                "{field} must be a whole number of milliseconds, such as 60000. Leave it out to {without}"
+            ))
+        })
+    });
+    Ok(millis.transpose()?.map(Duration::from_millis))
+}
