@@ -4,12 +4,23 @@
         while leadership.is_valid():
             process_next_order(leadership.token)  # send the token with each write
 
-Times are in seconds. `url` is the server's address, by default `LEASEWARDEN_URL` or http://127.0.0.1:7070.
+Times are in seconds, or a `timedelta`.
+`url` is the server's address, by default `LEASEWARDEN_URL` or http://127.0.0.1:7070.
 """
 
-from ._leadership import Leadership, lead, lead_until_shutdown
+from ._leadership import Leadership, lead, lead_until_shutdown, run_job
 from ._locks import acquire, release, renew
 from ._reports import Cancelled
 from ._server import LockError
 
-__all__ = ["Cancelled", "Leadership", "LockError", "acquire", "lead", "lead_until_shutdown", "release", "renew"]
+__all__ = [
+    "Cancelled",
+    "Leadership",
+    "LockError",
+    "acquire",
+    "lead",
+    "lead_until_shutdown",
+    "release",
+    "renew",
+    "run_job",
+]

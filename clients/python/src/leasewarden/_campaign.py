@@ -5,6 +5,7 @@ releases the lock. So once the work may have begun, only `close` does that.
 """
 
 import logging
+import math
 import os
 import socket
 import time
@@ -14,7 +15,8 @@ from http.client import HTTPConnection, HTTPException
 from threading import Event, Lock, Thread
 from typing import Protocol
 
-from ._reports import DEADLINE, Cancelled, Reports, watchdog_ms
+from ._options import Options
+from ._reports import DEADLINE, Cancelled, Reports
 from ._server import Json, LockError, Server
 
 RETRY_PAUSE = 1
@@ -35,11 +37,10 @@ class Flag(Protocol):
 class Campaign:
     """After it has set one of its events, it calls `notify`, from any thread."""
 
-    def __init__(
-        self, stream: str, url: str | None, shutdown: Flag | None, notify: Callable[[], None] = lambda: None
-    ) -> None:
-        self.stream, self._url = stream, url
-        self.reports = Reports(stream, url)
+    def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
+        self.stream, self._url, self._body = options.stream, options.url, options.body
+        self._deadline = None if options.wait is None else time.monotonic() + options.wait
+        self.reports = Reports(self.stream, self._url)
         self.has_stalled = False
         self.decided, self.stopping, self.lost, self._closed = Event(), Event(), Event(), Event()
         self._shutdown, self._notify = shutdown, notify
@@ -48,13 +49,11 @@ class Campaign:
         self._until_lock = Lock()
         self._socket: socket.socket | None = None
 
-    def start(self, ttl: float, watchdog: float | None) -> None:
-        options = {} if watchdog is None else {"watchdog_ms": watchdog_ms(watchdog)}
-        options["ttl_ms"] = round(ttl * 1000)
+    def start(self) -> None:
         if self._is_shut_down():
             raise Cancelled
         _open.add(self)
-        Thread(target=self._run, args=(options,), name="leasewarden", daemon=True).start()
+        Thread(target=self._run, name="leasewarden", daemon=True).start()
         if self._shutdown:
             Thread(target=self._relay_shutdown, name="leasewarden-shutdown", daemon=True).start()
 
@@ -75,10 +74,6 @@ class Campaign:
 
     def ask_to_stop(self) -> None:
         self._set(self.stopping)
-
-    def must_rest(self) -> bool:
-        """Whether work that has returned did so by itself. Such work must not flood the store."""
-        return self.is_valid() or self.reports.failure is not None
 
     def end(self, error: BaseException | None) -> None:
         """Notes the outcome, and tells the work that it no longer leads. The lock stays held until `close`."""
@@ -138,7 +133,13 @@ class Campaign:
             if self._is_shut_down():
                 self._set(self.stopping, self.decided)
 
-    def _run(self, options: Json) -> None:
+    def _time_left(self) -> float:
+        return math.inf if self._deadline is None else max(0, self._deadline - time.monotonic())
+
+    def _request(self) -> Json:
+        return self._body if self._deadline is None else {"wait_ms": math.ceil(self._time_left() * 1000), **self._body}
+
+    def _run(self) -> None:
         stream, reported = self.stream, None
         try:
             while not self._closed.is_set():
@@ -147,14 +148,18 @@ class Campaign:
                     with closing(server.connect(_SILENCE)) as connection:
                         self._socket = connection.sock
                         if not self._closed.is_set():
-                            self._lead(connection.sock, _terms(server, connection, stream, options))
+                            self._lead(connection.sock, _terms(server, connection, stream, self._request()))
                 except (OSError, HTTPException, LockError) as error:
-                    if isinstance(error, LockError) and error.status not in _PASSING:
+                    if isinstance(error, LockError) and (error.status not in _PASSING or not self._time_left()):
                         raise
+                    if not self._time_left():
+                        detail = f"cannot lead {stream!r} through {server.url}: {error!r}"
+                        detail += ". Is `leasewarden serve` running?"
+                        raise LockError({"status": 503, "code": "unknown", "detail": detail}) from error
                     if repr(error) != reported and not self._closed.is_set():
                         reported = repr(error)
                         _log.warning("cannot lead %r through %s: %r. Trying again", stream, server.url, error)
-                self._closed.wait(RETRY_PAUSE)
+                self._closed.wait(min(RETRY_PAUSE, self._time_left()))
         except Exception as error:
             self._outcome = error
             self._set(self.decided)
@@ -162,11 +167,14 @@ class Campaign:
     def _lead(self, connection: socket.socket, terms: Iterator[tuple[Json, float]]) -> None:
         line, until = next(term for term in terms if time.monotonic() < term[1])
         if line["event"] == "stopping":
-            return
+            if self._time_left():
+                return
+            raise LockError({"status": 503, "code": "stopping", "detail": "asked to stop before the work began"})
         self._until, self.reports.instance = until, line.get("instance")
         # If the wait has just ended, `close` may have missed the instance, and sends no outcome.
         if not self.lost.is_set():
             self.reports.begin(line.get("progress_ms"), self.remaining())
+        _log.info("leading %r with the token %s", self.stream, line["token"])
         self._outcome = line["token"]
         self._set(self.decided)
         try:

@@ -1,12 +1,18 @@
 """Leading in a thread."""
 
+import inspect
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from threading import Event
 
-from ._campaign import RETRY_PAUSE, Campaign
-from ._reports import Cancelled
+from ._campaign import Campaign
+from ._options import Options, Seconds, check_work, warn_once
+from ._server import LockError
+from ._turns import Turns
+
+_IS_ASYNC = "work is an async function, which would never run here. Use the function of this name in `leasewarden.aio`"
 
 
 class BaseLeadership:
@@ -52,9 +58,11 @@ class Leadership(BaseLeadership):
 @contextmanager
 def lead(
     stream: str,
-    ttl: float = 15,
+    ttl: Seconds = 15,
     *,
-    watchdog: float | None = None,
+    watchdog: Seconds | None = None,
+    wait: Seconds | None = None,
+    min_hold: Seconds = 0,
     shutdown: Event | None = None,
     url: str | None = None,
 ) -> Iterator[Leadership]:
@@ -62,11 +70,76 @@ def lead(
 
     An exception in the block is reported as a failure, with its type only.
     With `watchdog`, the leadership is lost if the work has not called `progress` for that long.
+    With `wait`, this raises a `LockError` with the code "held" if another instance leads for longer. 0 tries once.
+    With `min_hold`, the lock stays held for at least that long, even if the block ends sooner.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop.
     """
-    campaign = Campaign(stream, url, shutdown)
+    options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
+    with _lead(options, shutdown) as leadership:
+        yield leadership
+
+
+def lead_until_shutdown(
+    stream: str,
+    work: Callable[[Leadership], None],
+    ttl: Seconds = 15,
+    *,
+    watchdog: Seconds | None = None,
+    min_hold: Seconds = 0,
+    restart: bool = False,
+    shutdown: Event,
+    url: str | None = None,
+) -> None:
+    """Calls `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
+
+    With `restart`, an exception is logged, and this process competes again after a pause.
+    """
+    options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
+    _check_plain(work)
+    turns = Turns(options, restart, shutdown)
+    while not shutdown.is_set():
+        with turns.next(), _lead(options, shutdown) as leadership:
+            turns.begin()
+            _call(work, leadership)
+            turns.returned(leadership._campaign)
+        for step in turns.rest():
+            time.sleep(step)
+
+
+def run_job(
+    stream: str,
+    work: Callable[[Leadership], object],
+    *,
+    min_hold: Seconds,
+    ttl: Seconds = 15,
+    watchdog: Seconds | None = None,
+    url: str | None = None,
+) -> bool:
+    """Calls `work` unless another replica runs this job, or has begun it within `min_hold`. Returns whether it ran.
+
+    Call this from the scheduler of each replica. Choose a `min_hold` of about half the time between two runs.
+    An exception of `work` is reported as a failure, and raised. If the server cannot tell, this raises `LockError`.
+    """
+    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, url=url)
+    _check_plain(work)
+    leadership = None
     try:
-        campaign.start(ttl, watchdog)
+        with _lead(options, None) as leadership:
+            _call(work, leadership)
+    except LockError as error:
+        if leadership or error.code != "held":
+            raise
+    return leadership is not None
+
+
+@contextmanager
+def _lead(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
+    with suppress(KeyError, AttributeError, RuntimeError):  # no event loop runs in this thread
+        sys.modules["asyncio"].get_running_loop()
+        warn_once(f"leading {options.stream!r} blocks the event loop. In async code, use `leasewarden.aio`")
+    campaign = Campaign(options, shutdown)
+    try:
+        campaign.start()
         campaign.decided.wait()
         yield Leadership(campaign)
     except BaseException as error:
@@ -78,21 +151,14 @@ def lead(
         campaign.close()
 
 
-def lead_until_shutdown(
-    stream: str,
-    work: Callable[[Leadership], None],
-    ttl: float = 15,
-    *,
-    watchdog: float | None = None,
-    shutdown: Event,
-    url: str | None = None,
-) -> None:
-    """Calls `work` each time this process leads, until `shutdown` is set or `work` raises an exception."""
-    while not shutdown.is_set():
-        must_rest = False
-        with suppress(Cancelled), lead(stream, ttl, watchdog=watchdog, shutdown=shutdown, url=url) as leadership:
-            work(leadership)
-            must_rest = leadership._campaign.must_rest()
-        if must_rest:
-            # `shutdown.wait` could deadlock with a signal handler.
-            time.sleep(RETRY_PAUSE)
+def _check_plain(work: Callable[[Leadership], object]) -> None:
+    check_work(work)
+    if inspect.iscoroutinefunction(work):
+        raise TypeError(_IS_ASYNC)
+
+
+def _call(work: Callable[[Leadership], object], leadership: Leadership) -> None:
+    # A lambda or a decorator hides an async function until it is called.
+    if inspect.iscoroutine(result := work(leadership)):
+        result.close()
+        raise TypeError(_IS_ASYNC)

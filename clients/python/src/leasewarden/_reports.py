@@ -1,7 +1,6 @@
 """Tells the server that the work shows progress, and how it has ended. A report that fails never disturbs the work."""
 
 import logging
-import math
 import time
 from contextlib import closing
 from http.client import HTTPException
@@ -22,14 +21,6 @@ _log = logging.getLogger("leasewarden")
 
 class Cancelled(Exception):
     """`shutdown` was set before this process could lead."""
-
-
-def watchdog_ms(watchdog: object) -> int:
-    if isinstance(watchdog, bool) or not isinstance(watchdog, int | float):
-        raise TypeError(f"watchdog must be a number of seconds, or None, but is {watchdog!r}")
-    if not 0.1 <= watchdog < math.inf:
-        raise ValueError(f"watchdog must be at least 0.1 seconds, or None, but is {watchdog!r}")
-    return round(watchdog * 1000)
 
 
 class Reports:

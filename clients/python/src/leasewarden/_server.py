@@ -12,6 +12,7 @@ from urllib.parse import quote
 Json = dict[str, Any]
 
 _URL = re.compile(r"(?:(https?)://)?([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?(/[\w.~%/-]*)?", re.ASCII | re.IGNORECASE)
+_NEWER_FIELDS = {"watchdog_ms": "a watchdog", "wait_ms": "a job or a limited wait", "min_hold_ms": "a minimum hold"}
 
 
 class LockError(Exception):
@@ -27,21 +28,29 @@ class LockError(Exception):
         return type(self), ({"detail": str(self), "code": self.code, "status": self.status},)
 
 
+def parse_url(url: str | None) -> re.Match[str]:
+    if url and not isinstance(url, str):
+        raise TypeError(f"url must be a string, but is of type {type(url).__name__}")
+    parts = _URL.fullmatch((url or os.environ.get("LEASEWARDEN_URL") or "http://127.0.0.1:7070").strip())
+    if not parts or int(parts[3] or 0) > 65535:
+        raise ValueError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070")
+    return parts
+
+
 class Server:
     """The address of `leasewarden serve`, and the bearer token as it is now."""
 
     def __init__(self, url: str | None) -> None:
-        self.url = (url or os.environ.get("LEASEWARDEN_URL") or "http://127.0.0.1:7070").strip()
-        parts = _URL.fullmatch(self.url)
-        if not parts or int(parts[3] or 0) > 65535:
-            raise ValueError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070")
+        parts = parse_url(url)
+        self.url = parts[0]
         scheme, host, port, path = parts.groups("")
         self._kind = HTTPSConnection if scheme.lower() == "https" else HTTPConnection
         self._address = f"{host}:{port or self._kind.default_port}"
         self._path = path.rstrip("/")
         self._headers = {"Content-Type": "application/json"}
         if file := os.environ.get("LEASEWARDEN_TOKEN_FILE"):
-            token = Path(file).read_text(encoding="latin-1").strip()
+            # Editors on Windows begin a file with a byte order mark.
+            token = Path(file).read_text(encoding="utf-8-sig", errors="replace").strip()
             if not re.fullmatch("[ -~]+", token):
                 raise ValueError(f"the token file {file} must have one line of ASCII text")
             self._headers["Authorization"] = f"Bearer {token}"
@@ -58,8 +67,9 @@ class Server:
         reply = connection.getresponse()
         if reply.status >= 300:
             problem = self.parse(reply.read(), "status", "code", "detail", status=reply.status)
-            if "unknown field `watchdog_ms`" in str(problem["detail"]):
-                problem["detail"] = f"{self.url} is too old for a watchdog. Update `leasewarden serve`"
+            for field, ability in _NEWER_FIELDS.items():
+                if f"unknown field `{field}`" in str(problem["detail"]):
+                    problem["detail"] = f"{self.url} is too old for {ability}. Update `leasewarden serve`"
             raise LockError(problem)
         return reply
 

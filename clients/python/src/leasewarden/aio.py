@@ -1,20 +1,27 @@
 """Leading with asyncio. To acquire, renew or release a lock yourself, use `asyncio.to_thread`."""
 
 import asyncio
+import inspect
+import logging
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
 
-from ._campaign import RETRY_PAUSE, Campaign
+from ._campaign import Campaign
 from ._jobs import Jobs
 from ._leadership import BaseLeadership
-from ._reports import Cancelled
+from ._options import Options, Seconds, check_work, warn_once
+from ._server import LockError
+from ._turns import Turns
 
-__all__ = ["Leadership", "lead", "lead_until_shutdown"]
+__all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "run_job"]
 
 # How long the outcome may block the event loop. An `await` could be cancelled, and would hide the work's error then.
 _PATIENCE = 0.25
+_IS_PLAIN = "it blocks the event loop. Define it with `async def`, and call blocking code with `asyncio.to_thread`"
+
+_log = logging.getLogger("leasewarden")
 
 
 class Leadership(BaseLeadership):
@@ -24,23 +31,108 @@ class Leadership(BaseLeadership):
         super().__init__(campaign)
         self.stopping = stopping
         self.lost = lost
+        self._is_cancelled = False
+
+
+Work = Callable[[Leadership], Awaitable[object]]
 
 
 @asynccontextmanager
 async def lead(
     stream: str,
-    ttl: float = 15,
+    ttl: Seconds = 15,
     *,
-    watchdog: float | None = None,
+    watchdog: Seconds | None = None,
+    wait: Seconds | None = None,
+    min_hold: Seconds = 0,
     shutdown: asyncio.Event | None = None,
     url: str | None = None,
 ) -> AsyncIterator[Leadership]:
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
-    Failures and `watchdog` are as in `leasewarden.lead`.
+    Failures, `watchdog`, `wait` and `min_hold` are as in `leasewarden.lead`.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task.
     If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
     """
+    options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
+    async with _lead(options, shutdown) as leadership:
+        yield leadership
+
+
+async def lead_until_shutdown(
+    stream: str,
+    work: Work,
+    ttl: Seconds = 15,
+    *,
+    watchdog: Seconds | None = None,
+    min_hold: Seconds = 0,
+    restart: bool = False,
+    shutdown: asyncio.Event,
+    url: str | None = None,
+) -> None:
+    """Awaits `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
+
+    With `restart`, an exception is logged, and this process competes again after a pause.
+    Cancelling the task sets `stopping`. The work is cancelled only after a TTL, or when the lock is lost.
+    Work that has stalled is cancelled too, and this process competes again.
+    """
+    try:
+        options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
+        _check_async(work)
+        turns = Turns(options, restart, shutdown)
+    except (TypeError, ValueError) as error:
+        # This often runs in a task that nobody awaits before the program ends.
+        _log.error("cannot lead %r: %s", stream, error)
+        raise
+    await _take_turns(options, work, turns, shutdown)
+
+
+@asynccontextmanager
+async def lead_in_background(
+    stream: str, work: Work, ttl: Seconds = 15, *, watchdog: Seconds | None = None, url: str | None = None
+) -> AsyncIterator[None]:
+    """Runs `lead_until_shutdown` with `restart` in a task, as long as the block runs. Use it in an app's lifespan.
+
+    The end of the block sets `stopping`, and waits for the work. After a TTL, the work is cancelled.
+    """
+    options, shutdown = Options(stream, ttl, watchdog=watchdog, url=url), asyncio.Event()
+    _check_async(work)
+    task = asyncio.create_task(_take_turns(options, work, Turns(options, True, shutdown), shutdown))
+    try:
+        yield
+    finally:
+        shutdown.set()
+        task.cancel()
+        with _anyio_shield():
+            await asyncio.wait([task])
+        if not task.cancelled():
+            task.result()
+
+
+async def run_job(
+    stream: str,
+    work: Work,
+    *,
+    min_hold: Seconds,
+    ttl: Seconds = 15,
+    watchdog: Seconds | None = None,
+    url: str | None = None,
+) -> bool:
+    """Like `leasewarden.run_job`. A cancellation or a stall ends the work as in `lead_until_shutdown`."""
+    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, url=url)
+    _check_async(work)
+    leadership = None
+    try:
+        async with _lead(options, None) as leadership:
+            await _supervise(work, leadership, options.ttl)
+    except LockError as error:
+        if leadership or error.code != "held":
+            raise
+    return leadership is not None
+
+
+@asynccontextmanager
+async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
     loop = asyncio.get_running_loop()
     decided, stopping, lost = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
@@ -53,10 +145,10 @@ async def lead(
         with suppress(RuntimeError):  # the loop is closed
             loop.call_soon_threadsafe(copy_events)
 
-    campaign = Campaign(stream, url, shutdown, notify)
+    campaign = Campaign(options, shutdown, notify)
     jobs = Jobs(loop)
     try:
-        campaign.start(ttl, watchdog)
+        campaign.start()
         await decided.wait()
         yield Leadership(campaign, stopping, lost)
     except BaseException as error:
@@ -65,39 +157,51 @@ async def lead(
     else:
         campaign.end(None)
     finally:
-        jobs.close(stream, then=lambda: campaign.close(_PATIENCE))
+        jobs.close(options.stream, then=lambda: campaign.close(_PATIENCE))
 
 
-async def lead_until_shutdown(
-    stream: str,
-    work: Callable[[Leadership], Awaitable[None]],
-    ttl: float = 15,
-    *,
-    watchdog: float | None = None,
-    shutdown: asyncio.Event,
-    url: str | None = None,
-) -> None:
-    """Awaits `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
-
-    Cancelling the task sets `stopping`. The work is cancelled only after a TTL, or when the lock is lost.
-    Work that has stalled is cancelled too, and this process competes again.
-    """
+async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyncio.Event) -> None:
     while not shutdown.is_set():
-        with suppress(Cancelled):
-            async with lead(stream, ttl, watchdog=watchdog, shutdown=shutdown, url=url) as leadership:
-                await _supervise(work, leadership, ttl)
-                must_rest = leadership._campaign.must_rest()
-            if must_rest:
-                await asyncio.sleep(RETRY_PAUSE)
+        with turns.next():
+            async with _lead(options, shutdown) as leadership:
+                turns.begin()
+                try:
+                    await _supervise(work, leadership, options.ttl)
+                except asyncio.CancelledError as error:
+                    if leadership._is_cancelled:
+                        raise
+                    # Work that awaits a cancelled task gets this error, although nobody wants the election to end.
+                    if turns.restart:
+                        raise RuntimeError("something that the work awaited was cancelled") from error
+                    _log.error("the work of %r was cancelled, so this process no longer competes", options.stream)
+                    raise
+                finally:
+                    # The work may answer a cancellation with an error of its own, which must not undo that.
+                    if leadership._is_cancelled and not shutdown.is_set():
+                        turns.restart = False
+                turns.returned(leadership._campaign)
+        for step in turns.rest():
+            await asyncio.sleep(step)
 
 
-async def _supervise(work: Callable[[Leadership], Awaitable[None]], leadership: Leadership, ttl: float) -> None:
+def _check_async(work: Work) -> None:
+    check_work(work)
+    # A lambda or a wrapper may well return a coroutine, so only a call can tell for sure.
+    plain = inspect.unwrap(getattr(work, "__func__", work))
+    is_plain = inspect.isfunction(plain) and not any(map(inspect.iscoroutinefunction, (work, plain)))
+    if is_plain and plain.__name__ != "<lambda>":
+        warn_once(f"work ({plain.__name__}) is no async function. Unless it returns a coroutine, {_IS_PLAIN}")
+
+
+async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
     """Returns or raises only when the work has ended."""
     exits: list[BaseException] = []
 
     async def run() -> None:
         try:
-            await work(leadership)
+            if not inspect.isawaitable(result := work(leadership)):
+                raise TypeError(f"work is no async function, so {_IS_PLAIN}")
+            await result
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
@@ -113,6 +217,7 @@ async def _supervise(work: Callable[[Leadership], Awaitable[None]], leadership: 
     try:
         await asyncio.wait([task])
     except asyncio.CancelledError:
+        leadership._is_cancelled = True
         leadership._campaign.ask_to_stop()
         deadline = time.monotonic() + ttl
         with _anyio_shield():

@@ -1,0 +1,88 @@
+"""Decides whether and when `lead_until_shutdown` competes again, and logs why."""
+
+import logging
+import random
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ._campaign import RETRY_PAUSE, Campaign, Flag
+from ._options import Options, warn_once
+from ._reports import Cancelled
+from ._server import LockError
+
+_LONGEST_PAUSE = 60
+
+_log = logging.getLogger("leasewarden")
+
+
+class Turns:
+    """Lead inside `next`, call `begin` and `returned` around the work, and then `rest`."""
+
+    def __init__(self, options: Options, restart: bool, shutdown: Flag) -> None:
+        if shutdown is None:
+            raise TypeError("shutdown must be an Event, but is None")
+        if not isinstance(restart, bool):
+            raise TypeError(f"restart must be True or False, but is {restart!r}")
+        self.restart = restart
+        self._options, self._shutdown = options, shutdown
+        self._begun: float | None = None
+        self._backoff = 0.0
+        self._pause = 0.0
+
+    @contextmanager
+    def next(self) -> Iterator[None]:
+        try:
+            yield
+        except Cancelled:
+            pass
+        except Exception as error:
+            if not self._survives(error):
+                raise
+
+    def begin(self) -> None:
+        self._begun = time.monotonic()
+
+    def returned(self, campaign: Campaign) -> None:
+        if campaign.reports.failure is not None:
+            self._pause = self._back_off() if self.restart else RETRY_PAUSE
+            return
+        self._backoff = 0
+        if campaign.is_valid():
+            # Work that returns at once must not flood the store.
+            self._pause = RETRY_PAUSE
+            if not self._options.has_min_hold:
+                warn_once(
+                    f"the work of {self._options.stream!r} has returned while this process leads, so each replica "
+                    "will run it in turn. If it has started a scheduler, a thread or a task, wait for "
+                    "`leadership.stopping`, and stop that before you return. For a scheduled job, use `run_job`"
+                )
+
+    def _survives(self, error: Exception) -> bool:
+        """Logs the error in either case, because nobody may ever ask a task or a thread pool for it."""
+        stream, has_begun = self._options.stream, self._begun is not None
+        event = f"the work of {stream!r} has failed" if has_begun else f"cannot lead {stream!r}"
+        is_mistake = not has_begun and isinstance(error, LockError) and error.status == 400
+        if self.restart and self._shutdown.is_set():
+            _log.error("%s during the shutdown", event, exc_info=error)
+            return True
+        if self.restart and not is_mistake:
+            self._pause = self._back_off()
+            _log.error("%s. Competing again in %.1f s", event, self._pause, exc_info=error)
+            return True
+        advice = ". To compete again after a failure, pass restart=True" if has_begun else ""
+        _log.error("%s, so this process no longer competes%s", event, advice, exc_info=error)
+        return False
+
+    def rest(self) -> Iterator[float]:
+        """The pause in short steps, so that a shutdown ends it. `Event.wait` could deadlock with a signal handler."""
+        end, self._pause, self._begun = time.monotonic() + self._pause, 0, None
+        while (left := end - time.monotonic()) > 0 and not self._shutdown.is_set():
+            yield min(left, 0.1)
+
+    def _back_off(self) -> float:
+        if self._begun is not None and time.monotonic() - self._begun >= self._options.ttl:
+            self._backoff = 0
+        self._backoff = min(self._backoff * 2 or RETRY_PAUSE, _LONGEST_PAUSE)
+        # So that replicas that fail together do not retry together. The program may have seeded `random`.
+        return self._backoff * random.SystemRandom().uniform(0.5, 1)
