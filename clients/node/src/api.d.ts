@@ -15,6 +15,23 @@ export interface LeadOptions extends LockOptions {
   signal?: AbortSignal;
   /** The leadership is lost if the work has not called `progress` for this long. Default: no watchdog. */
   watchdogMs?: number;
+  /** The lock stays held for at least this long, even if the work ends sooner. Default: 0. */
+  minHoldMs?: number;
+}
+
+export interface LeadOnceOptions extends LeadOptions {
+  /** Throws a `LockError` with the code "held" if another instance leads for longer. 0 tries once. It never stops your work. */
+  waitMs?: number;
+}
+
+export interface LoopOptions extends LeadOptions {
+  /** Logs an error, and competes again after a pause. Default: false, so that the error is thrown. */
+  restart?: boolean;
+}
+
+export interface JobOptions extends LeadOptions {
+  /** No replica runs the job again within this time. Choose about half the time between two runs. */
+  minHoldMs: number;
 }
 
 export interface Leadership {
@@ -54,18 +71,25 @@ export class LockError extends Error {
  * Waits until this process leads the stream, or throws the reason of `signal`. A number as `options` is `ttlMs`. `release` cannot know
  * whether your work has thrown, so call `fail` then, or use `leadOnce`.
  */
-export function lead(stream: string, options?: number | LeadOptions): Promise<Leadership>;
+export function lead(stream: string, options?: number | LeadOnceOptions): Promise<Leadership>;
 
 /** Waits until this process leads, awaits `work`, and releases the lock. An error of `work` is reported as a failure, with its type only. */
-export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOptions): Promise<T>;
+export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOnceOptions): Promise<T>;
 
 /**
- * Like `leadOnce`, again and again. Ends when `signal` is aborted, or when `work` throws. An abort by `stopping` or `lost` is no error.
+ * Awaits `work` unless another replica runs this job, or has begun it within `minHoldMs`. Returns whether it ran. Call this from the
+ * scheduler of each replica. An error of `work` is reported as a failure, and thrown. If the server cannot tell, this throws a `LockError`.
+ */
+export function runJob(stream: string, work: (leadership: Leadership) => unknown, options: JobOptions): Promise<boolean>;
+
+/**
+ * Like `leadOnce`, again and again. Ends when `signal` is aborted, or without `restart` when `work` throws.
+ * An abort by `stopping` or `lost` is no error.
  */
 export function leadUntilShutdown(
   stream: string,
   work: (leadership: Leadership) => Promise<void> | void,
-  options?: LeadOptions,
+  options?: LoopOptions,
 ): Promise<void>;
 
 /** Takes the lock. Throws a `LockError` if another instance holds it. */

@@ -1,3 +1,10 @@
-export { lead, leadOnce, leadUntilShutdown } from "./lead.js";
-export { acquire, release, renew } from "./locks.js";
-export { LockError } from "./server.js";
+// CommonJS, so that `require` and `import` get the same classes. Node.js finds the names for `import` only in such a plain list.
+
+"use strict";
+
+const { lead } = require("./lead.js");
+const { acquire, release, renew } = require("./locks.js");
+const { LockError } = require("./server.js");
+const { leadOnce, leadUntilShutdown, runJob } = require("./work.js");
+
+module.exports = { LockError, acquire, lead, leadOnce, leadUntilShutdown, release, renew, runJob };

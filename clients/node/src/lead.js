@@ -1,11 +1,15 @@
 // Waits for a lock, and asks again while the server is away.
 
+"use strict";
+
 /** @import * as api from "./api.js" */
 /** @import { Term } from "./leadership.js" */
-import { setTimeout as sleep } from "node:timers/promises";
-import { Leadership } from "./leadership.js";
-import { Reports } from "./reports.js";
-import { LockError, Server, withDefaults } from "./server.js";
+/** @import { Options } from "./options.js" */
+const { setTimeout: sleep } = require("./builtins.js").timers;
+const { Leadership } = require("./leadership.js");
+const { checkOptions } = require("./options.js");
+const { Reports } = require("./reports.js");
+const { LockError, Server } = require("./server.js");
 
 const RETRY_PAUSE_MS = 1000;
 // The server sends a line at least every 5 s. After this time without one, a standby connects again.
@@ -13,9 +17,18 @@ const SILENCE_MS = 15000;
 // A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
 const PASSING = [409, 502, 503, 504];
 
-/** @type {(...args: Parameters<typeof api.lead>) => Promise<Leadership>} */
-export async function lead(stream, options) {
-  const { ttlMs, url, signal, watchdogMs } = withDefaults(options);
+/** @type {typeof api.lead} */
+async function lead(stream, options) {
+  return compete(stream, checkOptions("lead", options));
+}
+
+/**
+ * @param {string} stream
+ * @param {Options} options
+ */
+async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHoldMs }) {
+  const deadline = performance.now() + (waitMs ?? Infinity);
+  const timeLeft = () => Math.max(0, Math.ceil(deadline - performance.now()));
   let reported;
   for (;;) {
     signal?.throwIfAborted();
@@ -25,7 +38,8 @@ export async function lead(stream, options) {
     const silence = setTimeout(() => connection.abort(new Error("the server does not answer")), SILENCE_MS);
     signal?.addEventListener("abort", close);
     try {
-      const terms = readTerms(server, { watchdog_ms: watchdogMs, ttl_ms: ttlMs }, connection.signal, () => silence.refresh());
+      const body = { wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs };
+      const terms = readTerms(server, body, connection.signal, () => silence.refresh());
       let { value: term } = await terms.next();
       while (term.until <= performance.now()) term = (await terms.next()).value;
       connection.signal.throwIfAborted();
@@ -39,82 +53,28 @@ export async function lead(stream, options) {
         if (!leadership.stopping.aborted) return leadership;
         await leadership.finish("unknown");
       }
+      if (!timeLeft()) throw new LockError({ status: 503, code: "stopping", detail: "asked to stop before the work began" });
       close();
     } catch (error) {
       const cause = connection.signal.reason ?? error;
       const reason = cause.message || cause.code;
       close();
       signal?.throwIfAborted();
-      if (error instanceof LockError && !PASSING.includes(error.status)) throw error;
-      if (reason !== reported) {
-        process.emitWarning(`cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}. Trying again`, "Leasewarden");
-      }
+      if (error instanceof LockError && !(PASSING.includes(error.status) && timeLeft())) throw error;
+      const text = `cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}`;
+      if (!timeLeft()) throw new LockError({ status: 503, code: "unknown", detail: `${text}. Is \`leasewarden serve\` running?` });
+      if (reason !== reported) process.emitWarning(`${text}. Trying again`, "Leasewarden");
       reported = reason;
     } finally {
       clearTimeout(silence);
       signal?.removeEventListener("abort", close);
     }
-    await pause(signal);
+    await pause(Math.min(RETRY_PAUSE_MS, timeLeft()), signal);
   }
 }
 
-/** @type {typeof api.leadOnce} */
-export async function leadOnce(stream, work, options) {
-  return perform(await lead(stream, options), work, options?.signal);
-}
-
-/** @type {typeof api.leadUntilShutdown} */
-export async function leadUntilShutdown(stream, work, options) {
-  const signal = options?.signal;
-  while (!signal?.aborted) {
-    let leadership;
-    try {
-      leadership = await lead(stream, options);
-      await perform(leadership, work, signal);
-    } catch (error) {
-      if (!isAbort(error, signal, leadership)) throw error;
-    }
-    if (leadership?.mustRest) await pause(signal);
-  }
-}
-
-/**
- * Awaits the work, and releases the lock with its outcome.
- * @template T
- * @param {Leadership} leadership
- * @param {(leadership: Leadership) => Promise<T> | T} work
- * @param {AbortSignal} [signal]
- */
-async function perform(leadership, work, signal) {
-  try {
-    return await work(leadership);
-  } catch (error) {
-    if (!isAbort(error, signal, leadership)) leadership.fail(typeOf(error));
-    throw error;
-  } finally {
-    await leadership.finish("finished");
-  }
-}
-
-/**
- * @param {unknown} error
- * @param {AbortSignal} [signal]
- * @param {Leadership} [leadership]
- */
-function isAbort(error, signal, leadership) {
-  // fetch throws a signal's reason, and the modules of Node.js throw an error that has it as its cause.
-  const causes = [error, error instanceof Error && error.cause];
-  return [signal, leadership?.stopping, leadership?.lost].some((each) => each?.aborted && causes.includes(each.reason));
-}
-
-/** @param {unknown} error its text may have the user's data, so that is never sent */
-function typeOf(error) {
-  if (!(error instanceof Error)) return `threw a value of type ${typeof error}`;
-  return error.name === "Error" ? error.constructor.name : error.name;
-}
-
-/** @param {AbortSignal} [signal] ends the pause early */
-const pause = (signal) => sleep(RETRY_PAUSE_MS, undefined, { signal }).catch(() => {});
+/** @type {(ms: number, signal?: AbortSignal) => Promise<void>} */
+const pause = (ms, signal) => sleep(ms, undefined, { signal }).catch(() => {});
 
 /**
  * @param {Server} server
@@ -144,3 +104,5 @@ async function* readTerms(server, options, signal, onWaiting) {
   }
   throw new Error("the connection has ended");
 }
+
+module.exports = { RETRY_PAUSE_MS, compete, lead, pause };

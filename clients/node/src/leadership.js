@@ -1,19 +1,21 @@
 // Follows the server's lines while you lead. Closing the connection releases the lock, so only `release` does that.
 
+"use strict";
+
 /** @import * as api from "./api.js" */
 /** @import { Reports } from "./reports.js" */
-import { LONGEST_TIMER_MS } from "./reports.js";
+const { LONGEST_TIMER_MS } = require("./reports.js");
 
 /** @typedef {api.Grant & {stopping: boolean, instance?: string, progressMs?: number}} Term */
 
 /** @implements {api.Leadership} */
-export class Leadership {
+class Leadership {
   #stopping = new AbortController();
   #lost = new AbortController();
   stopping = this.#stopping.signal;
   lost = this.#lost.signal;
-  /** Whether the work has ended by itself. Such work must not flood the store. */
-  mustRest = false;
+  /** How the work has ended, if it did so by itself. @type {"failed" | "returned" | undefined} */
+  ending = undefined;
   #stream;
   #until;
   #connection;
@@ -72,7 +74,8 @@ export class Leadership {
    */
   finish(outcome) {
     if (!this.#released) {
-      this.mustRest = this.isValid() || this.#reports.hasFailed;
+      if (this.#reports.hasFailed) this.ending = "failed";
+      else if (this.isValid()) this.ending = "returned";
       if (!this.remaining()) this.#reports.fail("lost the lock");
       this.#reports.settle(this.isValid() ? outcome : "stopped");
       this.#released = this.#reports.end().then(() => this.#connection.abort());
@@ -110,3 +113,5 @@ export class Leadership {
     this.#stopping.abort();
   }
 }
+
+module.exports = { Leadership };

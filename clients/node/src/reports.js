@@ -1,8 +1,10 @@
 // Tells the server that the work shows progress, and how it has ended. A report that fails never disturbs the work.
 
-import { spawnSync } from "node:child_process";
-import { text } from "node:stream/consumers";
-import { LockError, Server } from "./server.js";
+"use strict";
+
+const { spawnSync } = require("./builtins.js").childProcess;
+const { text } = require("./builtins.js").consumers;
+const { LockError, Server } = require("./server.js");
 
 /** @typedef {{outcome: string, message?: string}} Outcome */
 
@@ -10,7 +12,7 @@ const DEADLINE_MS = 2000;
 // On a busy machine, the start of the process that sends the outcome may take longer than its request.
 const EXIT_DEADLINE_MS = 10000;
 // A longer timer would fire at once.
-export const LONGEST_TIMER_MS = 2 ** 31 - 1;
+const LONGEST_TIMER_MS = 2 ** 31 - 1;
 // The server keeps 256 bytes. It would refuse a large body, and the outcome with it.
 const MESSAGE_MAX = 300;
 // An exit with one of these is no failure. Handlers of SIGINT and SIGTERM use the last two.
@@ -21,7 +23,7 @@ const SENDER = `
   require(url.split(":")[0]).request(url, { ...options, signal: AbortSignal.timeout(${DEADLINE_MS}) }, (reply) => reply.resume()).end(body);`;
 
 /** The reports of one leadership. Without `instance`, it sends nothing, because the server is older. */
-export class Reports {
+class Reports {
   /** Those whose outcome the server does not have yet. @type {Set<Reports>} */
   static #open = new Set();
   /** @param {number} code */
@@ -146,3 +148,5 @@ export class Reports {
     return true;
   }
 }
+
+module.exports = { LONGEST_TIMER_MS, Reports };

@@ -1,16 +1,16 @@
 // Requests to the server. They use no proxy and follow no redirect, so only the server sees the bearer token.
 
+"use strict";
+
 /** @import * as api from "./api.js" */
-import { readFileSync } from "node:fs";
-import http from "node:http";
-import https from "node:https";
-import { text } from "node:stream/consumers";
-import { inspect } from "node:util";
+/** @import { IncomingMessage } from "node:http" */
+const { consumers, fs, http, https } = require("./builtins.js");
 
 const ADDRESS = /^(https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?)(\/[\w.~%/-]*)?$/i;
+const NEWER_FIELDS = { watchdog_ms: "a watchdog", wait_ms: "a job or a limited wait", min_hold_ms: "a minimum hold" };
 
 /** @implements {api.LockError} */
-export class LockError extends Error {
+class LockError extends Error {
   /** @param {{detail: string, code: string, status: number}} problem */
   constructor({ detail, code, status }) {
     super(detail);
@@ -19,19 +19,23 @@ export class LockError extends Error {
   }
 }
 
-/** @param {number | api.LeadOptions} options */
-export function withDefaults(options = {}) {
-  const { ttlMs = 15000, url, signal, watchdogMs } = typeof options === "object" ? options : { ttlMs: options };
-  // JSON has null for NaN, which the server would take for the default.
-  if (!Number.isFinite(ttlMs)) throw new TypeError(`ttlMs must be a number of milliseconds, but is ${ttlMs}`);
-  if (watchdogMs !== undefined && !(Number.isFinite(watchdogMs) && watchdogMs >= 100)) {
-    throw new TypeError(`watchdogMs must be a number of at least 100 milliseconds, or undefined, but is ${inspect(watchdogMs)}`);
-  }
-  return { ttlMs: Math.round(ttlMs), url, signal, watchdogMs: watchdogMs && Math.round(watchdogMs) };
+/**
+ * Returns the server's origin, and the path of the stream.
+ * @param {string | undefined} url
+ * @param {string} stream
+ */
+function checkTarget(url, stream) {
+  if (typeof stream !== "string") throw new TypeError(`the stream's name must be a string, but is ${stream}`);
+  const address = (url || process.env.LEASEWARDEN_URL || "http://127.0.0.1:7070").trim();
+  const [, scheme = "http://", host = "", path = ""] = ADDRESS.exec(address) ?? [];
+  const origin = scheme.toLowerCase() + host;
+  if (!URL.canParse(origin)) throw new TypeError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");
+  return [origin, `${path.replace(/\/+$/, "")}/v1/streams/${encodeURIComponent(stream)}`];
 }
 
 /** The requests for one stream, with the bearer token as it is now. */
-export class Server {
+class Server {
+  url;
   #path;
   /** @type {Record<string, string>} */
   #headers = { "content-type": "application/json" };
@@ -41,15 +45,10 @@ export class Server {
    * @param {string} stream
    */
   constructor(url, stream) {
-    if (typeof stream !== "string") throw new TypeError(`the stream's name must be a string, but is ${stream}`);
-    const address = (url || process.env.LEASEWARDEN_URL || "http://127.0.0.1:7070").trim();
-    const [, scheme = "http://", host = "", path = ""] = ADDRESS.exec(address) ?? [];
-    this.url = scheme.toLowerCase() + host;
-    if (!URL.canParse(this.url)) throw new TypeError("the server's address (LEASEWARDEN_URL) must look like http://127.0.0.1:7070");
-    this.#path = `${path.replace(/\/+$/, "")}/v1/streams/${encodeURIComponent(stream)}`;
+    [this.url, this.#path] = checkTarget(url, stream);
     const file = process.env.LEASEWARDEN_TOKEN_FILE;
     if (file) {
-      const token = readFileSync(file, "utf8").trim();
+      const token = fs.readFileSync(file, "utf8").trim();
       if (!/^[ -~]+$/.test(token)) throw new TypeError(`the token file ${file} must have one line of ASCII text`);
       this.#headers.authorization = `Bearer ${token}`;
     }
@@ -69,14 +68,18 @@ export class Server {
   async post(action, body, signal) {
     const { request } = this.url.startsWith("https:") ? https : http;
     const options = { ...this.options(action), signal };
-    /** @type {http.IncomingMessage} */
+    /** @type {IncomingMessage} */
     const reply = await new Promise((resolve, reject) => {
       request(this.url, options, resolve).on("error", reject).end(JSON.stringify(body));
     });
     const status = Number(reply.statusCode);
     if (status < 300) return reply;
-    const problem = this.parse(await text(reply), ["status", "code", "detail"], status);
-    if (/unknown field `watchdog_ms`/.test(problem.detail)) problem.detail = `${this.url} is too old for a watchdog. Update \`leasewarden serve\``;
+    const problem = this.parse(await consumers.text(reply), ["status", "code", "detail"], status);
+    for (const [field, ability] of Object.entries(NEWER_FIELDS)) {
+      if (String(problem.detail).includes(`unknown field \`${field}\``)) {
+        problem.detail = `${this.url} is too old for ${ability}. Update \`leasewarden serve\``;
+      }
+    }
     throw new LockError(problem);
   }
 
@@ -96,3 +99,5 @@ export class Server {
     throw new LockError({ status, code: "unknown", detail });
   }
 }
+
+module.exports = { LockError, Server, checkTarget };

@@ -1,0 +1,15 @@
+// The modules of Node.js. `require` alone would fail in a program that esbuild has bundled as an ES module.
+
+"use strict";
+
+const load = process.getBuiltinModule ?? require;
+
+module.exports = {
+  childProcess: /** @type {import("node:child_process")} */ (load("node:child_process")),
+  consumers: /** @type {import("node:stream/consumers")} */ (load("node:stream/consumers")),
+  fs: /** @type {import("node:fs")} */ (load("node:fs")),
+  http: /** @type {import("node:http")} */ (load("node:http")),
+  https: /** @type {import("node:https")} */ (load("node:https")),
+  timers: /** @type {import("node:timers/promises")} */ (load("node:timers/promises")),
+  util: /** @type {import("node:util")} */ (load("node:util")),
+};

@@ -1,0 +1,116 @@
+// Runs a function as the leader: once, as a scheduled job, or again and again.
+
+"use strict";
+
+/** @import * as api from "./api.js" */
+/** @import { Leadership } from "./leadership.js" */
+const { inspect } = require("./builtins.js").util;
+const { RETRY_PAUSE_MS, compete, pause } = require("./lead.js");
+const { checkOptions, checkWork, warnOnce } = require("./options.js");
+const { LockError, checkTarget } = require("./server.js");
+
+const LONGEST_PAUSE_MS = 60000;
+
+/** @type {typeof api.leadOnce} */
+async function leadOnce(stream, work, given) {
+  checkWork(work);
+  const options = checkOptions("leadOnce", given);
+  return perform(await compete(stream, options), work, options.signal);
+}
+
+/** @type {typeof api.runJob} */
+async function runJob(stream, work, given) {
+  checkWork(work);
+  const options = { ...checkOptions("runJob", given), waitMs: 0 };
+  let leadership;
+  try {
+    leadership = await compete(stream, options);
+    await perform(leadership, work, options.signal);
+  } catch (error) {
+    const isHeld = !leadership && error instanceof LockError && error.code === "held";
+    if (!isHeld && !isAbort(error, options.signal, leadership)) throw error;
+  }
+  return leadership !== undefined;
+}
+
+/** @type {typeof api.leadUntilShutdown} */
+async function leadUntilShutdown(stream, work, given) {
+  checkWork(work);
+  const options = checkOptions("leadUntilShutdown", given);
+  const { signal, restart } = options;
+  checkTarget(options.url, stream);
+  const name = JSON.stringify(stream);
+  let backoffMs = 0;
+  while (!signal?.aborted) {
+    let leadership, begun, failure;
+    try {
+      leadership = await compete(stream, options);
+      begun = performance.now();
+      await perform(leadership, work, signal);
+    } catch (error) {
+      if (!isAbort(error, signal, leadership)) failure = { error };
+    }
+    const hasFailed = failure !== undefined || leadership?.ending === "failed";
+    if (!hasFailed || (begun !== undefined && performance.now() - begun >= options.ttlMs)) backoffMs = 0;
+    if (hasFailed) backoffMs = Math.min(backoffMs * 2 || RETRY_PAUSE_MS, LONGEST_PAUSE_MS);
+    // So that replicas that fail together do not retry together.
+    const pauseMs = hasFailed && restart ? backoffMs * (1 - Math.random() / 2) : RETRY_PAUSE_MS;
+    if (failure) {
+      const event = leadership ? `the work of ${name} has failed` : `cannot lead ${name}`;
+      const isMistake = !leadership && failure.error instanceof LockError && failure.error.status === 400;
+      if (!restart || isMistake) {
+        // A server with a handler for unhandled rejections would go on in silence.
+        const advice = leadership ? ". To compete again after a failure, pass restart: true" : "";
+        process.emitWarning(`${event}, so this process no longer competes${advice}`, "Leasewarden");
+        await pause(0); // the warning is printed later, and the error may end the process
+        throw failure.error;
+      }
+      const next = signal?.aborted ? " during the shutdown" : `. Competing again in ${(pauseMs / 1000).toFixed(1)} s`;
+      process.emitWarning(event + next, { type: "Leasewarden", detail: inspect(failure.error) });
+    } else if (leadership?.ending === "returned" && !options.minHoldMs) {
+      warnOnce(
+        `the work of ${name} has returned while this process leads, so each replica will run it in turn. If it has started a ` +
+          "scheduler or a timer, wait for leadership.stopping, and stop that before you return. For a scheduled job, use runJob",
+      );
+    }
+    // Work that ends by itself must not flood the store.
+    if (failure || leadership?.ending) await pause(pauseMs, signal);
+  }
+}
+
+/**
+ * Awaits the work, and releases the lock with its outcome.
+ * @template T
+ * @param {Leadership} leadership
+ * @param {(leadership: Leadership) => Promise<T> | T} work
+ * @param {AbortSignal} [signal]
+ */
+async function perform(leadership, work, signal) {
+  try {
+    return await work(leadership);
+  } catch (error) {
+    if (!isAbort(error, signal, leadership)) leadership.fail(typeOf(error));
+    throw error;
+  } finally {
+    await leadership.finish("finished");
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @param {AbortSignal} [signal]
+ * @param {Leadership} [leadership]
+ */
+function isAbort(error, signal, leadership) {
+  // fetch throws a signal's reason, and the modules of Node.js throw an error that has it as its cause.
+  const causes = [error, error instanceof Error && error.cause];
+  return [signal, leadership?.stopping, leadership?.lost].some((each) => each?.aborted && causes.includes(each.reason));
+}
+
+/** @param {unknown} error its text may have the user's data, so that is never sent */
+function typeOf(error) {
+  if (!(error instanceof Error)) return `threw a value of type ${typeof error}`;
+  return error.name === "Error" ? error.constructor.name : error.name;
+}
+
+module.exports = { leadOnce, leadUntilShutdown, runJob };
