@@ -4,12 +4,14 @@ import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.net.http.HttpRequest;
 import java.time.Duration;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.function.LongSupplier;
 
 /**
  * Leader election and locks, through {@code leasewarden serve}. Threads can share one client.
@@ -24,7 +26,6 @@ import java.util.concurrent.TimeUnit;
  */
 public final class Leasewarden implements AutoCloseable {
     private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
-    private static final Duration TTL = Duration.ofSeconds(15);
     /** The server answers within a minute, even if its store does not. */
     static final Duration TIMEOUT = Duration.ofSeconds(65);
     /** The server sends a line at least every 5 s. After this time without one, a standby connects again. */
@@ -158,13 +159,13 @@ public final class Leasewarden implements AutoCloseable {
             reports.settle(isValid() && !Thread.currentThread().isInterrupted() ? outcome : "stopped");
         }
 
-        /** Runs the work, and closes this with its outcome. Returns whether the work has ended by itself. */
-        private <E extends Exception> boolean perform(Work<E> work) throws E, IOException {
+        /** Runs the work, and closes this with its outcome. */
+        private <E extends Exception> Turns.Ending perform(Work<E> work) throws E, IOException {
             try {
                 work.run(this);
-                var isEarly = isValid() || reports.hasFailed();
+                var ending = reports.hasFailed() ? Turns.Ending.FAILED : isValid() ? Turns.Ending.RETURNED : Turns.Ending.STOPPED;
                 settle("finished");
-                return isEarly;
+                return ending;
             } catch (Throwable e) {
                 if (e instanceof InterruptedException || e instanceof CancellationException) {
                     settle("stopped");
@@ -254,23 +255,35 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Waits until this process leads the stream, with a TTL of 15 s. */
     public Leadership lead(String stream) throws IOException, InterruptedException {
-        return lead(stream, TTL);
+        return lead(stream, LeadOptions.defaults());
     }
 
-    /** Waits until this process leads the stream. An interrupt ends the wait, and so does {@link #shutdown}, with a CancellationException. */
+    /** The same, with this TTL. */
     public Leadership lead(String stream, Duration ttl) throws IOException, InterruptedException {
         return lead(stream, ttl, null);
     }
 
-    /** The same, but the leadership is lost if the work has not called {@link Leadership#progress} for {@code watchdog}. Null means never. */
+    /** The same, with a {@link LeadOptions#watchdog}. */
     public Leadership lead(String stream, Duration ttl, Duration watchdog) throws IOException, InterruptedException {
-        if (watchdog != null && watchdog.toMillis() < 100) {
-            throw new IllegalArgumentException("the watchdog must be at least 100 ms, or null, but is " + watchdog.toMillis() + " ms");
+        return lead(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog));
+    }
+
+    /** Waits until this process leads the stream. An interrupt ends the wait, and so does {@link #shutdown}, with a CancellationException. */
+    public Leadership lead(String stream, LeadOptions options) throws IOException, InterruptedException {
+        if (options.restart) {
+            throw new IllegalArgumentException("restart is only for leadUntilShutdown. Leave it out");
         }
-        var options = (watchdog == null ? "{" : "{\"watchdog_ms\":" + watchdog.toMillis() + ",") + "\"ttl_ms\":" + ttl.toMillis() + "}";
+        return compete(Objects.requireNonNull(stream, "stream"), options);
+    }
+
+    private Leadership compete(String stream, LeadOptions options) throws IOException, InterruptedException {
+        var begun = System.nanoTime();
+        LongSupplier millisLeft = () ->
+                options.wait == null ? Long.MAX_VALUE : Math.max(0, options.wait.minusNanos(System.nanoTime() - begun).toMillis());
         var reported = "";
         while (!isShutDown()) {
-            var leadership = new Leadership(stream, server.request(stream, "/lead", options).header(Reports.HEADER, "outcome").build());
+            var request = server.request(stream, "/lead", options.json(millisLeft.getAsLong()));
+            var leadership = new Leadership(stream, request.header(Reports.HEADER, "outcome").build());
             open.add(leadership);
             var leads = false;
             try {
@@ -279,55 +292,119 @@ public final class Leasewarden implements AutoCloseable {
                     leads = true;
                     return leadership;
                 }
+                if (millisLeft.getAsLong() == 0) {
+                    throw new LockException(503, "stopping", "asked to stop before the work began");
+                }
             } catch (IOException e) {
-                if (e instanceof LockException refusal && !PASSING.contains(refusal.status)) {
+                var isOver = millisLeft.getAsLong() == 0 && !isShutDown();
+                if (e instanceof LockException refusal && (isOver || !PASSING.contains(refusal.status))) {
                     throw e;
                 }
-                if (!isShutDown() && !e.toString().equals(reported)) {
-                    reported = e.toString();
-                    LOG.log(Level.WARNING, "cannot lead " + Json.quote(stream) + " through " + server.url + ": " + e + ". Trying again");
+                var text = "cannot lead " + Json.quote(stream) + " through " + server.url + ": " + e;
+                if (isOver) {
+                    throw new LockException(503, "unknown", text + ". Is `leasewarden serve` running?");
+                }
+                if (!isShutDown() && !text.equals(reported)) {
+                    reported = text;
+                    LOG.log(Level.WARNING, text + ". Trying again");
                 }
             } finally {
                 if (!leads) {
                     leadership.close();
                 }
             }
-            pause();
+            shutdown.await(Math.min(Turns.PAUSE_MILLIS, millisLeft.getAsLong()), TimeUnit.MILLISECONDS);
         }
         throw new CancellationException("the client was shut down before it could lead");
     }
 
     /** Waits until this process leads, runs {@code work}, and releases the lock. An exception is reported as a failure, with its type only. */
+    public <E extends Exception> void leadOnce(String stream, LeadOptions options, Work<E> work)
+            throws E, IOException, InterruptedException {
+        Objects.requireNonNull(work, "work");
+        lead(stream, options).perform(work);
+    }
+
+    /** The same, with only a TTL. */
     public <E extends Exception> void leadOnce(String stream, Duration ttl, Work<E> work) throws E, IOException, InterruptedException {
         leadOnce(stream, ttl, null, work);
     }
 
-    /** The same, with a watchdog as for {@link #lead(String, Duration, Duration)}. */
+    /** The same, with a {@link LeadOptions#watchdog}. */
     public <E extends Exception> void leadOnce(String stream, Duration ttl, Duration watchdog, Work<E> work)
             throws E, IOException, InterruptedException {
-        lead(stream, ttl, watchdog).perform(work);
+        leadOnce(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog), work);
     }
 
-    /** Runs {@code work} each time this process leads, until {@link #shutdown}, an interrupt, or an exception of {@code work}. */
+    /**
+     * Runs {@code work} unless another replica runs this job, or has begun it within {@link LeadOptions#minHold}. Returns whether it ran.
+     * Call this from the scheduler of each replica, and choose about half the time between two runs. An exception of {@code work} is
+     * reported as a failure, and thrown. If the server cannot tell, this throws a {@link LockException}.
+     */
+    public <E extends Exception> boolean runJob(String stream, LeadOptions options, Work<E> work)
+            throws E, IOException, InterruptedException {
+        Objects.requireNonNull(work, "work");
+        if (options.minHold == null) {
+            throw new IllegalArgumentException(
+                    "runJob needs minHold, or each replica runs a short job. Choose about half the time between two runs");
+        }
+        if (options.wait != null) {
+            throw new IllegalArgumentException("runJob never waits. Leave out waitAtMost, or use leadOnce");
+        }
+        Leadership leadership;
+        try {
+            leadership = lead(stream, options.waitAtMost(Duration.ZERO));
+        } catch (CancellationException e) {
+            return false;
+        } catch (LockException e) {
+            if (e.code.equals("held")) {
+                return false;
+            }
+            throw e;
+        }
+        leadership.perform(work);
+        return true;
+    }
+
+    /**
+     * Runs {@code work} each time this process leads, until {@link #shutdown} or an interrupt. Without {@link LeadOptions#restart}, an
+     * exception of {@code work} ends it too.
+     */
+    public <E extends Exception> void leadUntilShutdown(String stream, LeadOptions options, Work<E> work)
+            throws E, IOException, InterruptedException {
+        Objects.requireNonNull(work, "work");
+        if (options.wait != null) {
+            throw new IllegalArgumentException("leadUntilShutdown waits without a limit. Leave out waitAtMost, or use leadOnce");
+        }
+        var turns = new Turns(Objects.requireNonNull(stream, "stream"), options);
+        while (!isShutDown()) {
+            Leadership leadership = null;
+            try {
+                leadership = compete(stream, options);
+                turns.begin();
+                turns.end(leadership.perform(work));
+            } catch (Throwable e) {
+                if (leadership == null && e instanceof CancellationException) {
+                    return;
+                }
+                if (e instanceof InterruptedException || !turns.survives(e, isShutDown())) {
+                    throw e;
+                }
+            }
+            shutdown.await(turns.rest(), TimeUnit.MILLISECONDS);
+        }
+    }
+
+    /** The same, with only a TTL. */
     public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Work<E> work)
             throws E, IOException, InterruptedException {
         leadUntilShutdown(stream, ttl, null, work);
     }
 
-    /** The same, with a watchdog as for {@link #lead(String, Duration, Duration)}. */
+    /** The same, with a {@link LeadOptions#watchdog}. */
     public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Duration watchdog, Work<E> work)
             throws E, IOException, InterruptedException {
-        while (true) {
-            Leadership leadership;
-            try {
-                leadership = lead(stream, ttl, watchdog);
-            } catch (CancellationException e) {
-                return;
-            }
-            if (leadership.perform(work)) {
-                pause(); // work that returns at once must not flood the store
-            }
-        }
+        leadUntilShutdown(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog), work);
     }
 
     /** Ends all waits for a leadership, and asks all leaders to stop. Returns at once. */
@@ -348,7 +425,7 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Takes the lock. Throws a {@link LockException} if another instance holds it. */
     public Grant acquire(String stream, String instance, Duration ttl) throws IOException, InterruptedException {
-        return hold(stream, "/acquire", instance, ttl, TIMEOUT);
+        return hold(stream, "/acquire", instance, LeadOptions.checked("ttl", ttl, 1000), TIMEOUT);
     }
 
     /** Extends the lock. Call this every third of the TTL. It waits at most {@code limit} for an answer. */
@@ -374,6 +451,8 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Takes the lock for a job that ends within {@code ttl}, with {@link #endJob}. */
     void beginJob(String stream, String instance, Duration ttl) throws IOException, InterruptedException {
+        // ShedLock reads a plain number as milliseconds.
+        LeadOptions.checked("lockAtMostFor of " + Json.quote(stream), ttl, 1000);
         hold(stream, "/acquire", instance, ttl, TIMEOUT, Reports.HEADER, "outcome, never-renews");
     }
 
@@ -407,10 +486,6 @@ public final class Leasewarden implements AutoCloseable {
 
     private boolean isShutDown() {
         return shutdown.getCount() == 0;
-    }
-
-    private void pause() throws InterruptedException {
-        shutdown.await(1, TimeUnit.SECONDS);
     }
 
     static void startDaemon(Runnable task) {

@@ -11,12 +11,15 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Map;
 import java.util.regex.Pattern;
 
 /** Requests to the server. They use no proxy and follow no redirect, so only the server sees the bearer token. */
 final class Server {
     private static final Pattern ADDRESS =
             Pattern.compile("(?i)(https?://)?(?:[\\w.-]+|\\[[\\da-f:.]+])(?::(\\d{1,5}))?(?:/[\\w.~%/-]*)?");
+    private static final Map<String, String> NEWER_FIELDS =
+            Map.of("watchdog_ms", "a watchdog", "wait_ms", "a job or a limited wait", "min_hold_ms", "a minimum hold");
 
     final String url;
     final HttpClient http;
@@ -39,7 +42,8 @@ final class Server {
         }
         var file = System.getenv().getOrDefault("LEASEWARDEN_TOKEN_FILE", "");
         if (!file.isEmpty()) {
-            var token = Files.readString(Path.of(file), StandardCharsets.ISO_8859_1).strip();
+            // Editors on Windows begin a file with a byte order mark.
+            var token = new String(Files.readAllBytes(Path.of(file)), StandardCharsets.UTF_8).replaceFirst("^\uFEFF", "").strip();
             if (!token.matches("[ -~]+")) {
                 throw new IOException("the token file " + file + " must have one line of ASCII text");
             }
@@ -66,8 +70,10 @@ final class Server {
             return new LockException(status, "unknown",
                     url + " does not answer like `leasewarden serve` (status " + status + "). Check LEASEWARDEN_URL");
         }
-        if (detail.contains("unknown field `watchdog_ms`")) {
-            detail = url + " is too old for a watchdog. Update `leasewarden serve`";
+        for (var field : NEWER_FIELDS.entrySet()) {
+            if (detail.contains("unknown field `" + field.getKey() + "`")) {
+                detail = url + " is too old for " + field.getValue() + ". Update `leasewarden serve`";
+            }
         }
         return new LockException((int) Json.number(body, "status"), code, detail);
     }

@@ -1,8 +1,12 @@
 package dev.leasewarden;
 
 import java.io.IOException;
+import java.lang.System.Logger.Level;
+import java.net.ConnectException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Optional;
+import java.util.Set;
 import java.util.UUID;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
@@ -35,10 +39,14 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
         // A name for each attempt, so that the threads of one process exclude each other too.
         var lock = new Lock(task, Utils.getHostname() + "_" + UUID.randomUUID());
         try {
+            LeadOptions.checked("lockAtLeastFor of " + Json.quote(task.getName()), task.getLockAtLeastFor(), 100);
             return lock.hold(() -> locks.beginJob(task.getName(), lock.instance, task.getLockAtMostFor()));
         } catch (LockException e) {
             // Perhaps only the answer was lost. Then the task would run nowhere until the lock expires.
-            lock.free(() -> locks.release(task.getName(), lock.instance));
+            if (!(e.getCause() instanceof ConnectException || isFinal(e.getCause()))) {
+                // In an outage, each attempt gets here, so each must give up soon.
+                lock.free(() -> locks.release(task.getName(), lock.instance), Duration.ZERO, ClockProvider.now().plusSeconds(60));
+            }
             throw e;
         }
     }
@@ -49,6 +57,7 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
 
     private final class Lock extends AbstractSimpleLock {
         private final String instance;
+        private boolean hasWarned;
 
         Lock(LockConfiguration task, String instance) {
             super(task);
@@ -57,8 +66,10 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
 
         @Override
         protected void doUnlock() {
-            var hold = Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil());
-            free(() -> locks.endJob(lockConfiguration.getName(), instance, Math.max(0, hold.toMillis())));
+            free(() -> {
+                var hold = Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil());
+                locks.endJob(lockConfiguration.getName(), instance, Math.max(0, hold.toMillis()));
+            }, Duration.ofSeconds(10), lockConfiguration.getLockAtMostUntil());
         }
 
         @Override
@@ -81,20 +92,62 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
             }
         }
 
-        void free(Request request) {
-            var name = lockConfiguration.getName();
+        /** Tries in this thread for {@code patience}, because the process may exit next, and then in the background. */
+        void free(Request request, Duration patience, Instant until) {
+            var handOver = ClockProvider.now().plus(patience);
             // A task that was interrupted must release its lock too.
             var isInterrupted = Thread.interrupted();
+            var isDone = false;
             try {
-                request.send();
-            } catch (IOException e) {
-                LOG.log(System.Logger.Level.WARNING, "cannot release " + name + ". It will expire: " + e);
+                isDone = retry(request, handOver.isBefore(until) ? handOver : until);
             } catch (InterruptedException e) {
                 isInterrupted = true;
+            }
+            if (!isDone) {
+                Leasewarden.startDaemon(() -> freeLater(request, until));
             }
             if (isInterrupted) {
                 Thread.currentThread().interrupt();
             }
         }
+
+        private void freeLater(Request request, Instant until) {
+            try {
+                if (!retry(request, until)) {
+                    LOG.log(Level.WARNING, "gave up releasing " + lockConfiguration.getName() + ". It expires after lockAtMostFor");
+                }
+            } catch (InterruptedException e) {
+                Thread.currentThread().interrupt();
+            }
+        }
+
+        /** Returns false if a later try may still succeed. */
+        private boolean retry(Request request, Instant until) throws InterruptedException {
+            while (true) {
+                try {
+                    request.send();
+                    return true;
+                } catch (IOException e) {
+                    var text = "cannot release " + lockConfiguration.getName() + ": " + e;
+                    if (isFinal(e)) {
+                        LOG.log(Level.WARNING, text);
+                        return true;
+                    }
+                    if (!hasWarned) {
+                        hasWarned = true;
+                        LOG.log(Level.WARNING, text + ". Trying again");
+                    }
+                }
+                if (!ClockProvider.now().isBefore(until)) {
+                    return false;
+                }
+                Thread.sleep(500);
+            }
+        }
+    }
+
+    /** A wrong request, or a lock that is no longer ours. */
+    private static boolean isFinal(Throwable error) {
+        return error instanceof Leasewarden.LockException refusal && Set.of(400, 404, 409).contains(refusal.status);
     }
 }

@@ -1,0 +1,77 @@
+package dev.leasewarden;
+
+import java.lang.System.Logger.Level;
+import java.util.concurrent.ThreadLocalRandom;
+
+/** Decides whether and when {@code leadUntilShutdown} competes again, and logs why. */
+final class Turns {
+    static final long PAUSE_MILLIS = 1000;
+    private static final long LONGEST_PAUSE_MILLIS = 60_000;
+    private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
+
+    /** How work has ended that has not thrown. */
+    enum Ending { RETURNED, FAILED, STOPPED }
+
+    private final String name;
+    private final LeadOptions options;
+    /** Null until the work of this turn begins. */
+    private Long begun;
+    private long backoff;
+    private long pause;
+
+    Turns(String stream, LeadOptions options) {
+        name = Json.quote(stream);
+        this.options = options;
+    }
+
+    void begin() {
+        begun = System.nanoTime();
+    }
+
+    void end(Ending ending) {
+        if (ending == Ending.FAILED) {
+            pause = options.restart ? backOff() : PAUSE_MILLIS;
+            return;
+        }
+        backoff = 0;
+        if (ending == Ending.RETURNED) {
+            pause = PAUSE_MILLIS; // work that returns at once must not flood the store
+            if (!options.hasMinHold()) {
+                LeadOptions.warnOnce("the work of " + name + " has returned while this process leads, so each replica will run it in turn. "
+                        + "If it has started a scheduler, a thread or an async task, wait for leadership.stopping(), and stop that before "
+                        + "you return. For a scheduled job, use runJob");
+            }
+        }
+    }
+
+    /** Logs the error in either case, because an executor would keep it to itself. */
+    boolean survives(Throwable error, boolean isShutDown) {
+        var event = begun == null ? "cannot lead " + name : "the work of " + name + " has failed";
+        var isMistake = begun == null && error instanceof Leasewarden.LockException refusal && refusal.status == 400;
+        if (options.restart && !isMistake && !(error instanceof VirtualMachineError)) {
+            pause = backOff();
+            LOG.log(Level.ERROR, event + (isShutDown ? " during the shutdown" : ". Competing again in " + pause + " ms"), error);
+            return true;
+        }
+        var advice = begun == null || options.restart ? "" : ". To compete again after a failure, use LeadOptions.restart";
+        LOG.log(Level.ERROR, event + ", so this process no longer competes" + advice, error);
+        return false;
+    }
+
+    /** Ends this turn, and returns the milliseconds until the next one. */
+    long rest() {
+        var millis = pause;
+        pause = 0;
+        begun = null;
+        return millis;
+    }
+
+    private long backOff() {
+        if (begun != null && System.nanoTime() - begun >= options.ttl.toNanos()) {
+            backoff = 0;
+        }
+        backoff = Math.min(Math.max(backoff * 2, PAUSE_MILLIS), LONGEST_PAUSE_MILLIS);
+        // So that replicas that fail together do not retry together.
+        return ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1);
+    }
+}
