@@ -4,6 +4,7 @@
 #   hack/clients.sh build FOLDER                 builds all packages into FOLDER
 #   hack/clients.sh install LANGUAGE [VERSION]   installs one package beside the programs of tests/clients, and prints their folder.
 #                                                With a version, both are those of that release
+#   hack/clients.sh recipe NAME                  builds examples/NAME as its page says, or tests/clients/jest, and prints the folder
 #   hack/clients.sh lint                         lints the packages, and the other Python and JavaScript files
 #
 # Installations are kept in ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}, and are used again until a source changes.
@@ -56,8 +57,7 @@ build() { # language, folder, further arguments for Maven...
             ;;
         java)
             need mvn mvn javac
-            mkdir -p "$work/java/src/main/resources/META-INF"
-            cp LICENSE "$work/java/src/main/resources/META-INF"
+            cp LICENSE "$work/java"
             maven package "${@:3}"
             cp "$work"/java/target/*.jar "$2"
             ;;
@@ -73,10 +73,31 @@ install() { # language, folder
         python) python3 -m pip install --quiet --no-index --target . ./*.whl ;;
         node) npm install --offline --prefix . ./*.tgz ;;
         java)
+            [ -n "$release" ] || mv leasewarden-*-sources.jar sources.jar
             mv leasewarden-*.jar leasewarden.jar
             javac=(javac --release 17 -Xlint:all -Werror -encoding UTF-8)
             "${javac[@]}" -cp leasewarden.jar -d client Client.java
             "${javac[@]}" -cp "leasewarden.jar:libraries/*" -sourcepath "$work/java/src/stand-ins" -d adapters Contract.java
+            [ -n "$release" ] || "${javac[@]}" -cp "leasewarden.jar:libraries/*" -d adapters Mistakes.java ShedLockJob.java
+            ;;
+    esac
+}
+
+recipe() { # source, language, folder
+    mkdir "$3"
+    (cd "$1" && sources . | tar -c -T -) | tar -x -C "$3"
+    cd "$3"
+    case $2 in
+        python) python3 -m pip install --quiet --no-warn-conflicts --target libraries --requirement requirements.txt "$package"/*.whl ;;
+        node)
+            npm install --ignore-scripts "$package"/*.tgz
+            [ ! -f tsconfig.json ] || node_modules/.bin/tsc
+            ;;
+        java)
+            # One build with the client, so that today's sources do not get into the local repository of Maven.
+            echo "<project><modelVersion>4.0.0</modelVersion><groupId>all</groupId><artifactId>all</artifactId><version>1</version>
+                <packaging>pom</packaging><modules><module>java</module><module>new</module></modules></project>" >"$work/pom.xml"
+            mvn --quiet --batch-mode --file "$work/pom.xml" package -Dmaven.test.skip -Dmaven.compiler.failOnWarning
             ;;
     esac
 }
@@ -107,13 +128,17 @@ lint() {
     mapfile -t files < <(sources '*.py' ':!hack/recording.py')
     "$folder/bin/ruff" check --no-cache "${files[@]}"
     "$folder/bin/ruff" format --no-cache --diff "${files[@]}"
+    mapfile -t files < <(sources '*.py' ':!hack/recording.py' ':!examples/fastapi' ':!tests/clients/programs/mistakes.py')
     PYTHONPATH=$folder python3 -m mypy --strict --cache-dir "$work/mypy" "${files[@]}"
+    # APScheduler has no types.
+    PYTHONPATH=$folder:$(hack/clients.sh recipe fastapi)/libraries python3 -m mypy --strict --cache-dir "$work/mypy" \
+        --disable-error-code import-untyped examples/fastapi
 
     need node node npm
     cached node-linters "$(cat clients/node/package-lock.json)" install_node_linters
     copy node
     # Inside the package, programs find it by its name.
-    sources '*.mjs' | tar -c -T - | tar -x -C "$work/node"
+    sources '*.mjs' '*.cjs' ':!clients' | tar -c -T - | tar -x -C "$work/node"
     ln -s "$folder/node_modules" "$work/node"
     (cd "$work/node" && node_modules/.bin/eslint --max-warnings 0 && node_modules/.bin/tsc)
     # The dashboard's page has the same rules, but the globals of a browser.
@@ -141,9 +166,23 @@ case ${1:-} in
         cached "$2" "$inputs" install "$2"
         echo "$folder"
         ;;
+    recipe)
+        case ${2:-} in
+            fastapi) source=examples/fastapi language=python ;;
+            express) source=examples/express language=node ;;
+            spring) source=examples/spring language=java ;;
+            jest) source=tests/clients/jest language=node ;;
+            *) echo "clients: the recipes are fastapi, express, spring and jest" >&2 && exit 2 ;;
+        esac
+        [ $language != node ] || need node node npm
+        [ $language != java ] || { need mvn mvn javac && copy java; }
+        package=$(hack/clients.sh install $language)
+        cached "$2" "$package$(sources $source | git hash-object --stdin-paths)" recipe $source $language
+        echo "$folder"
+        ;;
     lint) lint ;;
     *)
-        echo "clients: use build FOLDER, install LANGUAGE or lint" >&2
+        echo "clients: use build FOLDER, install LANGUAGE, recipe NAME or lint" >&2
         exit 2
         ;;
 esac

@@ -170,6 +170,9 @@ for language in python node java; do
     prepare "::clients .*$language" hack/clients.sh install "$language"
     prepare "::clients .*$language.*released" hack/clients.sh install "$language" "$latest"
 done
+for recipe in fastapi express spring jest; do
+    prepare "::clients .*$recipe" hack/clients.sh recipe "$recipe"
+done
 
 code=0
 # nextest does not run the examples in the documentation.

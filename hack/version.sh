@@ -11,9 +11,9 @@ sed -i "s/^ARG VERSION=$pattern\$/ARG VERSION=$new/" Dockerfile
 sed -i -E "s/^(version|appVersion): (\"?)$pattern(\"?)\$/\1: \2$new\3/" charts/leasewarden/Chart.yaml
 sed -i "s/^version = \"$pattern\"/version = \"$new\"/" clients/python/pyproject.toml
 sed -i "/\"name\": \"leasewarden\"/{n;s/$pattern/$new/}" clients/node/package{,-lock}.json
-sed -i "/<artifactId>leasewarden</{n;s/$pattern/$new/}" clients/java/pom.xml
+sed -i "/<artifactId>leasewarden</{n;s/$pattern/$new/}" clients/java/pom.xml examples/spring/pom.xml docs/spring.md
 # Images in the pages, and in the chart's description of itself.
-git grep -lF "leasewarden:$old" -- docs README.md charts examples | xargs --no-run-if-empty sed -i "s/leasewarden:$pattern/leasewarden:$new/g"
+git grep -lF "leasewarden:$old" -- docs README.md charts examples clients | xargs --no-run-if-empty sed -i "s/leasewarden:$pattern/leasewarden:$new/g"
 sed -i -E "s/^(leasewarden = \{ version = \")[^\"]*/\1${new%.*}/" docs/testkit.md
 sed -i "s/^## \[Unreleased\]\$/## [$new] - $(date +%F)/; /^This will be version /,+1d" CHANGELOG.md
 cargo update --quiet --offline --workspace

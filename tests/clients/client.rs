@@ -5,6 +5,10 @@
 //! - `job` leads once, and returns at once. `raises` does that with an error, and `complains` calls `fail` with a megabyte.
 //! - `watched` leads until SIGTERM, with a watchdog of `$WATCHDOG_MS`. Each second, the work shows progress and prints `works`. If the
 //!   file `hang` exists, it removes it, and hangs until the lock is lost.
+//! - `limited` waits for at most `$WAIT_MS`, and then prints `refused CODE`, or leads. Its work prints `works` until `finish` exists.
+//! - `scheduled` runs a job for each line of its input, with a minimum hold of `$MIN_HOLD_MS`. It prints `job ran`, `job skipped` or
+//!   `job refused CODE`. The line `fail` lets the job fail, which prints `job failed`.
+//! - `restarts` is `again`, but competes again after a failure, which removes `fail`. In `returns`, the work returns at once.
 //! - `locks` acquires, renews and releases the lock under the stream's name, and then acquires it as `STREAM2`.
 //!
 //! At the end, it prints `done`.
@@ -24,12 +28,18 @@ pub(crate) const LONG: u64 = 600_000;
 
 /// The folder with the installed package and the programs: those of a release, or today's.
 pub(crate) fn installed(language: &str, release: Option<&Release>) -> PathBuf {
+    let version = release.map(|release| release.version.as_str());
+    folder(["install", language].into_iter().chain(version))
+}
+
+/// The folder in which a recipe was built, with today's package.
+pub(crate) fn recipe(name: &str) -> PathBuf {
+    folder(["recipe", name])
+}
+
+fn folder<'a>(arguments: impl IntoIterator<Item = &'a str>) -> PathBuf {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/hack/clients.sh"));
-    script.args(["install", language]);
-    let output = script
-        .args(release.map(|release| &release.version))
-        .output()
-        .unwrap();
+    let output = script.args(arguments).output().unwrap();
     assert!(
         output.status.success(),
         "{}",
@@ -52,7 +62,7 @@ pub(crate) fn java(class_path: &[PathBuf], class: &str) -> Command {
 
 pub(crate) struct Client {
     pub(crate) language: &'static str,
-    program: &'static str,
+    pub(crate) program: &'static str,
     folder: PathBuf,
 }
 

@@ -8,6 +8,12 @@ use tokio::io::AsyncReadExt;
 
 use crate::{
     client::{Client, LONG, Program, keeps_finishing},
+    jobs::{
+        h2_it_competes_again_after_a_failure_if_asked_to, h3_work_that_returns_at_once_gets_a_warning,
+        h4_a_job_runs_on_one_replica_and_says_so, h4_a_limited_wait_ends_but_never_stops_the_work,
+        h4_an_outage_is_never_taken_for_another_leader,
+    },
+    mistakes::h7_each_wrong_argument_is_named,
     scripted::Scripted,
     server::Server,
     work::{
@@ -18,7 +24,7 @@ use crate::{
 };
 
 macro_rules! suite {
-    ($module:ident: $language:literal, $program:literal $(, $more:ident)*) => {
+    ($module:ident: $language:literal, $program:literal $(, $more:ident)* $(; $jobs:ident)?) => {
         mod $module {
             suite!(@tests $language, $program, None,
                 the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
@@ -34,6 +40,7 @@ macro_rules! suite {
                 w13_it_works_with_a_released_server_but_not_without_its_watchdog
                 $(, $more)*
             );
+            $(suite!(@$jobs $language, $program);)?
 
             mod released {
                 suite!(@tests $language, $program, Some(&crate::conformance::Release::latest()),
@@ -48,6 +55,16 @@ macro_rules! suite {
             }
         }
     };
+    (@jobs $language:literal, $program:literal) => {
+        suite!(@tests $language, $program, None,
+            h2_it_competes_again_after_a_failure_if_asked_to,
+            h3_work_that_returns_at_once_gets_a_warning,
+            h4_a_job_runs_on_one_replica_and_says_so,
+            h4_a_limited_wait_ends_but_never_stops_the_work,
+            h4_an_outage_is_never_taken_for_another_leader,
+            h7_each_wrong_argument_is_named
+        );
+    };
     (@tests $language:literal, $program:literal, $release:expr, $($case:ident),*) => {$(
         #[tokio::test]
         async fn $case() {
@@ -56,10 +73,10 @@ macro_rules! suite {
     )*};
 }
 
-suite!(python: "python", "client.py", locks_may_have_any_name);
-suite!(python_asyncio: "python", "client_asyncio.py");
-suite!(node_js: "node", "client.mjs", locks_may_have_any_name);
-suite!(java: "java", "Client", locks_may_have_any_name);
+suite!(python: "python", "client.py", locks_may_have_any_name; jobs);
+suite!(python_asyncio: "python", "client_asyncio.py"; jobs);
+suite!(node_js: "node", "client.mjs", locks_may_have_any_name; jobs);
+suite!(java: "java", "Client", locks_may_have_any_name; jobs);
 suite!(bash: "bash", "client.sh", locks_may_have_any_name);
 
 async fn the_lock_outlasts_the_work_when_the_server_or_the_program_stops(client: Client) {
@@ -242,7 +259,8 @@ async fn only_the_server_sees_the_bearer_token(client: Client) {
         "{arguments}"
     );
 
-    fs::write(&file, "next-secret").unwrap();
+    // As an editor on Windows saves it.
+    fs::write(&file, "\u{feff}next-secret").unwrap();
     drop(first);
     let next = server.reply(200).await;
     assert!(

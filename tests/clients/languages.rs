@@ -2,11 +2,11 @@
 
 use std::{fs, os::unix::process::ExitStatusExt};
 
-use leasewarden_harness::{Release, Signal, command};
+use leasewarden_harness::{Release, Signal, command, eventually, output};
 use serde_json::json;
 
 use crate::{
-    client::{Client, LONG, Program, installed, java, keeps_finishing},
+    client::{Client, LONG, Program, installed, java, keeps_finishing, recipe},
     scripted::Scripted,
     server::Server,
 };
@@ -124,6 +124,68 @@ async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
         program.prints("kept: ").await;
     }
     assert!(program.ends().await.success());
+}
+
+#[tokio::test]
+async fn h5_java_releases_a_shedlock_lock_when_the_server_is_back() {
+    let server = Server::new().await;
+    let folder = installed("java", None);
+    let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
+    // The task's own thread tries for a while, and then another one.
+    for (stream, at_least, is_away_for_long) in [("orders", "PT0S", false), ("held", "PT30M", true)] {
+        let mut sidecar = server.start().await;
+        let mut job = java(&class_path, "ShedLockJob");
+        let mut job = Program::start(job.args([stream, at_least]).env("LEASEWARDEN_URL", &server.url));
+        job.prints("locked").await;
+        sidecar.kill();
+        job.write("\n");
+        job.logs("Trying again").await;
+        if is_away_for_long {
+            job.prints("unlocked").await;
+        }
+        let _sidecar = server.start().await;
+        eventually("the job has ended", async || {
+            server.work(stream).await["finished"] == 1
+        })
+        .await;
+        assert_eq!(server.namespace().is_free(stream).await, at_least == "PT0S");
+    }
+}
+
+#[tokio::test]
+async fn h6_jest_can_require_the_node_package() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let mut jest = command("node");
+    jest.args([
+        "node_modules/jest/bin/jest.js",
+        "--no-cache",
+        "--no-watchman",
+        "--runInBand",
+    ]);
+    let output = output(
+        jest.current_dir(recipe("jest"))
+            .env("LEASEWARDEN_URL", &server.url),
+    )
+    .await;
+    assert!(
+        output.code() == Some(0) && output.stderr.contains("1 passed"),
+        "{output}"
+    );
+}
+
+#[test]
+fn the_python_node_and_java_packages_have_a_readme_and_the_jar_has_its_sources() {
+    let python = format!("leasewarden-{}.dist-info/METADATA", env!("CARGO_PKG_VERSION"));
+    for (language, file, text) in [
+        ("python", python.as_str(), "run_job("),
+        ("node", "node_modules/leasewarden/README.md", "runJob("),
+        ("java", "leasewarden.jar", "META-INF/README.md"),
+        ("java", "sources.jar", "dev/leasewarden/Leasewarden.java"),
+    ] {
+        let bytes = fs::read(installed(language, None).join(file)).unwrap();
+        assert!(String::from_utf8_lossy(&bytes).contains(text), "{file}");
+    }
 }
 
 #[test]

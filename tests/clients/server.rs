@@ -1,5 +1,7 @@
 //! The real `leasewarden serve`, at an address that outlasts its restarts.
 
+use std::rc::Rc;
+
 use leasewarden_harness::{
     Namespace, Process, Release, Store, command, eventually, free_port,
     http::{self, Request, Streaming},
@@ -12,7 +14,7 @@ use crate::client::LONG;
 pub(crate) struct Server {
     pub(crate) address: String,
     pub(crate) url: String,
-    store: Store,
+    store: Rc<Store>,
 }
 
 impl Server {
@@ -21,6 +23,10 @@ impl Server {
     }
 
     pub(crate) fn on(store: Store) -> Self {
+        Self::sharing(Rc::new(store))
+    }
+
+    pub(crate) fn sharing(store: Rc<Store>) -> Self {
         let address = format!("127.0.0.1:{}", free_port());
         let url = format!("http://{address}");
         Self { address, url, store }

@@ -1,8 +1,10 @@
+import dev.leasewarden.LeadOptions;
 import dev.leasewarden.Leasewarden;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Scanner;
 import java.util.concurrent.CompletableFuture;
 
 /** The program that ../client.rs describes. */
@@ -31,7 +33,11 @@ final class Client {
                 });
                 case "complains" -> client.leadOnce(stream, ttl, leadership -> leadership.fail("\"disk\"\tis full \udc80" + "€".repeat(350_000)));
                 case "watched" ->
-                    client.leadUntilShutdown(stream, ttl, Duration.ofMillis(Long.parseLong(System.getenv("WATCHDOG_MS"))), Client::watched);
+                    client.leadUntilShutdown(stream, ttl, millis("WATCHDOG_MS"), Client::watched);
+                case "limited" -> limited(client, stream, LeadOptions.defaults().ttl(ttl).waitAtMost(millis("WAIT_MS")));
+                case "scheduled" -> scheduled(client, stream, LeadOptions.defaults().ttl(ttl).minHold(millis("MIN_HOLD_MS")));
+                case "restarts" -> client.leadUntilShutdown(stream, LeadOptions.defaults().ttl(ttl).restart(), Client::work);
+                case "returns" -> client.leadUntilShutdown(stream, ttl, leadership -> System.out.println("leads " + leadership.token()));
                 default -> lock(client, stream, ttl);
             }
             System.out.println("done");
@@ -40,9 +46,9 @@ final class Client {
         }
     }
 
-    private static void work(Leasewarden.Leadership leadership) throws InterruptedException {
+    private static void work(Leasewarden.Leadership leadership) throws IOException, InterruptedException {
         System.out.println("leads " + leadership.token());
-        if (Files.exists(Path.of("fail"))) {
+        if (Files.deleteIfExists(Path.of("fail"))) {
             throw new IllegalStateException("the work has failed");
         }
         leadership.stopping().join();
@@ -64,6 +70,41 @@ final class Client {
             leadership.progress();
             System.out.println("works");
             Thread.sleep(1000);
+        }
+    }
+
+    private static Duration millis(String variable) {
+        return Duration.ofMillis(Long.parseLong(System.getenv(variable)));
+    }
+
+    private static void limited(Leasewarden client, String stream, LeadOptions options) throws Exception {
+        try {
+            client.leadOnce(stream, options, leadership -> {
+                while (leadership.isValid() && !Files.exists(Path.of("finish"))) {
+                    System.out.println("works");
+                    Thread.sleep(100);
+                }
+            });
+        } catch (Leasewarden.LockException e) {
+            System.out.println("refused " + e.code + " " + e.getMessage());
+        }
+    }
+
+    private static void scheduled(Leasewarden client, String stream, LeadOptions options) throws Exception {
+        for (var input = new Scanner(System.in); input.hasNextLine(); ) {
+            var fails = input.nextLine().equals("fail");
+            try {
+                var ran = client.runJob(stream, options, leadership -> {
+                    if (fails) {
+                        throw new IllegalStateException("a secret");
+                    }
+                });
+                System.out.println(ran ? "job ran" : "job skipped");
+            } catch (Leasewarden.LockException e) {
+                System.out.println("job refused " + e.code + " " + e.getMessage());
+            } catch (IllegalStateException e) {
+                System.out.println("job failed");
+            }
         }
     }
 

@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { existsSync, rmSync } from "node:fs";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { LockError, acquire, lead, leadOnce, leadUntilShutdown, release, renew } from "leasewarden";
+import { LockError, acquire, lead, leadOnce, leadUntilShutdown, release, renew, runJob } from "leasewarden";
 
 const [mode, stream] = process.argv.slice(2);
 const ttlMs = Number(process.argv[4]);
@@ -14,7 +15,10 @@ process.on("SIGTERM", () => shutdown.abort());
 /** @param {import("leasewarden").Leadership} leadership */
 async function work(leadership) {
   console.log(`leads ${leadership.token}`);
-  if (existsSync("fail")) throw new Error("the work has failed");
+  if (existsSync("fail")) {
+    rmSync("fail");
+    throw new Error("the work has failed");
+  }
   if (!leadership.stopping.aborted) await once(leadership.stopping, "abort");
   assert(!leadership.isValid());
   while (!existsSync("finish") && !leadership.lost.aborted) {
@@ -46,10 +50,38 @@ async function watched(leadership) {
   }
 }
 
+/** @param {import("leasewarden").Leadership} leadership */
+async function limited(leadership) {
+  while (leadership.isValid() && !existsSync("finish")) {
+    console.log("works");
+    await sleep(100);
+  }
+}
+
+/** @param {import("leasewarden").Leadership} leadership */
+function returns(leadership) {
+  console.log(`leads ${leadership.token}`);
+}
+
+/** @param {unknown} error */
+const describe = (error) => (error instanceof LockError ? `refused ${error.code} ${error.message}` : "failed");
+
 if (["job", "raises", "complains"].includes(mode)) {
   await leadOnce(stream, job, { ttlMs });
 } else if (mode === "watched") {
   await leadUntilShutdown(stream, watched, { ttlMs, watchdogMs: Number(process.env.WATCHDOG_MS), signal: shutdown.signal });
+} else if (mode === "limited") {
+  await leadOnce(stream, limited, { ttlMs, waitMs: Number(process.env.WAIT_MS) }).catch((error) => console.log(describe(error)));
+} else if (mode === "scheduled") {
+  for await (const line of createInterface(process.stdin)) {
+    const task = line === "fail" ? () => Promise.reject(new RangeError("a secret")) : returns;
+    const run = runJob(stream, task, { ttlMs, minHoldMs: Number(process.env.MIN_HOLD_MS) });
+    console.log(`job ${await run.then((ran) => (ran ? "ran" : "skipped"), describe)}`);
+  }
+} else if (mode === "restarts") {
+  await leadUntilShutdown(stream, work, { ttlMs, restart: true, signal: shutdown.signal });
+} else if (mode === "returns") {
+  await leadUntilShutdown(stream, returns, { ttlMs, signal: shutdown.signal });
 } else if (mode === "once") {
   const leadership = await lead(stream, ttlMs);
   assert(leadership.isValid());

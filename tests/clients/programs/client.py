@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from threading import Event
 
-from leasewarden import Leadership, LockError, acquire, lead, lead_until_shutdown, release, renew
+from leasewarden import Leadership, LockError, acquire, lead, lead_until_shutdown, release, renew, run_job
 
 mode, stream, ttl = sys.argv[1], sys.argv[2], int(sys.argv[3]) / 1000
 shutdown = Event()
@@ -17,6 +17,7 @@ signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
 def work(leadership: Leadership) -> None:
     print("leads", leadership.token)
     if Path("fail").exists():
+        Path("fail").unlink()
         raise RuntimeError("the work has failed")
     leadership.stopping.wait()
     assert not leadership.is_valid()
@@ -37,6 +38,12 @@ def watched(leadership: Leadership) -> None:
         time.sleep(1)
 
 
+def scheduled(leadership: Leadership) -> None:
+    print("leads", leadership.token)
+    if line == "fail\n":
+        raise KeyError("a secret")
+
+
 if mode in ("job", "raises", "complains"):
     with lead(stream, ttl) as leadership:
         if mode == "raises":
@@ -45,6 +52,27 @@ if mode in ("job", "raises", "complains"):
             leadership.fail('"disk"\tis full \udc80' + "€" * 350_000)
 elif mode == "watched":
     lead_until_shutdown(stream, watched, ttl, watchdog=int(os.environ["WATCHDOG_MS"]) / 1000, shutdown=shutdown)
+elif mode == "limited":
+    try:
+        with lead(stream, ttl, wait=int(os.environ["WAIT_MS"]) / 1000) as leadership:
+            while leadership.is_valid() and not Path("finish").exists():
+                print("works")
+                time.sleep(0.1)
+    except LockError as error:
+        print("refused", error.code, error)
+elif mode == "scheduled":
+    while line := sys.stdin.readline():
+        try:
+            ran = run_job(stream, scheduled, ttl=ttl, min_hold=int(os.environ["MIN_HOLD_MS"]) / 1000)
+            print("job ran" if ran else "job skipped")
+        except LockError as error:
+            print("job refused", error.code, error)
+        except KeyError:
+            print("job failed")
+elif mode == "restarts":
+    lead_until_shutdown(stream, work, ttl, restart=True, shutdown=shutdown)
+elif mode == "returns":
+    lead_until_shutdown(stream, lambda leadership: print("leads", leadership.token), ttl, shutdown=shutdown)
 elif mode == "once":
     with lead(stream, ttl) as leadership:
         assert leadership.is_valid()

@@ -1,0 +1,39 @@
+import { appendFile } from "node:fs/promises";
+import { setTimeout as sleep } from "node:timers/promises";
+import express from "express";
+import cron from "node-cron";
+import { type Leadership, leadUntilShutdown, runJob } from "leasewarden";
+
+// Stands for your database. Send the fencing token with each write.
+const write = (file: string, token: number) => appendFile(file, `token ${token} process ${process.pid}\n`);
+
+async function processOrders(leadership: Leadership): Promise<void> {
+  while (leadership.isValid()) {
+    await write("orders.log", leadership.token);
+    leadership.progress();
+    await sleep(500);
+  }
+}
+
+async function sendReport(leadership: Leadership): Promise<void> {
+  await write("reports.log", leadership.token);
+}
+
+const app = express();
+app.get("/", (request, response) => response.send("each replica answers"));
+const server = app.listen(Number(process.env.PORT ?? 3000), "127.0.0.1", (error) => {
+  if (error) throw error;
+});
+
+const shutdown = new AbortController();
+leadUntilShutdown("orders", processOrders, { restart: true, watchdogMs: 60000, signal: shutdown.signal });
+const reports = cron.schedule("*/5 * * * * *", () => runJob("report", sendReport, { minHoldMs: 3000 }).catch(console.error));
+
+// The process ends when the work and the open requests have finished.
+for (const signal of ["SIGTERM", "SIGINT"]) {
+  process.once(signal, () => {
+    shutdown.abort();
+    reports.stop();
+    server.close();
+  });
+}

@@ -1,0 +1,115 @@
+//! Wrong arguments of each kind: a unit, a type, the name of an option, and an async function where a plain one belongs, or the reverse.
+//! Each row has a call, and the beginning of an error or a warning that it must cause. An empty text means that the call is right.
+
+use leasewarden_harness::command;
+
+use crate::{
+    client::{Client, Program, installed, java},
+    server::Server,
+};
+
+const PYTHON: &str = r#"
+run_job("a", plain, ttl=600, min_hold=43200)                         =>
+run_job("a", plain, ttl=600, min_hold=timedelta(seconds=15000))      =>
+run_job("b", plain, ttl=15000, min_hold=0)                           => warning: ttl=15000 is in seconds, and means 4:10:00. Did you mean ttl=15?
+run_job("a", plain, ttl=600, min_hold=30000)                         => warning: min_hold=30000
+run_job("a", plain, ttl=600, min_hold=0, watchdog=60000)             => warning: watchdog=60000
+acquire("c", "me", 30000)                                            => warning: ttl=30000
+lead("d", "15").__enter__()                                          => throws: ttl must be a number of seconds
+lead("d", wait=False).__enter__()                                    => throws: wait must be a number of seconds
+lead("d", wait=-1).__enter__()                                       => throws: wait must be finite
+lead("d", min_hold=float("nan")).__enter__()                         => throws: min_hold must be finite
+lead("d", ttl_ms=15000).__enter__()                                  => 'ttl_ms'
+run_job("d", plain)                                                  => 'min_hold'
+run_job(plain, "d", min_hold=0)                                      => throws: stream must be a string
+run_job("d", None, min_hold=0)                                       => throws: work must be a function
+run_job("d", lambda: 1, min_hold=0)                                  => throws: work must take one argument
+run_job("d", generator, min_hold=0)                                  => throws: work must not be a generator
+run_job("a", coroutine, min_hold=0)                                  => throws: work is an async function
+run_job("e", lambda l: coroutine(l), ttl=600, min_hold=0)            => throws: work is an async function
+lead_until_shutdown("a", coroutine, restart=True, shutdown=stop)     => throws: work is an async function
+lead_until_shutdown("d", plain, shutdown=True)                       => throws: shutdown must be an Event
+lead_until_shutdown("d", plain, restart="no", shutdown=stop)         => throws: restart must be True or False
+call(lambda: run_job("a", plain, ttl=600, min_hold=0))               => warning: leading 'a' blocks the event loop
+"#;
+
+const ASYNCIO: &str = r#"
+aio.run_job("a", lambda l: coroutine(l), ttl=600, min_hold=3600)     =>
+enter(aio.lead_in_background("a", coroutine))                        =>
+enter(aio.lead_in_background("a", coroutine, 15000))                 => warning: ttl=15000
+enter(aio.lead_in_background("a", coroutine, "15s"))                 => throws: ttl must be a number of seconds
+enter(aio.lead_in_background("a", coroutine, url="tcp://x"))         => throws: the server's address
+enter(aio.lead_in_background("a", coroutine, watchdog_ms=60000))     => 'watchdog_ms'
+enter(aio.lead_in_background("a", plain))                            => warning: work (plain) is no async function
+aio.run_job("b", plain, ttl=600, min_hold=0)                         => throws: work is no async function
+aio.lead_until_shutdown("a", None, shutdown=stop)                    => error: cannot lead 'a': work must be a function
+aio.lead_until_shutdown("c", awaits_a_cancelled_task_once, 600, restart=True, shutdown=stop) => error: the work of 'c' has failed
+"#;
+
+const NODE: &str = r#"
+runJob("a", plain, { ttlMs: 600000, minHoldMs: 3600000 })            =>
+runJob("a", plain, { ttlMs: 600000, minHoldMs: 30 })                 => warning: minHoldMs is in milliseconds, and is only 30
+lead("a", { ttlMs: 600000, waitMs: 5 })                              => warning: waitMs is in milliseconds
+lead("a", { ttlMs: 15, waitMs: 0 })                                  => warning: ttlMs is in milliseconds, and is only 15. Did you mean ttlMs: 15000?
+lead("a", { ttlMs: "15s" })                                          => throws: ttlMs must be a number of milliseconds
+lead("a", { waitMs: false })                                         => throws: waitMs must be a number of milliseconds
+lead("a", { signal: new AbortController() })                         => throws: signal must be an AbortSignal
+leadOnce("b", plain, { ttl: 15, ttlMs: 600000 })                     => warning: leadOnce has no option "ttl"
+leadOnce("c", plain, new AbortController().signal)                   => warning: leadOnce ignores this argument
+leadUntilShutdown("a", plain, { waitMs: 0, signal: AbortSignal.abort() }) => warning: leadUntilShutdown has no option "waitMs"
+leadUntilShutdown("a", plain, { restart: "false" })                  => throws: restart must be true or false
+leadUntilShutdown(7, plain, { restart: true })                       => throws: the stream's name must be a string
+runJob("a", plain, { minHold: 30000 })                               => throws: runJob has no option "minHold"
+runJob("a", plain)                                                   => throws: runJob needs the option minHoldMs
+runJob("a", (async () => {})(), { minHoldMs: 0 })                    => throws: work must be a function
+runJob("a", async function* () {}, { minHoldMs: 0 })                 => throws: work must not be a generator
+lead("a", async () => {})                                            => Did you mean leadOnce?
+"#;
+
+/// The compiler refuses wrong types and names.
+const JAVA: &str = r#"
+right                          =>
+ttl in the wrong unit          => warning: the ttl is PT4H10M
+short ttl                      => warning: ttl is only 15 ms
+short hold                     => warning: minHold is only 30 ms
+negative wait                  => throws: waitAtMost must not be negative
+no ttl                         => throws: ttl
+no work                        => throws: work
+no hold                        => throws: runJob needs minHold
+a job that restarts            => throws: restart is only for leadUntilShutdown
+a loop that gives up           => throws: leadUntilShutdown waits without a limit
+async work                     => warning: the work of "c" has returned while this process leads
+lockAtLeastFor without a unit  => warning: lockAtLeastFor of "d" is only 30 ms
+"#;
+
+pub(crate) async fn h7_each_wrong_argument_is_named(client: Client) {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let folder = installed(client.language, None);
+    let script = |interpreter, file| {
+        let mut command = command(interpreter);
+        command.arg(folder.join(file)).env("PYTHONUNBUFFERED", "1");
+        command
+    };
+    let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
+    let (mut command, table) = match client.program {
+        "client.py" => (script("python3", "mistakes.py"), PYTHON),
+        "client_asyncio.py" => (script("python3", "mistakes.py"), ASYNCIO),
+        "client.mjs" => (script("node", "mistakes.mjs"), NODE),
+        _ => (java(&class_path, "Mistakes"), JAVA),
+    };
+    let mut program = Program::start(command.env("LEASEWARDEN_URL", &server.url));
+    for row in table.trim().lines() {
+        let (call, expected) = row.rsplit_once(" =>").unwrap();
+        program.write(format!("{}\n", call.trim()));
+        let said = program.prints("said").await;
+        // On a busy machine, a report may be late.
+        let is_right = said.is_empty() || said.starts_with("warning: cannot report");
+        let is_named = if expected.is_empty() {
+            is_right
+        } else {
+            said.contains(expected.trim())
+        };
+        assert!(is_named, "{row}\n{said}");
+    }
+}

@@ -1,0 +1,59 @@
+"""Makes the call in each line of its input, and prints the errors and warnings on one line. See ../mistakes.rs."""
+
+import asyncio
+import logging
+import sys
+from datetime import timedelta
+from threading import Event
+
+import leasewarden
+from leasewarden import aio
+
+said = []
+
+
+class Collector(logging.Handler):
+    def emit(self, record):
+        said.append(f"{record.levelname.lower()}: {record.getMessage()}")
+
+
+def plain(leadership):
+    pass
+
+
+async def coroutine(leadership):
+    pass
+
+
+def generator(leadership):
+    yield
+
+
+async def enter(manager):
+    async with manager:
+        pass
+
+
+async def call(function):
+    function()
+
+
+async def awaits_a_cancelled_task_once(leadership):
+    if said:
+        return stop.set()
+    task = asyncio.create_task(asyncio.sleep(600))
+    task.cancel()
+    await task
+
+
+logging.getLogger("leasewarden").addHandler(Collector())
+for line in sys.stdin:
+    said.clear()
+    stop = Event()
+    try:
+        result = eval(line, {**vars(leasewarden), **globals(), "aio": aio, "timedelta": timedelta})
+        if asyncio.iscoroutine(result):
+            asyncio.run(result)
+    except Exception as error:
+        said.append(f"throws: {error}")
+    print("said", *said)

@@ -1,0 +1,276 @@
+//! The programs in `examples/`, unchanged and on their real frameworks. Three replicas share a folder, and each has its own sidecar.
+//!
+//! The work of each writes a line to `orders.log` twice a second, and its job one to `reports.log` every 5 seconds.
+
+use std::{
+    collections::HashMap,
+    fs,
+    os::unix::{fs::symlink, process::CommandExt},
+    path::{Path, PathBuf},
+    process::Command,
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use leasewarden_harness::{Process, Signal, Store, command, eventually_within, free_port, http::Request};
+use rustix::process::{Pid, kill_process_group};
+use tempfile::TempDir;
+
+use crate::{client::recipe, server::Server};
+
+/// Frameworks start slowly on a busy machine, and a takeover may wait for a TTL.
+const LIMIT: Duration = Duration::from_secs(180);
+const MIN_HOLD: Duration = Duration::from_secs(3);
+
+struct Replica {
+    app: Process,
+    port: u16,
+    server: Server,
+    sidecar: Process,
+}
+
+impl Replica {
+    /// Kills the workers of uvicorn too.
+    fn kill(&mut self) {
+        if self.app.is_running() {
+            kill_process_group(self.app.pid(), Signal::KILL).unwrap();
+            self.app.kill();
+        }
+    }
+
+    fn has(&self, process: i32) -> bool {
+        rustix::process::getpgid(Pid::from_raw(process)) == Ok(self.app.pid())
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+struct Shop {
+    replicas: Vec<Replica>,
+    /// The first log is that of the leader.
+    logs: &'static [&'static str],
+    folder: TempDir,
+}
+
+impl Shop {
+    async fn start(logs: &'static [&'static str], app: impl Fn(u16) -> Command) -> Self {
+        let (store, folder) = (Rc::new(Store::kubernetes().await), tempfile::tempdir().unwrap());
+        let mut shop = Self {
+            replicas: Vec::new(),
+            logs,
+            folder,
+        };
+        shop.let_writes_fail(false);
+        for _ in 0..3 {
+            let (server, port) = (Server::sharing(store.clone()), free_port());
+            let sidecar = server.start().await;
+            let mut app = app(port);
+            app.current_dir(&shop.folder).env("LEASEWARDEN_URL", &server.url);
+            let app = Process::start(app.process_group(0)).with_limit(LIMIT);
+            shop.replicas.push(Replica {
+                app,
+                port,
+                server,
+                sidecar,
+            });
+        }
+        shop
+    }
+
+    fn file(&self, log: &str) -> PathBuf {
+        self.folder.path().join(format!("{log}.lines"))
+    }
+
+    /// Each log is a link. Nobody can write to it while it leads to a folder.
+    fn let_writes_fail(&self, fail: bool) {
+        let new = self.folder.path().join("new");
+        for log in self.logs {
+            fs::File::options()
+                .create(true)
+                .append(true)
+                .open(self.file(log))
+                .unwrap();
+            symlink(if fail { ".".into() } else { self.file(log) }, &new).unwrap();
+            fs::rename(&new, self.folder.path().join(log)).unwrap();
+        }
+    }
+
+    /// The numbers in each line: the token if there is one, and the process.
+    fn lines(&self, log: &str) -> Vec<Vec<i32>> {
+        let numbers = |line: &str| line.split(' ').filter_map(|word| word.parse().ok()).collect();
+        let text = fs::read_to_string(self.file(log)).unwrap();
+        let lines = text
+            .split_inclusive('\n')
+            .filter_map(|line| line.strip_suffix('\n'));
+        lines.map(numbers).collect()
+    }
+
+    /// Waits for two more lines in each log, because one may already be under way. Returns the replica that leads.
+    async fn works(&self, after: &str) -> usize {
+        let counts: Vec<_> = self.logs.iter().map(|log| self.lines(log).len()).collect();
+        for (log, count) in self.logs.iter().zip(counts) {
+            eventually_within(LIMIT, (log, "grows after", after), async || {
+                self.lines(log).len() >= count + 2
+            })
+            .await;
+        }
+        let process = *self.lines(self.logs[0]).last().unwrap().last().unwrap();
+        let leader = self.replicas.iter().position(|replica| replica.has(process));
+        leader.expect("a replica that runs has written the last line")
+    }
+
+    async fn all_answer(&self) {
+        for replica in &self.replicas {
+            let url = format!("http://127.0.0.1:{}/", replica.port);
+            let answers = async || {
+                Request::new("GET", &url)
+                    .try_send()
+                    .await
+                    .is_ok_and(|reply| reply.status == 200)
+            };
+            eventually_within(LIMIT, (&url, "answers"), answers).await;
+        }
+    }
+
+    /// `failure` is in the error of a write. `failures` is more than the processes that are left, so one of them must have competed again.
+    async fn survives_each_fault(mut self, failure: &str, failures: usize) {
+        let begun = Instant::now();
+        self.all_answer().await;
+        let leader = self.works("the start").await;
+
+        self.replicas[leader].kill();
+        // Its sidecar lives on, as in a Pod.
+        let _killed = self.replicas.remove(leader);
+        let leader = self.works("a kill").await;
+
+        self.replicas[leader].sidecar.kill();
+        self.replicas[1 - leader].sidecar.ends_after(Signal::TERM).await;
+        for replica in &mut self.replicas {
+            replica.sidecar = replica.server.start().await;
+        }
+        self.works("a restart of the sidecars").await;
+
+        self.let_writes_fail(true);
+        let logged = || -> String {
+            let apps = self.replicas.iter().map(|replica| &replica.app);
+            apps.map(|app| app.stdout() + &app.stderr()).collect()
+        };
+        let has_orders = self.logs.contains(&"orders.log");
+        let has_failed = async || {
+            let log = logged();
+            let of_job = log
+                .lines()
+                .any(|line| line.contains(failure) && line.contains("reports.log"));
+            of_job && (!has_orders || log.matches("Competing again").count() >= failures)
+        };
+        eventually_within(LIMIT, "the failures are logged", has_failed).await;
+        self.let_writes_fail(false);
+        self.works("a failure").await;
+        self.all_answer().await;
+
+        for replica in &mut self.replicas {
+            replica.app.ends_after(Signal::TERM).await;
+        }
+        let runs = self.lines("reports.log").len() as u32;
+        assert!(
+            MIN_HOLD * (runs - 1) <= begun.elapsed(),
+            "{runs} runs in {:?}",
+            begun.elapsed()
+        );
+        if has_orders {
+            self.replicas[0].server.releases().await;
+            // A write that is under way may arrive after the next leader's, so the order of the lines proves nothing.
+            let mut owners = HashMap::new();
+            for line in self.lines("orders.log") {
+                assert_eq!(
+                    *owners.entry(line[0]).or_insert(line[1]),
+                    line[1],
+                    "token {}",
+                    line[0]
+                );
+            }
+        }
+    }
+}
+
+const BOTH: &[&str] = &["orders.log", "reports.log"];
+
+#[tokio::test]
+async fn fastapi_with_two_workers_in_each_replica() {
+    let folder = recipe("fastapi");
+    let app = |port: u16| {
+        let mut uvicorn = command("python3");
+        uvicorn.args([
+            "-m",
+            "uvicorn",
+            "app:app",
+            "--workers",
+            "2",
+            "--port",
+            &port.to_string(),
+        ]);
+        // On a busy machine, uvicorn would take a worker that still starts for one that hangs.
+        uvicorn
+            .args(["--timeout-worker-healthcheck", "180", "--app-dir"])
+            .arg(&folder);
+        uvicorn.env("PYTHONPATH", folder.join("libraries"));
+        uvicorn
+    };
+    Shop::start(BOTH, app)
+        .await
+        .survives_each_fault("IsADirectoryError", 5)
+        .await;
+}
+
+async fn express(program: &str) {
+    let folder = recipe("express");
+    let app = |port: u16| {
+        let mut node = command("node");
+        node.arg(folder.join(program)).env("PORT", port.to_string());
+        node
+    };
+    Shop::start(BOTH, app)
+        .await
+        .survives_each_fault("EISDIR", 3)
+        .await;
+}
+
+#[tokio::test]
+async fn express_as_commonjs() {
+    express("app.cjs").await;
+}
+
+#[tokio::test]
+async fn express_as_typescript() {
+    express("dist/app.js").await;
+}
+
+#[tokio::test]
+async fn spring_boot_with_shedlock() {
+    let jar = recipe("spring").join("target/shop.jar");
+    let app = |port: u16| {
+        let mut java = command("java");
+        java.args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-jar"])
+            .arg(&jar);
+        java.args(["--server.address=127.0.0.1", &format!("--server.port={port}")]);
+        java
+    };
+    let shop = Shop::start(&["reports.log"], app).await;
+    shop.survives_each_fault("Is a directory", 0).await;
+}
+
+#[test]
+fn each_page_shows_the_program_that_is_tested() {
+    let read = |file| fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
+    for (page, program) in [
+        ("docs/fastapi.md", "examples/fastapi/app.py"),
+        ("docs/express.md", "examples/express/app.cjs"),
+        ("docs/spring.md", "examples/spring/src/main/java/shop/Shop.java"),
+    ] {
+        assert!(read(page).contains(&read(program)), "copy {program} into {page}");
+    }
+}
