@@ -126,13 +126,13 @@ fn columns(text: &str) -> Option<Vec<Vec<String>>> {
     Some(starts.windows(2).map(column).collect())
 }
 
-/// Whether `today` is the table `released` with new columns at its end. To make room for them, it may shorten more texts in the middle.
+/// Whether `today` is the table `released` with new columns at its end. The release also shortens texts in a pipe.
 pub(crate) fn extends_table(released: &str, today: &str) -> bool {
     let Some((released, today)) = columns(released).zip(columns(today)) else {
         return false;
     };
-    let is_kept = |(released, today): (&String, &String)| match today.split_once('…') {
-        Some((begin, end)) => released.starts_with(begin) && released.ends_with(end),
+    let is_kept = |(released, today): (&String, &String)| match released.split_once('…') {
+        Some((begin, end)) => today.starts_with(begin) && today.ends_with(end),
         None => table(released) == table(today),
     };
     let is_same = |(released, today): (&Vec<String>, &Vec<String>)| {

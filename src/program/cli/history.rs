@@ -3,8 +3,9 @@
 use std::error::Error;
 
 use super::{
-    print::{NONE, Table, between, note},
+    print::{NONE, between, note},
     store::Store,
+    table::Table,
 };
 use crate::{StreamName, program::observe::observation::Term};
 
@@ -33,9 +34,9 @@ use crate::{StreamName, program::observe::observation::Term};
 /// This needs Leases. Other stores keep no earlier leaders.
 ///
 /// The operator records the last 10 leaders. Without it, you see only the last one.
-/// Long names are shortened. This shows them in full:
+/// If your terminal is narrow, long names are shortened. This shows them in full:
 ///
-///   leasewarden status orders -o yaml
+///   leasewarden history orders | cat
 ///
 /// Exit codes: 0 for success, 1 for a failure or if there is no such stream, 2 for
 /// wrong usage.

@@ -31,6 +31,7 @@ pub(crate) mod selftest;
 pub(crate) mod serve;
 pub(crate) mod status;
 pub(crate) mod store;
+mod table;
 pub(crate) mod values;
 pub(crate) mod verify;
 pub(crate) mod wait;

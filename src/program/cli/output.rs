@@ -10,7 +10,10 @@ use std::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::print::{NONE, Table, between, note, short};
+use super::{
+    print::{NONE, between, note, short},
+    table::Table,
+};
 use crate::{
     Ttl,
     crd::StatusPolicy,

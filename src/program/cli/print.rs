@@ -11,10 +11,6 @@ use crate::program::text::printable;
 /// Shown in a table if there is no value, as in kubectl.
 pub(crate) const NONE: &str = "<none>";
 
-/// Tables are no wider, unless the user asks for it.
-const COLUMNS: usize = 80;
-const GAP: usize = 2;
-
 /// Prints a message on standard error.
 pub(crate) fn note(text: impl Display) {
     // If nobody reads standard error, there is nobody to tell.
@@ -39,58 +35,6 @@ pub(crate) fn step(text: &str) -> io::Result<()> {
     match writeln!(io::stdout(), "{}", printable(text)) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         result => result,
-    }
-}
-
-/// A table whose columns stay aligned when more rows follow later.
-pub(crate) struct Table {
-    widths: Vec<usize>,
-    limit: usize,
-    /// How many columns are shortened. Those after them are printed in full, beyond the limit.
-    fitted: usize,
-}
-
-impl Table {
-    /// A table that shortens long texts in the middle to fit a terminal, unless it is `wide`.
-    pub(crate) fn new(wide: bool) -> Self {
-        let limit = if wide { usize::MAX } else { COLUMNS + GAP };
-        Self {
-            widths: Vec::new(),
-            limit,
-            fitted: usize::MAX,
-        }
-    }
-
-    /// The same, but only the first `columns` have to fit.
-    pub(crate) fn fitting(self, columns: usize) -> Self {
-        Self {
-            fitted: columns,
-            ..self
-        }
-    }
-
-    pub(crate) fn print(&mut self, rows: &[Vec<String>]) -> io::Result<()> {
-        for row in rows {
-            self.widths.resize(row.len(), 0);
-            for (width, cell) in self.widths.iter_mut().zip(row) {
-                *width = printable(cell).chars().count().max(*width);
-            }
-        }
-        let count = self.fitted.min(self.widths.len());
-        let fitted = &mut self.widths[..count];
-        while fitted.iter().map(|width| width + GAP).sum::<usize>() > self.limit
-            && let Some(widest) = fitted.iter_mut().max()
-        {
-            *widest -= 1;
-        }
-        let mut out = io::stdout().lock();
-        for row in rows {
-            let cells = row.iter().zip(&self.widths);
-            let cells =
-                cells.map(|(cell, &width)| format!("{:width$}", elide(cell, width), width = width + GAP));
-            writeln!(out, "{}", cells.collect::<Vec<_>>().concat().trim_end())?;
-        }
-        Ok(())
     }
 }
 
@@ -122,18 +66,6 @@ pub(crate) fn without_secrets(url: &str) -> String {
     }
 }
 
-/// Shortens a text in the middle. The name of an instance begins with its program, and ends with what is unique.
-fn elide(text: &str, width: usize) -> String {
-    let text: Vec<_> = printable(text).chars().collect();
-    if text.len() <= width {
-        return text.into_iter().collect();
-    }
-    let end = width / 2;
-    let begin = width.saturating_sub(end + 1);
-    let (begin, end) = (&text[..begin], &text[text.len() - end..]);
-    begin.iter().chain(&['…']).chain(end).collect()
-}
-
 /// How long something took or takes, in one unit, as in kubectl.
 pub(crate) fn short(time: Duration) -> String {
     match time.as_secs() {
@@ -152,14 +84,6 @@ pub(crate) fn between(from: jiff::Timestamp, to: jiff::Timestamp) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_long_text_keeps_its_beginning_and_its_end() {
-        let holder = "orders-6c9f-b7wnq_6b398be920b2";
-        assert_eq!(elide(holder, 30), holder);
-        assert_eq!(elide(holder, 20), "orders-6c…398be920b2");
-        assert_eq!(elide("a\u{1b}[31m", 11), r"a\u001b[31m");
-    }
 
     #[test]
     fn a_url_is_shown_without_secrets() {
@@ -189,16 +113,6 @@ mod tests {
             ),
         ] {
             assert_eq!(without_secrets(url), shown);
-        }
-    }
-
-    #[test]
-    fn a_table_fits_a_terminal_unless_it_is_wide() {
-        let row = vec!["orders".to_owned(), "x".repeat(200), "12s".to_owned()];
-        for (wide, widths) in [(false, [6, 67, 3]), (true, [6, 200, 3])] {
-            let mut table = Table::new(wide);
-            table.print(std::slice::from_ref(&row)).unwrap();
-            assert_eq!(table.widths, widths);
         }
     }
 }

@@ -56,7 +56,7 @@ pub(crate) struct Args {
     #[arg(long, short = 'l', value_name = "LABELS", conflicts_with = "stream")]
     selector: Option<String>,
 
-    /// The output format. table shortens long names to fit into 80 columns. wide shows them in full, and has more columns. On
+    /// The output format. table shortens long names if your terminal is narrow. wide never does, and has more columns. On
     /// Kubernetes, json and yaml show ChangeStreamLeader objects, and name prints the names of the Leases, for use with kubectl.
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Table)]
     output: Output,

@@ -7,6 +7,7 @@ mod near_misses;
 mod output;
 mod release;
 mod streams;
+mod tables;
 
 use std::process::Stdio;
 

@@ -26,7 +26,6 @@ async fn status_shows_the_leader_without_an_operator() {
         "{table:?}"
     );
     let lines: Vec<_> = table.stdout.lines().collect();
-    assert!(lines.iter().all(|line| line.chars().count() <= 80), "{table:?}");
     let [header, payments, orders] = lines[..] else {
         panic!("{table:?}")
     };
@@ -34,10 +33,7 @@ async fn status_shows_the_leader_without_an_operator() {
         header.starts_with("STREAM ") && orders.starts_with("orders "),
         "{table:?}"
     );
-    assert!(
-        orders.contains('…') && orders.contains("6b398be920b2") && orders.contains(&token),
-        "{table:?}"
-    );
+    assert!(orders.contains(HOLDER) && orders.contains(&token), "{table:?}");
     assert!(
         payments.contains("<none>") && payments.contains("Released"),
         "{table:?}"
