@@ -33,10 +33,10 @@ const FIRST_CLIENT: Duration = Duration::from_secs(60);
 /// # Errors
 /// [`ClusterError`] if there is no cluster, or if the kubeconfig cannot be used.
 pub async fn config() -> Result<Config, ClusterError> {
-    find(None, None).await
+    log_in(find(None, None).await?).await
 }
 
-/// Like [`config`], but a given file or context takes precedence.
+/// The first half of [`config`]: it runs no plugin yet. A given file or context takes precedence.
 pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Result<Config, ClusterError> {
     let (files, from) = files(file);
     let kubeconfig = read_all(&files).map_err(|problem| unusable(&from, &problem))?;
@@ -78,7 +78,11 @@ pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Resu
             )));
         }
     };
-    // Now, so that a plugin that fails is reported at once, and that building a client need not wait for it.
+    Ok(config)
+}
+
+/// Gets the credentials now, so that a plugin that fails is reported at once, and that building a client need not wait for it.
+pub(crate) async fn log_in(config: Config) -> Result<Config, ClusterError> {
     let user = config.auth_info.clone();
     let current = runtime()
         .spawn_blocking(move || credentials(&user))

@@ -25,6 +25,6 @@ mod route;
 pub(crate) use client::{client, clients};
 pub use error::ClusterError;
 pub use kubeconfig::config;
-pub(crate) use kubeconfig::find;
+pub(crate) use kubeconfig::{find, log_in};
 #[cfg(feature = "redis")]
 pub(crate) use route::choose_tls_provider;

@@ -2,12 +2,13 @@
 
 use std::{
     error::Error,
+    ffi::OsString,
     io::{self, Write},
     path::Path,
     process::ExitCode,
 };
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches, error::ErrorKind};
 
 #[cfg(target_os = "linux")]
 use super::run;
@@ -17,12 +18,17 @@ use super::{
     cli::{
         checkpoint, completion, control, crd, history, inherit,
         parser::{Cli, Command, definition},
-        print, reference, release, selftest, status, values, verify, wait, who,
+        print, reference, release, selftest, status,
+        usage::{is_usage, missing_dashes},
+        values, verify, wait, who,
     },
     dashboard, doctor, operator,
     process::block_on,
 };
 use crate::lock::chain;
+
+/// The exit code of clap for wrong usage. `run` has its own.
+const USAGE: u8 = 2;
 
 /// Runs the program with the process's arguments.
 pub fn main() -> ExitCode {
@@ -34,10 +40,10 @@ pub fn main() -> ExitCode {
     }
     let is_plugin = program == "kubectl-leasewarden";
     let command = values::lenient(definition(is_plugin));
-    let matches = inherit::parse(command, &args).inspect(values::check_stream);
+    let matches = inherit::parse(&command, &args).inspect(values::check_stream);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => return explain(&error),
+        Err(error) => return explain(&error, &command, &args),
     };
     // These use 1 for "no".
     let answers = matches!(
@@ -74,14 +80,22 @@ pub fn main() -> ExitCode {
 }
 
 /// Prints what is wrong with the arguments, or the help or the version that was asked for.
-fn explain(error: &clap::Error) -> ExitCode {
-    // The reader may be gone, as in `leasewarden --help | head -1`.
-    let _ = error.print();
+fn explain(error: &clap::Error, command: &clap::Command, args: &[OsString]) -> ExitCode {
+    let is_run = args.get(1).is_some_and(|command| command == "run");
+    if is_run
+        && error.kind() == ErrorKind::UnknownArgument
+        && let Some(advice) = missing_dashes(command, args)
+    {
+        print::note(advice);
+    } else {
+        // The reader may be gone, as in `leasewarden --help | head -1`.
+        let _ = error.print();
+    }
     #[cfg(target_os = "linux")]
-    if error.use_stderr() && std::env::args_os().nth(1).is_some_and(|command| command == "run") {
+    if error.use_stderr() && is_run {
         return ExitCode::from(run::exit::USAGE);
     }
-    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
+    ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE))
 }
 
 fn version() -> Result<(), Box<dyn Error>> {
@@ -106,7 +120,7 @@ fn exit_code(result: Result<ExitCode, Box<dyn Error>>, on_error: u8) -> ExitCode
         Err(error) if error.downcast_ref().is_some_and(is_closed) => ExitCode::SUCCESS,
         Err(error) => {
             print::note(chain(&*error));
-            ExitCode::from(on_error)
+            ExitCode::from(if is_usage(&*error) { USAGE } else { on_error })
         }
     }
 }

@@ -18,6 +18,7 @@ use super::{
     cli::{
         log::{Log, LogFormat},
         print::note,
+        usage::usage,
     },
     targets,
     text::{printable, printable_lines},
@@ -71,14 +72,13 @@ pub(crate) fn start_log(options: &Log) -> Result<(), Box<dyn Error>> {
     // Without this, a wrong level would be the name of a target, and nothing would be logged.
     let is_level = options.log.parse::<LevelFilter>().is_ok() || options.log.is_empty();
     if !is_level && !options.log.contains('=') {
-        return Err(format!(
-                "--log must be error, warn, info, debug, trace, off or a filter such as leasewarden=debug, not {:?}",
-                options.log
-            )
-            .into());
+        return Err(usage(format!(
+            "--log must be error, warn, info, debug, trace, off or a filter such as leasewarden=debug, not {:?}",
+            options.log
+        )));
     }
     let filter = EnvFilter::try_new(&options.log)
-        .map_err(|e| format!("--log {:?} is not a valid filter: {e}", options.log))?;
+        .map_err(|e| usage(format!("--log {:?} is not a valid filter: {e}", options.log)))?;
     let has_no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -170,16 +170,16 @@ async fn it_finds_the_database_or_says_what_is_wrong(shop: Shop) {
             "Position:",
         ),
         (&[STREAM, "--mongodb", &with_options], 0, "Position:"),
-        (&[STREAM], 1, "set MONGODB_URL"),
-        (&[STREAM, "--store", "local"], 1, "set MONGODB_URL"),
-        (&[STREAM, "--mongodb", server], 1, "the URL names no database"),
+        (&[STREAM], 2, "set MONGODB_URL"),
+        (&[STREAM, "--store", "local"], 2, "set MONGODB_URL"),
+        (&[STREAM, "--mongodb", server], 2, "the URL names no database"),
         (
             &["orders", "--mongodb", &shop.url],
             1,
             "These streams have one: audit",
         ),
         (&[STREAM, "--mongodb", &with_password], 1, "refuses the login"),
-        (&[STREAM, "--mongodb", &not_encoded], 1, "the URL is invalid"),
+        (&[STREAM, "--mongodb", &not_encoded], 2, "the URL is invalid"),
         (&[STREAM, "--skip", "--from-now"], 2, "cannot be used with"),
     ] {
         let printed = output(leasewarden(&["checkpoint"]).args(arguments)).await;

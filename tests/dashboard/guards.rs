@@ -82,10 +82,10 @@ async fn a_wrong_request_is_refused() {
     }
 }
 
-async fn fails(streams: &Streams, options: &[&str], text: &str) {
+async fn fails(streams: &Streams, options: &[&str], code: i32, text: &str) {
     let output = output_within(PATIENCE, streams.command(&["dashboard"]).args(options)).await;
     assert!(
-        output.code() == Some(1) && output.stderr.contains(text),
+        output.code() == Some(code) && output.stderr.contains(text),
         "{output}"
     );
 }
@@ -97,11 +97,12 @@ async fn wrong_options_are_explained() {
     fails(
         &streams,
         &["--listen", running.host()],
+        1,
         "Choose another address with --listen",
     )
     .await;
-    fails(&streams, &["--listen=:0"], "could read your streams").await;
-    fails(&streams, &["-A"], "only for kubernetes").await;
+    fails(&streams, &["--listen=:0"], 2, "could read your streams").await;
+    fails(&streams, &["-A"], 2, "only for kubernetes").await;
 }
 
 #[tokio::test]
@@ -111,7 +112,7 @@ async fn without_the_permission_to_list_it_does_not_start() {
         Match::any(),
         Fault::Respond(Canned::status(StatusCode::FORBIDDEN, "Forbidden")),
     );
-    fails(&streams, &["--listen=127.0.0.1:0"], "missing permission").await;
+    fails(&streams, &["--listen=127.0.0.1:0"], 1, "missing permission").await;
 }
 
 #[tokio::test]

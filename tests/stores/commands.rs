@@ -223,7 +223,7 @@ async fn a_leader_that_renews_keeps_its_lock(user: &User) {
 
 async fn all_cases_outside_kubernetes(user: &User) {
     user.says("doctor --ttl=1h", 0, "ok    the store responds").await;
-    user.says("doctor --as=me", 1, "only for kubernetes").await;
+    user.says("doctor --as=me", 2, "only for kubernetes").await;
     user.says("history orders", 1, "needs Leases and the operator")
         .await;
     all_cases(user, "/0/holder").await;

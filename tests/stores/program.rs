@@ -93,17 +93,17 @@ async fn what_a_store_does_not_have_is_refused_and_not_ignored() {
     for (arguments, code, says) in [
         (
             &["status", "--store", "local", "--name-prefix", "shop"][..],
-            1,
+            2,
             "local:FILE",
         ),
         (
             &["status", "--store", "local", "--namespace", "shop"],
-            1,
+            2,
             "--namespace is only for",
         ),
         (
             &["status", "--store", "local", "--all-namespaces"],
-            1,
+            2,
             "--all-namespaces",
         ),
         (&["status", "--store", "local", "orders"], 1, "found no leader"),
@@ -122,7 +122,7 @@ async fn what_a_store_does_not_have_is_refused_and_not_ignored() {
     }
     let mut selftest = leasewarden(home.path(), &["selftest"]);
     let output = output(selftest.env("LEASEWARDEN_STORE", "local")).await;
-    assert_eq!(output.code(), Some(1), "{output:?}");
+    assert_eq!(output.code(), Some(2), "{output:?}");
     assert!(output.stderr.contains("only with Leases"), "{output:?}");
 }
 
@@ -146,6 +146,6 @@ async fn the_url_can_come_from_a_file() {
 async fn an_unknown_store_is_explained() {
     let home = tempfile::tempdir().unwrap();
     let output = output(&mut leasewarden(home.path(), &["status", "--store", "etcd"])).await;
-    assert_eq!(output.code(), Some(1));
+    assert_eq!(output.code(), Some(2));
     assert!(output.stderr.contains("--store must be"), "{output:?}");
 }

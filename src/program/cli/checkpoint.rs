@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::{
     print::{NONE, between, is_confirmed, note, step, without_secrets},
     store::read_url,
+    usage::usage,
 };
 use crate::{
     StreamName,
@@ -90,13 +91,15 @@ enum Output {
 }
 
 impl Args {
-    fn url(&self) -> Result<String, String> {
+    fn url(&self) -> Result<String, Box<dyn Error>> {
         if let Some(given) = &self.mongodb {
             return read_url(given, "the URL of --mongodb");
         }
         let store = read_url(self.store.as_deref().unwrap_or_default(), "the store's URL")?;
         if !store.starts_with("mongodb") {
-            return Err("name the database with the checkpoint: use --mongodb mongodb://HOST/DATABASE, or set MONGODB_URL".to_owned());
+            return Err(usage(
+                "name the database with the checkpoint: use --mongodb mongodb://HOST/DATABASE, or set MONGODB_URL",
+            ));
         }
         Ok(store)
     }
@@ -110,7 +113,7 @@ impl Args {
             Some(Change::skip(shown)?)
         } else if self.from_now {
             let source = match &self.source {
-                Some(given) => &Checkpoints::new(&read_url(given, "the URL of --source")?)?,
+                Some(given) => &Checkpoints::new(&read_url(given, "the URL of --source")?).map_err(usage)?,
                 None => database,
             };
             // Before the question, so that no more is lost than it says.
@@ -125,7 +128,7 @@ impl Args {
 
 pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let url = args.url()?;
-    let database = Checkpoints::new(&url)?;
+    let database = Checkpoints::new(&url).map_err(usage)?;
     let mut checkpoint = database.read(&args.stream).await?;
     let (place, now) = (without_secrets(&url), database.now().await?);
     if args.output == Output::Text {

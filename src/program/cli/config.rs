@@ -5,10 +5,10 @@ use std::{error::Error, path::PathBuf, time::Duration};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use jiff::{Span, SpanRelativeTo};
 
-use super::print::without_secrets;
+use super::{print::without_secrets, usage::usage};
 use crate::{
     LeaseLockService, Ttl,
-    cluster::{ClusterError, find},
+    cluster::{ClusterError, find, log_in},
     program::targets,
 };
 
@@ -26,10 +26,20 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Uses the given file and context, or else the environment.
-    pub(crate) async fn config(self) -> Result<kube::Config, ClusterError> {
+    pub(crate) async fn config(self) -> Result<kube::Config, Box<dyn Error>> {
         // Scripts pass `--context "$CONTEXT"`. If that is empty, kubectl uses the default.
         let file = self.kubeconfig.filter(|file| !file.as_os_str().is_empty());
-        find(file, self.context.filter(|name| !name.is_empty())).await
+        let context = self.context.filter(|name| !name.is_empty());
+        let is_chosen = file.is_some() || context.is_some();
+        let found = find(file, context).await;
+        let config = found.map_err(|error| {
+            if is_chosen {
+                usage(format!("{error}. Correct --kubeconfig or --context"))
+            } else {
+                error.into()
+            }
+        })?;
+        Ok(log_in(config).await?)
     }
 }
 
@@ -59,10 +69,16 @@ impl Locks {
     }
 
     /// The cluster, with the chosen namespace as its default, and the name prefix.
-    pub(crate) async fn config(self) -> Result<(kube::Config, Option<String>), ClusterError> {
+    pub(crate) async fn config(self) -> Result<(kube::Config, Option<String>), Box<dyn Error>> {
         // A variable may be set but empty.
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
-        let mut config = self.cluster.config().await?;
+        let mut config = self.cluster.config().await.map_err(|error| {
+            if error.is::<ClusterError>() {
+                format!("{error}. If you have no cluster, use --store local, or --store with a URL of Redis or MongoDB").into()
+            } else {
+                error
+            }
+        })?;
         if let Some(namespace) = given(self.namespace) {
             config.default_namespace = namespace;
         }

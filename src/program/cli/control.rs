@@ -11,6 +11,7 @@ use tokio::{select, time::sleep};
 use super::{config::duration, print::short, store::Store};
 use crate::{
     InstanceId, StreamName, Ttl,
+    lock::{InvalidInput, pause_holder},
     placement::commands::Command,
     program::{process::stop_signal, text::printable},
 };
@@ -79,7 +80,7 @@ pub(crate) struct Pause {
     stream: StreamName,
 
     /// Why you pause it, for others to read.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: String,
 
     /// End the pause after this time. Default: never.
@@ -158,6 +159,10 @@ pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
         format!("is resumed. It was paused: {pause}")
     });
     say(&format!("{} {result}", args.stream))
+}
+
+fn reason(text: &str) -> Result<String, InvalidInput> {
+    pause_holder(text, &user()).map(|_| text.to_owned())
 }
 
 fn length(text: &str) -> Result<Ttl, String> {

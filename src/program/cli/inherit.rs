@@ -39,7 +39,7 @@ pub(crate) fn export(store: &super::store::Store, command: &mut std::process::Co
 }
 
 /// Parses the arguments. If they verify the stream of `run`, its options are the defaults.
-pub(crate) fn parse(command: Command, args: &[OsString]) -> Result<ArgMatches, clap::Error> {
+pub(crate) fn parse(command: &Command, args: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let matches = command.clone().try_get_matches_from(args)?;
     let verify = matches.subcommand_matches("verify");
     let stream = verify.and_then(|verify| verify.get_one::<StreamName>("stream"));
@@ -55,6 +55,7 @@ pub(crate) fn parse(command: Command, args: &[OsString]) -> Result<ArgMatches, c
         })
     };
     command
+        .clone()
         .mut_subcommand("verify", inherit)
         .try_get_matches_from(args)
 }

@@ -29,9 +29,11 @@ pub(crate) mod run;
 pub(crate) mod selftest;
 #[cfg(unix)]
 pub(crate) mod serve;
+pub(crate) mod shell;
 pub(crate) mod status;
 pub(crate) mod store;
 mod table;
+pub(crate) mod usage;
 pub(crate) mod values;
 pub(crate) mod verify;
 pub(crate) mod wait;

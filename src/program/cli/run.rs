@@ -58,8 +58,8 @@ use crate::{
 ///
 /// Exit codes:
 ///
-///   64        wrong usage
-///   69        the API server or other store does not respond, or refuses access
+///   64        wrong usage, such as an unknown --store or --context
+///   69        there is no cluster, or the store does not respond or refuses access
 ///   71        another failure, for example a process could not be started
 ///   75        the lock was not available in time. Use -E to change this code
 ///   76        leadership was lost, or the stream was transferred or paused

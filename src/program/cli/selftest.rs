@@ -4,7 +4,7 @@ use std::{error::Error, time::Duration};
 
 use tokio::time::Instant;
 
-use super::print::step;
+use super::{print::step, usage::usage};
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, LockState, StreamName, Ttl,
     program::process::block_on,
@@ -42,7 +42,9 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let store = std::env::var("LEASEWARDEN_STORE").unwrap_or_default();
     if !matches!(store.trim(), "" | "kubernetes") {
-        return Err("LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`".into());
+        return Err(usage(
+            "LEASEWARDEN_STORE is set, but selftest works only with Leases. Unset it, or use `leasewarden doctor`",
+        ));
     }
     block_on(async {
         let config = args.cluster.config().await?;

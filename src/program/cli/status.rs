@@ -70,11 +70,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
-    let streams = args.store.streams().await?;
-    let (leases, everywhere) = (streams.leases(), args.all_namespaces);
-    if leases.is_none() && (everywhere || args.selector.is_some()) {
-        return Err("--all-namespaces and --selector are only for kubernetes".into());
-    }
+    let everywhere = args.all_namespaces;
     let is_named = args.stream.is_some();
     let selection = Selection {
         stream: args.stream,
@@ -82,6 +78,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         labels: args.selector,
         renewals: false,
     };
+    let streams = args.store.selected(&selection).await?;
+    let leases = streams.leases();
     let mut rows = streams.list(&selection).await?;
     match (rows.first(), leases) {
         (None, _) => {

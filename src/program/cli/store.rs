@@ -7,13 +7,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{config::Locks, print::without_secrets, values::warn_of_typo};
+use super::{config::Locks, print::without_secrets, usage::usage, values::warn_of_typo};
 use crate::{
     LockService,
-    cluster::ClusterError,
     program::{
         admin::{Admin, RedisAdmin},
-        observe::{LeaseReader, Reader},
+        observe::{LeaseReader, Reader, Selection},
         process::warn,
         targets,
     },
@@ -50,13 +49,7 @@ impl Store {
     pub(crate) async fn connect(&self) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
         match self.outside_kubernetes()? {
             Some(store) => Ok(store.locks()),
-            None => match self.locks.clone().connect().await {
-                Ok(locks) => Ok(Arc::new(locks)),
-                Err(error) if error.is::<ClusterError>() => {
-                    Err(format!("{error}. If you have no cluster, use --store local").into())
-                }
-                Err(error) => Err(error),
-            },
+            None => Ok(Arc::new(self.locks.clone().connect().await?)),
         }
     }
 
@@ -67,6 +60,21 @@ impl Store {
         }
         let (config, prefix) = self.locks.clone().config().await?;
         Ok(Reader::Leases(LeaseReader::new(config, prefix.as_deref())?))
+    }
+
+    /// Like [`streams`](Self::streams), but fails if the store cannot make this selection.
+    pub(crate) async fn selected(&self, selection: &Selection) -> Result<Reader, Box<dyn Error>> {
+        let streams = self.streams().await?;
+        if let Some(leases) = streams.leases() {
+            if let Some(problem) = leases.selector_problem(selection).await {
+                return Err(usage(format!(
+                    "--selector is invalid: {problem}. Write labels as in team=shop,tier!=test"
+                )));
+            }
+        } else if selection.all_namespaces || selection.labels.is_some() {
+            return Err(usage("--all-namespaces and --selector are only for kubernetes"));
+        }
+        Ok(streams)
     }
 
     /// A value of `--store` that means this store in any folder. A password in a file stays there.
@@ -87,9 +95,9 @@ impl Store {
         let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
         let is_kubernetes = matches!(kind, "" | "kubernetes");
         if !is_kubernetes && self.locks.has_namespace() {
-            return Err(
-                "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE".into(),
-            );
+            return Err(usage(
+                "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE",
+            ));
         }
         Ok(match kind {
             _ if is_kubernetes => {
@@ -103,14 +111,15 @@ impl Store {
                 None
             }
             "local" | "mongodb" | "mongodb+srv" if self.locks.name_prefix().is_some() => {
-                return Err("--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another \
-                            database (mongodb://HOST/DATABASE)"
-                    .into());
+                return Err(usage(
+                    "--name-prefix is only for kubernetes and redis. To keep locks apart, use another file (local:FILE) or another \
+                     database (mongodb://HOST/DATABASE)",
+                ));
             }
             "local" => Some(Arc::new(local(store.strip_prefix("local:"), &self.file)?)),
             _ if kind.starts_with("redis") || kind.starts_with("valkey") => {
                 let name_prefix = self.locks.name_prefix();
-                let locks = RedisLockService::with_warnings(store, name_prefix, warn)?;
+                let locks = RedisLockService::with_warnings(store, name_prefix, warn).map_err(usage)?;
                 tracing::info!(
                     target: targets::CLI_STORE, store = without_secrets(store),
                     name_prefix,
@@ -120,7 +129,7 @@ impl Store {
                 Some(Arc::new(RedisAdmin::new(locks)))
             }
             _ if kind.starts_with("mongodb") => {
-                let locks = MongoLockService::with_warnings(store, warn)?;
+                let locks = MongoLockService::with_warnings(store, warn).map_err(usage)?;
                 let named = locks.database();
                 let database = named.unwrap_or("test");
                 tracing::info!(
@@ -136,20 +145,24 @@ impl Store {
                 Some(Arc::new(locks))
             }
             _ => {
-                return Err("--store must be kubernetes, local, local:FILE, redis://HOST, mongodb://HOST/DATABASE, or @FILE with one of \
-                            these in a file"
-                    .into());
+                // The value may have a password.
+                return Err(usage(
+                    "--store must be kubernetes, local, local:FILE for a SQLite file, redis://HOST, mongodb://HOST/DATABASE, or @FILE with \
+                     one of these in a file. Without --store, the value comes from LEASEWARDEN_STORE",
+                ));
             }
         })
     }
 }
 
 /// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
-pub(super) fn read_url(given: &str, what: &str) -> Result<String, String> {
+pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>> {
     let url = match given.strip_prefix('@') {
-        Some(file) => {
-            fs::read_to_string(file).map_err(|error| format!("cannot read {what} from {file}: {error}"))?
-        }
+        Some(file) => fs::read_to_string(file).map_err(|error| {
+            usage(format!(
+                "cannot read {what} from {file}: {error}. After the @, write the path of a file that contains the URL"
+            ))
+        })?,
         None => given.to_owned(),
     };
     // Editors on Windows begin a file with a byte order mark.

@@ -1,12 +1,13 @@
 //! The commands that the page offers for copying. Names come from the store, so a shell must never take one for code or for an option.
 
-use std::fmt::Write;
-
 use serde::Serialize;
 
 use crate::{
     lease::lease_name,
-    program::{observe::ObservedStream, text::needs_escape},
+    program::{
+        cli::shell::{option, quote},
+        observe::ObservedStream,
+    },
 };
 
 /// The parts that all commands share.
@@ -80,63 +81,9 @@ impl Commands {
     }
 }
 
-/// An option for a shell. With the `=`, its value may begin with a dash.
-pub(crate) fn option(name: &str, value: &str) -> String {
-    format!("--{name}={}", quote(value))
-}
-
-/// One word for bash or zsh.
-fn quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    if !text.contains(needs_escape) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-    // A terminal would obey these characters when they are pasted, and the page would hide them.
-    let mut escaped = String::new();
-    for byte in text.bytes() {
-        if is_plain(byte.into()) {
-            escaped.push(byte.into());
-        } else {
-            // Writing to a text cannot fail.
-            let _ = write!(escaped, "\\x{byte:02x}");
-        }
-    }
-    format!("$'{escaped}'")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    #[cfg(unix)]
-    fn bash_reads_a_quoted_name_as_it_was() {
-        for name in [
-            "a/b",
-            "a b",
-            "it's",
-            "$(date)",
-            "`date`",
-            "*",
-            "~",
-            "!!",
-            "a\\",
-            "ü\u{202e}'\nb",
-            "\u{1b}[0m",
-        ] {
-            let quoted = quote(name);
-            assert!(!quoted.contains(needs_escape), "{quoted:?}");
-            let mut bash = std::process::Command::new("bash");
-            let output = bash
-                .args(["-c", &format!("printf '<%s>' {quoted}")])
-                .output()
-                .unwrap();
-            assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{name}>"));
-        }
-    }
 
     #[test]
     fn a_command_names_the_prefix_of_its_lease() {

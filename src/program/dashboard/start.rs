@@ -7,17 +7,14 @@ use std::{
 
 use tokio::sync::watch;
 
-use super::{
-    board::Board,
-    commands::{Commands, option},
-    follow::follow,
-    routes::routes,
-};
+use super::{board::Board, commands::Commands, follow::follow, routes::routes};
 use crate::program::{
     cli::{
         dashboard::Args,
         print::{note, without_secrets},
+        shell::option,
         store::Store,
+        usage::usage,
     },
     http,
     observe::Selection,
@@ -30,19 +27,21 @@ const SECRET_STORE: &str = "--store=\"${LEASEWARDEN_STORE:?set it to the URL of 
 /// Returns only if it cannot start, or if the store refuses the first read.
 pub(crate) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
     if !args.listen.is_loopback() {
-        return Err(format!(
+        return Err(usage(format!(
             "anybody who can connect to {} could read your streams. Listen on 127.0.0.1. To see the page on another machine, forward the \
              port with ssh -L",
             args.listen
-        )
-        .into());
+        )));
     }
     // The page gets a thread of its own, so that it still answers while a long list is read.
     block_on_threads(async {
-        let streams = args.store.streams().await?;
-        if streams.leases().is_none() && (args.all_namespaces || args.selector.is_some()) {
-            return Err("--all-namespaces and --selector are only for kubernetes".into());
-        }
+        let selection = Selection {
+            all_namespaces: args.all_namespaces,
+            labels: args.selector.clone(),
+            renewals: true,
+            ..Selection::default()
+        };
+        let streams = args.store.selected(&selection).await?;
         let (title, options) = match streams.leases() {
             Some(_) if args.all_namespaces => cluster(&args, "all namespaces"),
             Some(leases) => cluster(&args, &format!("namespace {}", leases.namespace)),
@@ -57,12 +56,6 @@ pub(crate) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
             options,
             namespace: streams.leases().map(|leases| leases.namespace.clone()),
             name_prefix: args.store.locks.name_prefix().map(str::to_owned),
-        };
-        let selection = Selection {
-            all_namespaces: args.all_namespaces,
-            labels: args.selector,
-            renewals: true,
-            ..Selection::default()
         };
         let listener = args.listen.listen("dashboard", "--listen").await?;
         writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;

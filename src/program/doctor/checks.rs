@@ -27,7 +27,7 @@ use crate::{
             Finding::{self, Fine, Fix, Hint},
             HIDDEN,
         },
-        cli::{doctor::Args, print::step},
+        cli::{doctor::Args, print::step, usage::usage},
         observe::{LeaseReader, explain, lease::ObservedLease},
     },
 };
@@ -55,7 +55,9 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     };
     if let Some(store) = args.store.outside_kubernetes()? {
         if args.user.is_some() {
-            return Err("--as is only for kubernetes. Put the user into the URL of --store".into());
+            return Err(usage(
+                "--as is only for kubernetes. Put the user into the URL of --store",
+            ));
         }
         report(records::check(store, args.stream.as_ref(), args.ttl).await)?;
         return Ok(is_fine);

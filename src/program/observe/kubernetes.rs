@@ -157,6 +157,19 @@ impl LeaseReader {
         Ok(rows)
     }
 
+    /// Why the API server cannot parse the labels of this selection. Other failures are left to the list.
+    pub(crate) async fn selector_problem(&self, selection: &Selection) -> Option<String> {
+        let params = ListParams::default().labels(selection.labels.as_ref()?).limit(1);
+        match self
+            .api::<ObservedLease>(selection.all_namespaces)
+            .list(&params)
+            .await
+        {
+            Err(kube::Error::Api(status)) if status.code == 400 => Some(status.message),
+            _ => None,
+        }
+    }
+
     pub(super) fn list_params(&self, selection: &Selection) -> ListParams {
         let params = ListParams::default();
         match (&selection.stream, &selection.labels) {

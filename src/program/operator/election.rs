@@ -10,7 +10,7 @@ use super::{context::Operator, reconcile::Stopping};
 use crate::{
     LeaderElector, LeaseLockService, StreamName,
     election::StopReason,
-    program::{admin::create_hidden, targets},
+    program::{admin::create_hidden, cli::usage::usage, targets},
 };
 
 /// How long a stop waits until the lock of the election is released. Kubernetes kills a Pod after 30 s.
@@ -32,9 +32,9 @@ pub(super) async fn elect<W: Future>(
         .unwrap_or_else(|| config.default_namespace.clone());
     let lease_name = &args.leader_election_lease_name;
     if crate::lease::lease_name(lease_name) != *lease_name {
-        return Err(
-            format!("--leader-election-lease-name: {lease_name:?} cannot be the name of a Lease").into(),
-        );
+        return Err(usage(format!(
+            "--leader-election-lease-name: {lease_name:?} cannot be the name of a Lease"
+        )));
     }
     let locks = LeaseLockService::builder(config).namespace(namespace).build()?;
     let elector = LeaderElector::new(locks)

@@ -23,7 +23,7 @@ use super::{
     scope::Scope,
 };
 use crate::program::{
-    cli::operator::Args,
+    cli::{operator::Args, usage::usage},
     http,
     observe::{connection::Connection, lease::ObservedLease},
     process::{block_on, start_log, stop_signal},
@@ -35,7 +35,7 @@ use crate::program::{
 /// # Errors
 /// If a setting cannot work. After the start, the operator tries again after each error.
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
-    let args = args.checked()?;
+    let args = args.checked().map_err(usage)?;
     start_log(&args.log)?;
     block_on(operate(args))
 }

@@ -22,7 +22,12 @@ use crate::{
     election::StopReason,
     lock::chain,
     program::{
-        cli::{print::note, run::Args, values::warn_of_typo},
+        cli::{
+            print::note,
+            run::Args,
+            usage::{is_usage, usage},
+            values::warn_of_typo,
+        },
         http::StandbysMetric,
         process::{block_on, start_log},
         targets,
@@ -40,7 +45,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 pub(crate) fn run(args: Args) -> ExitCode {
     let code = start(args).unwrap_or_else(|error| {
         note(chain(&*error));
-        OTHER_FAILURE
+        if is_usage(&*error) { USAGE } else { OTHER_FAILURE }
     });
     ExitCode::from(code)
 }
@@ -49,31 +54,20 @@ fn start(args: Args) -> Result<u8, Box<dyn Error>> {
     let longest = args.ttl.as_duration() / 4;
     let grace_period = args.grace_period.unwrap_or(longest);
     if grace_period > longest {
-        note(format!(
+        return Err(usage(format!(
             "--grace-period {grace_period:?} is more than a quarter of --ttl {}, so a single failed renewal could stop the command. Use \
              at most {longest:?}, or a longer TTL",
             args.ttl
-        ));
-        return Ok(USAGE);
+        )));
     }
     if args.spread && !args.restart {
-        note(
+        return Err(usage(
             "--spread (LEASEWARDEN_SPREAD) needs --restart, because it stops the command whenever the stream moves",
-        );
-        return Ok(USAGE);
+        ));
     }
-    let probe = match probe(&args) {
-        Ok(probe) => probe,
-        Err(error) => {
-            note(error);
-            return Ok(USAGE);
-        }
-    };
+    let probe = probe(&args).map_err(usage)?;
     let signals = Signals::listen()?;
-    if let Err(error) = start_log(&args.log) {
-        note(error);
-        return Ok(USAGE);
-    }
+    start_log(&args.log)?;
     block_on(async {
         let code = lead(args, grace_period, probe.as_ref(), signals).await;
         flush().await;
@@ -103,6 +97,7 @@ async fn lead(
     };
     let locks = match connected {
         Ok(locks) => locks,
+        Err(error) if is_usage(&*error) => return Err(error),
         Err(error) => {
             note(chain(&*error));
             return Ok(UNREACHABLE);

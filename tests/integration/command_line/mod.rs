@@ -8,6 +8,7 @@ mod output;
 mod release;
 mod streams;
 mod tables;
+mod usage;
 
 use std::process::Stdio;
 

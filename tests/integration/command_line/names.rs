@@ -14,10 +14,10 @@ async fn bad_input_is_explained() {
     plane.write_kubeconfig_for_user(&nobody, "nobody", &[]).unwrap();
     let nobody = nobody.to_str().unwrap();
     for (args, code, says) in [
-        (&["status", "--kubeconfig", "/nowhere"][..], 1, "/nowhere"),
+        (&["status", "--kubeconfig", "/nowhere"][..], 2, "/nowhere"),
         (&["who", "orders", "--kubeconfig", "/nowhere"], 2, "/nowhere"),
-        (&["status", "--context", "other"], 1, "has no context \"other\""),
-        (&["status", "-n", "No/Name"], 1, "cannot be a namespace"),
+        (&["status", "--context", "other"], 2, "has no context \"other\""),
+        (&["status", "-n", "No/Name"], 2, "cannot be a namespace"),
         (
             &["status", "--kubeconfig", nobody],
             1,
@@ -27,6 +27,12 @@ async fn bad_input_is_explained() {
             &["release", "orders", "-y", "--kubeconfig", nobody],
             1,
             "missing permission",
+        ),
+        (&["status", "-l", "team: shop"], 2, "team=shop"),
+        (
+            &["dashboard", "--listen=127.0.0.1:0", "-l", "team: shop"],
+            2,
+            "team=shop",
         ),
         (&["status", "--colour"], 2, "--colour"),
         (&["status", "-A", "orders"], 2, "cannot be used with"),

@@ -280,7 +280,7 @@ async fn doctor_names_the_selector_while_the_leaders_pod_does_not_match_it() {
 async fn settings_that_cannot_work_are_reported() {
     let mut stage = Stage::empty("crash-settings").await;
     stage.start(&["--crash-takeover-namespace=unwatched"]);
-    assert_eq!(stage.operator().ends().await.code(), Some(1));
+    assert_eq!(stage.operator().ends().await.code(), Some(2));
     stage.start(&[&stage.crash_option(), "--crash-takeover-pod-selector=app: orders"]);
     stage.operator().says("invalid request (400): list pods").await;
 }

@@ -66,12 +66,12 @@ async fn an_invalid_kubeconfig_is_reported_without_its_content() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config");
     std::fs::write(&file, "apiVersion: v1\nusers: [{user: {token: hush-hush}\n").unwrap();
-    for args in [
-        &["operator"][..],
-        &["operator", "--kubeconfig", file.to_str().unwrap()],
+    for (args, code) in [
+        (&["operator"][..], 1),
+        (&["operator", "--kubeconfig", file.to_str().unwrap()], 2),
     ] {
         let output = output(leasewarden(args).env("KUBECONFIG", &file)).await;
-        assert_eq!(output.code(), Some(1));
+        assert_eq!(output.code(), Some(code));
         let log = output.stderr;
         assert!(
             log.contains("failed to parse kubeconfig") && !log.contains("hush-hush"),
@@ -109,7 +109,7 @@ async fn a_missing_context_is_reported_with_the_file_that_was_read() {
         let mut operator = leasewarden(&["operator", "--context", "nowhere"]);
         let output = output(operator.env_remove("KUBECONFIG").env(variable, value)).await;
         let said = output.stderr;
-        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert_eq!(output.status.code(), Some(2), "{said}");
         assert!(said.contains(says) && said.contains("nowhere"), "{said}");
     }
 }

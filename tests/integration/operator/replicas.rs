@@ -178,7 +178,7 @@ async fn an_invalid_lease_name_is_refused() {
     // The name is checked before the first request.
     let (_folder, nowhere) = to_nowhere();
     let mut replica = stage.replica_by(&nowhere, &["--leader-election-lease-name=No Lease"]);
-    assert_eq!(replica.ends().await.code(), Some(1));
+    assert_eq!(replica.ends().await.code(), Some(2));
     replica.logs("\"No Lease\" cannot be the name of a Lease").await;
 }
 

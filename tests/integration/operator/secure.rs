@@ -118,7 +118,7 @@ async fn secure_metrics_are_refused_together_with_single_namespaces() {
     ]))
     .await;
     let text = said.stderr;
-    assert_eq!(said.status.code(), Some(1));
+    assert_eq!(said.status.code(), Some(2));
     assert!(
         text.contains("--metrics-secure cannot be combined with --namespace"),
         "{text}"

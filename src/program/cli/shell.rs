@@ -1,0 +1,63 @@
+//! Quotes the words of a command that a person may paste into a shell.
+
+use std::fmt::Write;
+
+use crate::program::text::needs_escape;
+
+/// An option for a shell. With the `=`, its value may begin with a dash.
+pub(crate) fn option(name: &str, value: &str) -> String {
+    format!("--{name}={}", quote(value))
+}
+
+/// One word for bash or zsh.
+pub(crate) fn quote(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:@,+".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    if !text.contains(needs_escape) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    // A terminal would obey these characters when they are pasted, and the page would hide them.
+    let mut escaped = String::new();
+    for byte in text.bytes() {
+        if is_plain(byte.into()) {
+            escaped.push(byte.into());
+        } else {
+            // Writing to a text cannot fail.
+            let _ = write!(escaped, "\\x{byte:02x}");
+        }
+    }
+    format!("$'{escaped}'")
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bash_reads_a_quoted_name_as_it_was() {
+        for name in [
+            "a/b",
+            "a b",
+            "it's",
+            "$(date)",
+            "`date`",
+            "*",
+            "~",
+            "!!",
+            "a\\",
+            "ü\u{202e}'\nb",
+            "\u{1b}[0m",
+        ] {
+            let quoted = quote(name);
+            assert!(!quoted.contains(needs_escape), "{quoted:?}");
+            let mut bash = std::process::Command::new("bash");
+            let output = bash
+                .args(["-c", &format!("printf '<%s>' {quoted}")])
+                .output()
+                .unwrap();
+            assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{name}>"));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Wrong usage that clap does not find or explain. It has an exit code of its own, so that nobody takes it for an outage.
+
+use std::{error::Error, ffi::OsString, fmt::Display};
+
+use super::{
+    print::without_secrets,
+    shell::{option, quote},
+};
+use crate::lease::ConnectError;
+
+/// An option, or its variable, has a value that cannot work. The text says what to write.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct UsageError(String);
+
+pub(crate) fn usage(problem: impl Display) -> Box<dyn Error> {
+    UsageError(problem.to_string()).into()
+}
+
+pub(crate) fn is_usage(error: &(dyn Error + 'static)) -> bool {
+    error.is::<UsageError>()
+        || matches!(
+            error.downcast_ref(),
+            Some(ConnectError::Namespace(_) | ConnectError::Prefix(_))
+        )
+}
+
+/// The advice for `run orders date`, if a missing `--` is all that is wrong with the arguments.
+pub(crate) fn missing_dashes(command: &clap::Command, args: &[OsString]) -> Option<String> {
+    let corrected = (3..args.len()).find_map(|at| {
+        let (ours, theirs) = args.split_at(at);
+        // Word processors turn -- into a dash.
+        let theirs = &theirs[usize::from(theirs[0] == "–" || theirs[0] == "—")..];
+        let is_option = theirs.first()?.to_string_lossy().starts_with('-');
+        let line = [ours, &["--".into()], theirs].concat();
+        (!is_option && command.clone().try_get_matches_from(&line).is_ok()).then_some(line)
+    })?;
+    let words: Vec<_> = corrected[1..]
+        .iter()
+        .map(|word| shown(&word.to_string_lossy()))
+        .collect();
+    Some(format!(
+        "write -- before your command, and the options of run before the --: {} {}",
+        command.get_bin_name().unwrap_or(command.get_name()),
+        words.join(" ")
+    ))
+}
+
+/// An argument for a shell. A URL with a password is left out, because the message may end up in a log.
+fn shown(word: &str) -> String {
+    let hide = |value: &str| value.contains("://") && without_secrets(value) != value;
+    match word.strip_prefix("--").and_then(|word| word.split_once('=')) {
+        Some((name, value)) if quote(name) == name => option(name, if hide(value) { "URL" } else { value }),
+        _ => quote(if hide(word) { "URL" } else { word }),
+    }
+}
