@@ -35,6 +35,7 @@ impl Release {
                 let lease = Abandoned::watch(client, &leases.namespace, &name, stream, wait).await?;
                 lease.map(|lease| Self::Lease(Box::new(lease)))
             }
+            Reader::Records(store) if store.unused().is_some() => None,
             Reader::Records(store) => {
                 let record = watch_record(&**store, stream, wait).await?;
                 record.map(|record| Self::Record(Arc::clone(store), stream.clone(), record))
@@ -57,7 +58,7 @@ impl Release {
             Self::Record(store, stream, record) => {
                 // The lock may have expired while a person thought about it.
                 if store.release_unchanged(&stream, &record).await?
-                    || store.locks().lock_state(&stream).await?.is_none()
+                    || store.locks()?.lock_state(&stream).await?.is_none()
                 {
                     return Ok(());
                 }
@@ -75,7 +76,7 @@ async fn watch_record(
     mut wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
 ) -> Result<Option<LockState>, LockError> {
     let now = store.now().await?;
-    let Some(first) = store.locks().lock_state(stream).await? else {
+    let Some(first) = store.locks()?.lock_state(stream).await? else {
         return Ok(None);
     };
     // A record does not tell its TTL. But after half of the remaining time, at least half of the TTL has passed since the last renewal.
@@ -91,7 +92,7 @@ async fn watch_record(
             return Ok(Some(first));
         }
         sleep(left.min(LOOK_AGAIN)).await;
-        match store.locks().lock_state(stream).await? {
+        match store.locks()?.lock_state(stream).await? {
             None => return Ok(None),
             Some(record) if record != first => return Err(Abandoned::still_renews(&record.holder)),
             Some(_) => {}

@@ -82,8 +82,18 @@ async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
 async fn a_file_in_the_home_folder_is_found_from_any_folder() {
     let home = tempfile::tempdir().unwrap();
     let folder = tempfile::tempdir().unwrap();
-    let mut status = leasewarden(home.path(), &["status", "--store", "local:~/locks.db"]);
-    output(status.current_dir(folder.path())).await;
+    let mut pause = leasewarden(
+        home.path(),
+        &[
+            "pause",
+            "orders",
+            "--reason=why",
+            "--allow-unknown",
+            "--store",
+            "local:~/locks.db",
+        ],
+    );
+    output(pause.current_dir(folder.path())).await.success();
     assert!(home.path().join("locks.db").exists());
 }
 
@@ -135,9 +145,12 @@ async fn the_url_can_come_from_a_file() {
         format!("local:{}\n", home.path().join("locks.db").display()),
     )
     .unwrap();
-    let mut status = leasewarden(home.path(), &["status"]);
-    status.env("LEASEWARDEN_STORE", format!("@{}", file.display()));
-    let output = output(&mut status).await;
+    let mut pause = leasewarden(
+        home.path(),
+        &["pause", "orders", "--reason=why", "--allow-unknown"],
+    );
+    pause.env("LEASEWARDEN_STORE", format!("@{}", file.display()));
+    let output = output(&mut pause).await;
     assert!(output.status.success(), "{output:?}");
     assert!(home.path().join("locks.db").exists());
 }

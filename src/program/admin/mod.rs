@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
 pub(crate) use self::{
     hidden::{HIDDEN, create_hidden},
     redis::RedisAdmin,
+    sqlite::LockFile,
 };
 
 use crate::{LockError, LockService, LockState, StreamName, stores::StoredLock};
@@ -17,7 +18,13 @@ use crate::{LockError, LockService, LockState, StreamName, stores::StoredLock};
 /// A store that people can inspect and repair.
 #[async_trait::async_trait]
 pub(crate) trait Admin: Send + Sync {
-    fn locks(&self) -> Arc<dyn LockService>;
+    /// This creates a store that is [`unused`](Self::unused). No other method does.
+    fn locks(&self) -> Result<Arc<dyn LockService>, LockError>;
+
+    /// A message for the user, if the first leader has yet to create the store. Until then, it reads as empty.
+    fn unused(&self) -> Option<String> {
+        None
+    }
 
     /// The lock with what is known about its work. A store may keep one that has expired, or was released.
     async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError>;

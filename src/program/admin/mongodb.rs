@@ -45,8 +45,8 @@ const OPTIONAL_RIGHTS: [(&str, &str, &str); 2] = [
 
 #[async_trait]
 impl Admin for MongoLockService {
-    fn locks(&self) -> Arc<dyn LockService> {
-        Arc::new(self.clone())
+    fn locks(&self) -> Result<Arc<dyn LockService>, LockError> {
+        Ok(Arc::new(self.clone()))
     }
 
     async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {

@@ -42,8 +42,8 @@ pub(crate) struct RedisAdmin {
 
 #[async_trait]
 impl Admin for RedisAdmin {
-    fn locks(&self) -> Arc<dyn LockService> {
-        Arc::new(self.locks.clone())
+    fn locks(&self) -> Result<Arc<dyn LockService>, LockError> {
+        Ok(Arc::new(self.locks.clone()))
     }
 
     async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {

@@ -1,34 +1,113 @@
 //! Lists, frees and checks the locks in a file, for the command line.
 
-use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+    time::{Duration, SystemTime},
+};
 
-use rusqlite::Result;
+use rusqlite::{Connection, OpenFlags, Result};
 
 use super::{Admin, Finding};
 use crate::{
     LockError, LockService, LockState, StreamName,
     stores::{
         SqliteLockService, StoredLock,
-        sqlite::{file::is_writable, table::Table},
+        sqlite::{
+            file::{folder, is_writable, locate},
+            table::Table,
+        },
     },
 };
 
+/// A lock file that may not exist yet. Reading does not create it, so a misspelt path leaves nothing behind.
+pub(crate) struct LockFile {
+    path: PathBuf,
+    /// If the user did not choose the path, its folder is ours to create.
+    is_default: bool,
+    service: OnceLock<SqliteLockService>,
+}
+
+impl LockFile {
+    pub(crate) fn new(path: PathBuf, is_default: bool) -> Self {
+        Self {
+            path,
+            is_default,
+            service: OnceLock::new(),
+        }
+    }
+
+    /// Creates the file and its table.
+    fn open(&self) -> Result<&SqliteLockService, LockError> {
+        if let Some(service) = self.service.get() {
+            return Ok(service);
+        }
+        if self.is_default {
+            let folder = folder(&self.path);
+            fs::create_dir_all(folder).map_err(|error| {
+                LockError::ActionRequired(format!("cannot create the folder {}: {error}", folder.display()))
+            })?;
+        }
+        let service = SqliteLockService::open(&self.path)?;
+        Ok(self.service.get_or_init(|| service))
+    }
+
+    /// Runs `work` in a transaction. An unused file has the default answer.
+    async fn call<T: Default + Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Table<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T, LockError> {
+        if self.unused().is_some() {
+            return Ok(T::default());
+        }
+        self.open()?.queue.call(move |_, table| work(table)).await
+    }
+
+    /// The path may be that of another program's database, which must not get our table.
+    fn lacks_table(&self) -> Result<bool> {
+        // A read-only connection would leave the files of a write-ahead log behind.
+        let connection = Connection::open_with_flags(&self.path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        connection.busy_timeout(Duration::ZERO)?;
+        connection.query_row(
+            "SELECT count(*) = 0 FROM sqlite_schema WHERE name = 'locks'",
+            [],
+            |row| row.get(0),
+        )
+    }
+}
+
 #[async_trait::async_trait]
-impl Admin for SqliteLockService {
-    fn locks(&self) -> Arc<dyn LockService> {
-        Arc::new(self.clone())
+impl Admin for LockFile {
+    fn locks(&self) -> Result<Arc<dyn LockService>, LockError> {
+        Ok(Arc::new(self.open()?.clone()))
+    }
+
+    fn unused(&self) -> Option<String> {
+        // After an error, the file counts as used. Opening it then explains the error.
+        let why = if self.path.try_exists().is_ok_and(|exists| !exists) {
+            format!("the lock file {} does not exist", self.path.display())
+        } else if self.service.get().is_none() && self.lacks_table().unwrap_or(false) {
+            format!("{} has no table of locks", self.path.display())
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{why}. The first program that leads creates it. If one runs, check that it uses the same --store"
+        ))
     }
 
     async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError> {
         let stream = stream.clone();
-        self.queue.call(move |_, table| table.stored(&stream)).await
+        self.call(move |table| table.stored(&stream)).await
     }
 
     async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
         let mut records = BTreeMap::new();
         let mut last = Some(String::new());
         while let Some(after) = last {
-            let page = self.queue.call(move |_, table| page(table, &after)).await?;
+            let page = self.call(move |table| page(table, &after)).await?;
             records.extend(page.records);
             last = page.last;
         }
@@ -41,7 +120,7 @@ impl Admin for SqliteLockService {
 
     async fn release_unchanged(&self, stream: &StreamName, seen: &LockState) -> Result<bool, LockError> {
         let (stream, seen) = (stream.clone(), seen.clone());
-        let released = self.queue.call(move |_, table| {
+        let released = self.call(move |table| {
             let state = table.stored(&stream)?.and_then(StoredLock::record);
             let is_unchanged =
                 state.is_some_and(|now| now.holder == seen.holder && now.expires_at == seen.expires_at);
@@ -54,11 +133,20 @@ impl Admin for SqliteLockService {
     }
 
     async fn check(&self) -> Vec<Finding> {
-        let findings = self.queue.call(|_, table| check(table)).await;
+        if let Some(unused) = self.unused() {
+            // The default folder may be missing too, so its first leader checks it.
+            let is_in_place = folder(&self.path).exists();
+            return match locate(&self.path) {
+                Err(error) if is_in_place => vec![Finding::Fix(error.to_string())],
+                _ => vec![Finding::Hint(unused), rights(&self.path)],
+            };
+        }
+        let findings = self.call(|table| check(table)).await;
         findings.unwrap_or_else(|error| vec![Finding::Fix(error.to_string())])
     }
 }
 
+#[derive(Default)]
 struct Page {
     records: Vec<(StreamName, StoredLock)>,
     /// The name after which the next page begins. `None` at the end.
@@ -80,15 +168,19 @@ fn page(table: &mut Table<'_>, after: &str) -> Result<Page> {
     Ok(Page { records, last })
 }
 
-fn check(table: &Table<'_>) -> Result<Vec<Finding>> {
-    let file = table.file.display();
-    let rights = if is_writable(table.file) {
+fn rights(path: &Path) -> Finding {
+    let file = path.display();
+    if is_writable(path) {
         Finding::Fine(format!("this user can write to {file} and its folder"))
     } else {
         Finding::Fix(format!(
             "this user cannot write to {file} or its folder, so it cannot lead. Allow both, or choose another file"
         ))
-    };
+    }
+}
+
+fn check(table: &Table<'_>) -> Result<Vec<Finding>> {
+    let file = table.file.display();
     let damage: String = table
         .connection
         .query_row("PRAGMA integrity_check(locks)", [], |row| row.get(0))?;
@@ -99,5 +191,5 @@ fn check(table: &Table<'_>) -> Result<Vec<Finding>> {
             "{file} is damaged: {damage:?}. Delete it while no process uses it"
         ))
     };
-    Ok(vec![rights, integrity])
+    Ok(vec![rights(table.file), integrity])
 }

@@ -65,6 +65,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             .into());
     }
     let streams = args.store.streams().await?;
+    streams.unused().into_iter().for_each(note);
     if let Some(reason) = streams.get(&args.stream).await?.pause() {
         return Err(format!(
             "the stream is paused: {reason}. {}",

@@ -98,8 +98,10 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
                     .unwrap_or_else(note);
             }
         }
-        (Some(row), None) if is_named && !args.watch && !row.exists() => return Err(NO_LEADER.into()),
-        (Some(_), None) => {}
+        (Some(row), None) if is_named && !args.watch && !row.exists() => {
+            return Err(why_empty(&streams, false).await.into());
+        }
+        (Some(_), None) => streams.unused().into_iter().for_each(note),
     }
     streams.standbys(&mut rows).await;
     let mut printer = Printer::new(&streams, args.output, everywhere);
@@ -131,7 +133,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
 async fn why_empty(streams: &Reader, everywhere: bool) -> String {
     let hint = "A stream appears when a program first asks for its lock";
     match streams.leases() {
-        None => NO_LEADER.to_owned(),
+        None => streams.unused().map_or(NO_LEADER.to_owned(), |unused| {
+            format!("found no leader: {unused}")
+        }),
         Some(_) if everywhere => format!("found no streams in any namespace. {hint}"),
         Some(leases) => leases.namespace_problem().await.unwrap_or_else(|| {
             let namespace = &leases.namespace;

@@ -11,12 +11,12 @@ use super::{config::Locks, print::without_secrets, usage::usage, values::warn_of
 use crate::{
     LockService,
     program::{
-        admin::{Admin, RedisAdmin},
+        admin::{Admin, LockFile, RedisAdmin},
         observe::{LeaseReader, Reader, Selection},
         process::warn,
         targets,
     },
-    stores::{MongoLockService, RedisLockService, SqliteLockService},
+    stores::{MongoLockService, RedisLockService, sqlite::file::folder},
 };
 
 /// The default of `XDG_STATE_HOME`, in the home folder.
@@ -40,7 +40,7 @@ pub(crate) struct Store {
     #[command(flatten)]
     pub(crate) locks: Locks,
 
-    /// The absolute path of the lock file, once it is open.
+    /// The absolute path of the lock file, once it is known.
     #[arg(skip)]
     file: OnceLock<PathBuf>,
 }
@@ -48,12 +48,26 @@ pub(crate) struct Store {
 impl Store {
     pub(crate) async fn connect(&self) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
         match self.outside_kubernetes()? {
-            Some(store) => Ok(store.locks()),
+            Some(store) => Ok(store.locks()?),
             None => Ok(Arc::new(self.locks.clone().connect().await?)),
         }
     }
 
-    /// Like [`connect`](Self::connect), for subcommands that only read or release locks.
+    /// Like [`connect`](Self::connect), for subcommands that need a known stream. It creates no lock file.
+    pub(crate) async fn connect_to_existing(&self) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
+        match self.outside_kubernetes()? {
+            Some(store) => match store.unused() {
+                Some(unused) => Err(format!(
+                    "there is no stream yet: {unused}. To pause a stream before that, add --allow-unknown"
+                )
+                .into()),
+                None => Ok(store.locks()?),
+            },
+            None => Ok(Arc::new(self.locks.clone().connect().await?)),
+        }
+    }
+
+    /// Like [`connect`](Self::connect), for subcommands that only read or release locks. It creates no lock file.
     pub(crate) async fn streams(&self) -> Result<Reader, Box<dyn Error>> {
         if let Some(store) = self.outside_kubernetes()? {
             return Ok(Reader::Records(store));
@@ -169,8 +183,8 @@ pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>
     Ok(url.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
-/// Opens the file of `local`, or of `local:FILE`, and keeps its path in `opened`.
-fn local(given: Option<&str>, opened: &OnceLock<PathBuf>) -> Result<SqliteLockService, Box<dyn Error>> {
+/// Finds the file of `local`, or of `local:FILE`, and keeps its path in `found`.
+fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> Result<LockFile, Box<dyn Error>> {
     let name = given.unwrap_or_default();
     let file = match name.strip_prefix("~/") {
         // Shells do not replace a ~ in the middle of a word.
@@ -178,9 +192,26 @@ fn local(given: Option<&str>, opened: &OnceLock<PathBuf>) -> Result<SqliteLockSe
         None if name.is_empty() => local_file()?,
         None => name.into(),
     };
-    let locks = SqliteLockService::open(&file)?;
     let full = std::path::absolute(&file)?;
-    let store = format!("local:{}", opened.get_or_init(|| full).display());
+    if full.is_dir() {
+        return Err(usage(format!(
+            "{} is a folder. Name a file, as in --store local:{}",
+            full.display(),
+            full.join("locks.db").display()
+        )));
+    }
+    let folder = folder(&full);
+    // A folder that this user may not enter is no typo.
+    let is_no_folder = folder.is_file() || folder.try_exists().is_ok_and(|exists| !exists);
+    if is_no_folder && !name.is_empty() {
+        return Err(usage(format!(
+            "cannot use the lock file {}: there is no folder {}. Create it, or correct --store",
+            full.display(),
+            folder.display()
+        )));
+    }
+    let locks = LockFile::new(full.clone(), name.is_empty());
+    let store = format!("local:{}", found.get_or_init(|| full).display());
     tracing::info!(target: targets::CLI_STORE, store, "the locks are in a file");
     let doubt = match given {
         Some("") => "--store names no file after the colon",
@@ -205,10 +236,7 @@ fn local_file() -> Result<PathBuf, String> {
         Some(folder) => folder,
         None => home()?.join(STATE),
     };
-    let folder = folder.join("leasewarden");
-    fs::create_dir_all(&folder)
-        .map_err(|error| format!("cannot create the folder {}: {error}", folder.display()))?;
-    Ok(folder.join("locks.db"))
+    Ok(folder.join("leasewarden").join("locks.db"))
 }
 
 fn home() -> Result<PathBuf, String> {

@@ -121,7 +121,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                 let problem = if has_answered {
                     None
                 } else {
-                    streams.namespace_problem(&stream).await
+                    streams.why_missing(&stream).await
                 };
                 has_answered = true;
                 let (is_reached, summary) = args.goal.check(&streams, stream).await;

@@ -59,6 +59,7 @@ pub(crate) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
         };
         let listener = args.listen.listen("dashboard", "--listen").await?;
         writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;
+        streams.unused().into_iter().for_each(note);
         note("open this address in your browser. Press Ctrl-C to stop");
         let (board, reader) = watch::channel(Board::default());
         tokio::spawn(http::serve(listener, routes(reader, title, commands)));

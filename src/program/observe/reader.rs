@@ -70,7 +70,7 @@ impl Reader {
     pub(crate) async fn all_standbys(&self, all_namespaces: bool) -> Standbys {
         let standbys = match self {
             Self::Leases(leases) => leases.standbys(all_namespaces).await,
-            Self::Records(store) => Standbys::of_store(&*store.locks()).await,
+            Self::Records(store) => Standbys::of_store(&**store).await,
         };
         standbys.unwrap_or_default()
     }
@@ -95,7 +95,7 @@ impl Reader {
 
     /// Says why nobody leads this stream.
     pub(crate) async fn why_no_leader(&self, row: &ObservedStream) -> String {
-        self.namespace_problem(row).await.unwrap_or_else(|| row.summary())
+        self.why_missing(row).await.unwrap_or_else(|| row.summary())
     }
 
     /// Fails if the namespace does not exist. Call this before a command succeeds because it has found nothing.
@@ -106,8 +106,20 @@ impl Reader {
         }
     }
 
-    /// If the stream is missing because its namespace is, this says so.
-    pub(crate) async fn namespace_problem(&self, row: &ObservedStream) -> Option<String> {
-        self.leases().filter(|_| !row.exists())?.namespace_problem().await
+    /// Says so if no program has created the lock file yet.
+    pub(crate) fn unused(&self) -> Option<String> {
+        match self {
+            Self::Leases(_) => None,
+            Self::Records(store) => store.unused(),
+        }
+    }
+
+    /// If the stream is missing because its namespace or its lock file is, this says so.
+    pub(crate) async fn why_missing(&self, row: &ObservedStream) -> Option<String> {
+        match self {
+            _ if row.exists() => None,
+            Self::Leases(leases) => leases.namespace_problem().await,
+            Self::Records(store) => store.unused(),
+        }
     }
 }

@@ -7,10 +7,10 @@ use kube::ResourceExt;
 
 use super::lease::ObservedLease;
 use crate::{
-    LockService,
     lease::prefix_of,
     lock::NOTE_LIFE,
     placement::{Note, View, live_notes},
+    program::admin::Admin,
 };
 
 /// The notes by namespace and name prefix. Both are empty outside Kubernetes. Notes that cannot be read are left out: the replicas warn of
@@ -40,8 +40,11 @@ impl Standbys {
         )
     }
 
-    pub(super) async fn of_store(store: &dyn LockService) -> Option<Self> {
-        let notes = store.notes()?.0.read_notes(NOTE_LIFE).await.ok()?;
+    pub(super) async fn of_store(store: &dyn Admin) -> Option<Self> {
+        if store.unused().is_some() {
+            return None;
+        }
+        let notes = store.locks().ok()?.notes()?.0.read_notes(NOTE_LIFE).await.ok()?;
         let view = view(notes.iter().map(|note| (&*note.text, note.age)).collect());
         Some(Self([(Default::default(), view)].into()))
     }

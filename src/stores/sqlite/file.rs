@@ -30,7 +30,7 @@ const BUSY_CAUSE: &str = "Another process keeps reading or writing it, such as a
 static CREATING: Mutex<()> = Mutex::new(());
 
 /// Returns the absolute path, because the program may change to another folder later. Fails if other machines may share the file.
-pub(super) fn locate(given: &Path) -> Result<PathBuf, LockError> {
+pub(crate) fn locate(given: &Path) -> Result<PathBuf, LockError> {
     let unusable = |error: io::Error| {
         LockError::ActionRequired(format!("cannot use the lock file {}: {error}", given.display()))
     };
@@ -45,7 +45,7 @@ pub(super) fn locate(given: &Path) -> Result<PathBuf, LockError> {
     Ok(file)
 }
 
-pub(super) fn folder(file: &Path) -> &Path {
+pub(crate) fn folder(file: &Path) -> &Path {
     file.parent().unwrap_or(file)
 }
 
@@ -98,13 +98,15 @@ fn wait_while_busy(tries: i32) -> bool {
     tries + 1 < TRIES_IN_5_S
 }
 
-/// Whether this user may change the file, and create its journal.
+/// Whether this user may create or change the file, and create its journal.
 #[cfg(unix)]
 pub(crate) fn is_writable(file: &Path) -> bool {
     let may_write = |path: &Path| rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
-    // The journal is beside the target of a symbolic link.
-    file.canonicalize()
-        .is_ok_and(|file| may_write(&file) && may_write(folder(&file)))
+    match file.canonicalize() {
+        // The journal is beside the target of a symbolic link.
+        Ok(file) => may_write(&file) && may_write(folder(&file)),
+        Err(_) => file.ancestors().find(|path| path.exists()).is_some_and(may_write),
+    }
 }
 
 #[cfg(not(unix))]

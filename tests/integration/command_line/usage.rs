@@ -54,7 +54,7 @@ async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
             ("redis:hunter2", "redis://HOST:PORT"),
             ("mongodb:/me:hunter2@db", "mongodb://"),
             ("@missing", "After the @"),
-            ("local:missing/locks.db", "is no folder"),
+            ("local:missing/locks.db", "there is no folder"),
             ("local:.", "is a folder"),
         ] {
             refuses(&mut command(line, &format!("--store={store}")), code, says).await;

@@ -6,6 +6,8 @@ mod many;
 mod others;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod unused;
 
 use leasewarden::{LockError, LockService, StreamName, Ttl, stores::SqliteLockService, testkit::Contract};
 
