@@ -38,10 +38,10 @@ fn flags(command: &str, help: &str) -> Facts {
 async fn commands_keep_their_flags_variables_and_defaults(release: &Release) {
     let [released, today] = [release.program(), built("leasewarden")];
     let help = output(command(&released).arg("-h")).await.success();
-    let commands = help.split_once("Commands:\n").unwrap().1.lines();
-    let commands = commands.map_while(|line| line.strip_prefix("  ")?.split(' ').next());
+    let commands = help.split_once("Usage: ").unwrap().1.lines();
+    let commands = commands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let mut found = [Facts::new(), Facts::new()];
-    for name in commands.filter(|name| !["", "help"].contains(name)) {
+    for name in commands.filter(|name| name.starts_with(char::is_alphabetic) && *name != "help") {
         for (program, found) in [&released, &today].into_iter().zip(&mut found) {
             found.extend(flags(
                 name,

@@ -15,6 +15,7 @@ pub(crate) mod control;
 pub(crate) mod crd;
 pub(crate) mod dashboard;
 pub(crate) mod doctor;
+mod help;
 pub(crate) mod history;
 pub(crate) mod inherit;
 pub(crate) mod log;

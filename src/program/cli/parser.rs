@@ -5,16 +5,13 @@ use clap::{CommandFactory, Parser, Subcommand};
 #[cfg(unix)]
 use super::serve;
 use super::{
-    checkpoint, completion, control, crd, dashboard, doctor, history, operator, release, selftest, status,
-    verify, wait, who,
+    checkpoint, completion, control, crd, dashboard, doctor, help, history, operator, release, selftest,
+    status, verify, wait, who,
 };
 #[cfg(target_os = "linux")]
 use {super::run, crate::program::run::supervisor};
 
 /// Leader election and locks for services on Kubernetes.
-///
-/// A stream is work that only one instance may do at a time, such as processing a queue. You choose its name. Each stream has a lock,
-/// which is a Lease in your cluster. The instance that holds the lock is the leader. If it stops, another instance takes over.
 #[derive(Debug, Parser)]
 #[command(name = "leasewarden", version, propagate_version = true)]
 pub(crate) struct Cli {
@@ -58,13 +55,13 @@ pub(crate) enum Command {
 pub(crate) fn definition(is_plugin: bool) -> clap::Command {
     let command = Cli::command();
     if !is_plugin {
-        return command;
+        return help::grouped(command, "leasewarden");
     }
     let names: Vec<_> = command
         .get_subcommands()
         .map(|command| command.get_name().to_owned())
         .collect();
-    command
+    help::grouped(command, "kubectl leasewarden")
         .bin_name("kubectl leasewarden")
         .mut_subcommands(|command| {
             let Some(help) = command.get_long_about() else {

@@ -143,3 +143,28 @@ async fn run_shows_where_the_dashes_belong() {
     }
     refuses(&mut command("run orders --no-wiat date", ""), 64, "'--no-wiat'").await;
 }
+
+#[tokio::test]
+async fn the_help_begins_with_an_example_that_works_and_groups_the_commands() {
+    let example = "run orders --store local -- sleep 600";
+    for (line, code) in [("--help", 0), ("-h", 0), ("help", 0), ("", 2)] {
+        let printed = output(&mut command(line, "")).await;
+        assert_eq!(printed.code(), Some(code), "{printed}");
+        let help = printed.stdout + &printed.stderr;
+        let (start, rest) = help.split_once("\nUsage: leasewarden <COMMAND>").expect(&help);
+        assert!(
+            start.contains(&format!("\nExample:\n  leasewarden {example}\n")),
+            "{help}"
+        );
+        for group in ["\n\nSee who leads:\n  status ", "\n\nSet up:\n  operator "] {
+            assert!(rest.contains(group), "{help}");
+        }
+    }
+    let home = tempfile::tempdir().unwrap();
+    let run = Process::start(
+        command(example, "")
+            .env("HOME", home.path())
+            .env_remove("XDG_STATE_HOME"),
+    );
+    run.logs("this process leads").await;
+}
