@@ -174,10 +174,10 @@ case ${1:-} in
             jest) source=tests/clients/jest language=node ;;
             *) echo "clients: the recipes are fastapi, express, spring and jest" >&2 && exit 2 ;;
         esac
-        [ $language != node ] || need node node npm
-        [ $language != java ] || { need mvn mvn javac && copy java; }
-        package=$(hack/clients.sh install $language)
-        cached "$2" "$package$(sources $source | git hash-object --stdin-paths)" recipe $source $language
+        [ "$language" != node ] || need node node npm
+        [ "$language" != java ] || { need mvn mvn javac && copy java; }
+        package=$(hack/clients.sh install "$language")
+        cached "$2" "$package$(sources "$source" | git hash-object --stdin-paths)" recipe "$source" "$language"
         echo "$folder"
         ;;
     lint) lint ;;

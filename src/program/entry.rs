@@ -58,7 +58,7 @@ pub fn main() -> ExitCode {
         #[cfg(unix)]
         Command::Serve(args) => serve::run(args).map(done),
         Command::Status(args) => block_on(status::run(*args)).map(done),
-        Command::Dashboard(args) => dashboard::run(*args, is_plugin).map(done),
+        Command::Dashboard(args) => dashboard::run(&args, is_plugin).map(done),
         Command::Who(args) => block_on(who::run(args)).map(answer),
         Command::Wait(args) => block_on(wait::run(args)).map(answer),
         Command::History(args) => block_on(history::run(args)).map(done),

@@ -25,7 +25,7 @@ use crate::program::{
 const SECRET_STORE: &str = "--store=\"${LEASEWARDEN_STORE:?set it to the URL of the store}\"";
 
 /// Returns only if it cannot start, or if the store refuses the first read.
-pub(crate) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
+pub(crate) fn run(args: &Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
     if !args.listen.is_loopback() {
         return Err(usage(format!(
             "anybody who can connect to {} could read your streams. Listen on 127.0.0.1. To see the page on another machine, forward the \
@@ -43,8 +43,8 @@ pub(crate) fn run(args: Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
         };
         let streams = args.store.selected(&selection).await?;
         let (title, options) = match streams.leases() {
-            Some(_) if args.all_namespaces => cluster(&args, "all namespaces"),
-            Some(leases) => cluster(&args, &format!("namespace {}", leases.namespace)),
+            Some(_) if args.all_namespaces => cluster(args, "all namespaces"),
+            Some(leases) => cluster(args, &format!("namespace {}", leases.namespace)),
             None => other_store(&args.store),
         };
         let commands = Commands {

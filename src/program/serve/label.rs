@@ -18,7 +18,10 @@ use super::held::Held;
 use crate::{
     lease::lease_name,
     lock::chain,
-    program::{cli::config::Cluster, targets},
+    program::{
+        cli::{config::Cluster, usage::usage},
+        targets,
+    },
     support::last_logged::{LOG_AGAIN, LastLogged},
 };
 
@@ -45,13 +48,14 @@ impl Pod {
     /// The Pod that this process runs in.
     pub(super) async fn of_this_process(cluster: Cluster) -> Result<Self, Box<dyn Error>> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let name = variable("POD_NAME");
+        let advice = "--label-leader needs the name of the Pod. Set the variable POD_NAME with a fieldRef to metadata.name";
+        let name = variable("POD_NAME").ok_or_else(|| usage(advice))?;
         let config = cluster.config().await?;
         Ok(Self {
-        client: crate::cluster::client(&config)?,
-        name: name.ok_or("--label-leader needs the name of the Pod. Set the variable POD_NAME with a fieldRef to metadata.name")?,
-        namespace: variable("POD_NAMESPACE").unwrap_or(config.default_namespace),
-    })
+            client: crate::cluster::client(&config)?,
+            name,
+            namespace: variable("POD_NAMESPACE").unwrap_or(config.default_namespace),
+        })
     }
 
     /// Keeps a label for each stream that callers lead. First removes those that an earlier process has left. When `ended` is

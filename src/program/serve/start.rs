@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{app::App, guard::Guard, label::Pod, routes::routes};
 use crate::program::{
-    cli::serve::Args,
+    cli::{serve::Args, usage::usage},
     process::{block_on_threads, start_log, stop_signal},
     targets,
 };
@@ -20,11 +20,10 @@ const END_LIMIT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     if args.token_file.is_none() && !args.listen.is_local() {
-        return Err(format!(
+        return Err(usage(format!(
             "anybody who can connect to {} could take your locks. Add --token-file, or listen on 127.0.0.1 only",
             args.listen
-        )
-        .into());
+        )));
     }
     start_log(&args.log)?;
     block_on_threads(serve(args))
@@ -33,6 +32,7 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
 /// Serves until a signal stops it. Then it takes no new locks, and ends when the callers have given back theirs.
 async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let stop = stop_signal()?;
+    let guard = Guard::new(args.token_file).map_err(usage)?;
     let pod = if args.label_leader {
         Some(Pod::of_this_process(args.store.locks.cluster.clone()).await?)
     } else {
@@ -43,7 +43,6 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         app.elector.spread(false);
     }
     let (control, ended) = (Control::new(), CancellationToken::new());
-    let guard = Guard::new(args.token_file)?;
     let serving = args.listen.serve(routes(&app, guard), control.clone()).await?;
     let labelling = pod.map(|pod| tokio::spawn(pod.label(app.held.clone(), ended.clone())));
 

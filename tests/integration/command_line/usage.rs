@@ -141,7 +141,7 @@ async fn run_shows_where_the_dashes_belong() {
         )
         .await;
     }
-    refuses(&mut command("run orders --no-wiat date", ""), 64, "'--no-wiat'").await;
+    refuses(&mut command("run orders --no-waits date", ""), 64, "'--no-waits'").await;
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ impl Server {
 /// Starts a server with wrong options, and returns its error message.
 async fn refusal(command: &mut Command) -> String {
     let output = output(command).await;
-    assert_eq!(output.code(), Some(1), "{output}");
+    assert_eq!(output.code(), Some(2), "{output}");
     output.stderr
 }
 
