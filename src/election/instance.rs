@@ -117,7 +117,8 @@ impl Instance {
         else {
             return;
         };
-        let held_until = state.borrow().grant.sent + self.min_hold;
+        // Not from when the request was sent: a slow store could use up the hold before the work begins.
+        let held_until = self.locks.clock().now() + self.min_hold;
         let valid_until = self.renew_until_end(state, &work).await;
         let was_accepted = accepted.try_recv().is_ok();
         let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);

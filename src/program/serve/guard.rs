@@ -116,11 +116,14 @@ fn refuse_rebinding(request: &Request) -> Result<(), Problem> {
     Ok(())
 }
 
-/// A page can change the values of these headers, but cannot remove them.
+/// A page can change `Accept-Language`, but cannot remove it. It cannot touch the headers `Sec-Fetch-*`.
 fn is_browser(headers: &HeaderMap) -> bool {
-    let agent = headers.get(USER_AGENT);
-    headers.contains_key(ACCEPT_LANGUAGE)
-        || agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+    let has_its_name =
+        agent.is_some_and(|agent| agent.starts_with("Mozilla/") && !agent.contains("PowerShell"));
+    // A browser sends both or neither.
+    let is_node_js = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
+    has_its_name || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_js)
 }
 
 pub(super) async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {

@@ -20,7 +20,6 @@ use super::{
 };
 use crate::{
     Leadership, StreamName,
-    election::StopReason,
     lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport, replica_name},
 };
 
@@ -169,11 +168,6 @@ impl ClientWork {
             Parting::Closed if self.has_begun => Ending::failed("closed its connection without an outcome"),
             Parting::Closed | Parting::ClosedOnRequest => Ending::STOPPED,
         });
-        let has_run = self.has_begun || self.options.reports == Reports::Nothing;
-        if !has_run && ending.outcome == Some(Outcome::Stopped) && !self.options.min_hold.is_zero() {
-            // As after a move, the election then skips the minimum hold, which would keep the job from running anywhere.
-            self.leadership.stop().request(StopReason::Moved);
-        }
         if let Some(failure) = ending.failure {
             self.leadership.fail(failure);
         }

@@ -57,13 +57,10 @@ async fn a_job_is_never_refused_because_of_its_previous_run() {
 }
 
 #[tokio::test]
-async fn a_minimum_hold_follows_a_crash_but_not_a_job_that_never_began() {
+async fn a_minimum_hold_follows_a_crash() {
     let ns = Namespace::new("serve-hold").await;
     let server = Server::start(&ns, &[]).await;
     let job = json!({"wait_ms": 0, "min_hold_ms": 3_600_000});
-    ask(&server, job.clone()).await.hears("leading").await;
-    eventually("the lock is released", async || ns.is_free("orders").await).await;
-
     let mut caller = ask(&server, job.clone()).await;
     let instance = caller.hears("leading").await["instance"].take();
     report(&server, "progress", json!({"instance": instance})).await;
@@ -74,6 +71,20 @@ async fn a_minimum_hold_follows_a_crash_but_not_a_job_that_never_began() {
     .await;
     assert_eq!(work(&ns).await["outcome"], "failed");
     assert_eq!(ask(&server, job).await.hears("ended").await["code"], "held");
+}
+
+#[tokio::test]
+async fn a_minimum_hold_follows_a_job_whose_reports_were_lost() {
+    let ns = Namespace::new("serve-lost").await;
+    let server = Server::start(&ns, &[]).await;
+    ask(&server, json!({"min_hold_ms": 3_600_000}))
+        .await
+        .hears("leading")
+        .await;
+    eventually("the lock has a hold", async || {
+        work(&ns).await["minimum_hold"] == true
+    })
+    .await;
 }
 
 #[tokio::test]

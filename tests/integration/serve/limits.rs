@@ -131,40 +131,36 @@ async fn web_pages_are_refused() {
         lead.header("Origin", "https://example.com").send().await.status,
         403
     );
-    let browsers = [("User-Agent", "Mozilla/5.0"), ("Accept-Language", "*")];
-    let program = [("User-Agent", "curl/8.11.1")];
-    for (method, path, host, headers, status) in [
+    let browser = "User-Agent=Mozilla/5.0 (X11)";
+    let disguised = "User-Agent=node,Accept-Language=*";
+    for (host, headers, status) in [
+        ("example.com:7070", browser, 403),
+        ("localhost.example.com", browser, 403),
+        ("example.com", disguised, 403),
         (
-            "GET",
-            "/v1/streams/orders",
-            "example.com:7070",
-            &browsers[..],
+            "example.com",
+            "Accept-Language=*,Sec-Fetch-Mode=cors,Sec-Fetch-Site=same-origin",
             403,
         ),
-        ("GET", "/metrics", "localhost.example.com", &browsers, 403),
-        ("GET", "/metrics", "localhost:8080", &browsers, 200),
-        ("GET", "/metrics", "[::1]:7070", &browsers, 200),
-        ("GET", "/metrics", "locks.internal:7070", &program, 200),
-        // Node.js's fetch and PowerShell look like browsers, but send no Origin.
+        ("localhost:8080", browser, 200),
+        ("[::1]:7070", browser, 200),
+        ("locks.internal:7070", "User-Agent=curl/8.11.1", 200),
         (
-            "POST",
-            "/v1/streams/orders/lead",
             "locks.internal:7070",
-            &browsers,
+            "User-Agent=node,Accept-Language=*,Sec-Fetch-Mode=cors",
+            200,
+        ),
+        (
+            "locks.internal:7070",
+            "User-Agent=Mozilla/5.0 (Linux) PowerShell/7.4.0",
             200,
         ),
     ] {
-        for (name, value) in headers {
-            let request = server
-                .request(method, path)
-                .header("Host", host)
-                .header(name, value);
-            assert_eq!(
-                request.open().await.unwrap().status,
-                status,
-                "{path} {host} {name}"
-            );
+        let mut request = server.request("GET", "/metrics").header("Host", host);
+        for (name, value) in headers.split(',').map(|header| header.split_once('=').unwrap()) {
+            request = request.header(name, value);
         }
+        assert_eq!(request.send().await.status, status, "{host} {headers}");
     }
 }
 
