@@ -124,7 +124,13 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         printer.print_list(&rows).await?;
         // Scripts rely on this exit code, also if the stream is shown for its failures.
         if is_named && rows.iter().all(|row| row.leader().is_none()) {
-            return Err(NO_LEADER.into());
+            // A job is between its runs most of the time. Its row shows that the store is the right one.
+            return Err(if rows.is_empty() {
+                NO_LEADER
+            } else {
+                "found no leader at the moment"
+            }
+            .into());
         }
         Ok(())
     }
