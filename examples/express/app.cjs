@@ -4,7 +4,7 @@ const express = require("express");
 const cron = require("node-cron");
 const { leadUntilShutdown, runJob } = require("leasewarden");
 
-// Stands for your database. Send the fencing token with each write.
+// Stands in for your database. Send the fencing token with each write.
 const write = (file, token) => appendFile(file, `token ${token} process ${process.pid}\n`);
 
 async function processOrders(leadership) {
@@ -27,7 +27,9 @@ const server = app.listen(process.env.PORT ?? 3000, "127.0.0.1", (error) => {
 
 const shutdown = new AbortController();
 leadUntilShutdown("orders", processOrders, { restart: true, watchdogMs: 60000, signal: shutdown.signal });
-const reports = cron.schedule("*/5 * * * * *", () => runJob("report", sendReport, { minHoldMs: 3000 }).catch(console.error));
+const reports = cron.schedule("*/5 * * * * *", () =>
+  runJob("report", sendReport, { minHoldMs: 3000, signal: shutdown.signal }).catch(console.error),
+);
 
 // The process ends when the work and the open requests have finished.
 for (const signal of ["SIGTERM", "SIGINT"]) {

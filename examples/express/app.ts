@@ -4,7 +4,7 @@ import express from "express";
 import cron from "node-cron";
 import { type Leadership, leadUntilShutdown, runJob } from "leasewarden";
 
-// Stands for your database. Send the fencing token with each write.
+// Stands in for your database. Send the fencing token with each write.
 const write = (file: string, token: number) => appendFile(file, `token ${token} process ${process.pid}\n`);
 
 async function processOrders(leadership: Leadership): Promise<void> {
@@ -27,7 +27,9 @@ const server = app.listen(Number(process.env.PORT ?? 3000), "127.0.0.1", (error)
 
 const shutdown = new AbortController();
 leadUntilShutdown("orders", processOrders, { restart: true, watchdogMs: 60000, signal: shutdown.signal });
-const reports = cron.schedule("*/5 * * * * *", () => runJob("report", sendReport, { minHoldMs: 3000 }).catch(console.error));
+const reports = cron.schedule("*/5 * * * * *", () =>
+  runJob("report", sendReport, { minHoldMs: 3000, signal: shutdown.signal }).catch(console.error),
+);
 
 // The process ends when the work and the open requests have finished.
 for (const signal of ["SIGTERM", "SIGINT"]) {

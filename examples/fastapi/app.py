@@ -1,5 +1,6 @@
 import asyncio
 import os
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -9,7 +10,7 @@ from leasewarden import Leadership, aio, run_job
 
 
 def write(file: str, token: int) -> None:
-    """Stands for your database. Send the fencing token with each write."""
+    """Stands in for your database. Send the fencing token with each write."""
     with open(file, "a") as log:
         log.write(f"token {token} process {os.getpid()}\n")
 
@@ -27,12 +28,13 @@ def send_report(leadership: Leadership) -> None:
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    scheduler = BackgroundScheduler()
-    scheduler.add_job(lambda: run_job("report", send_report, min_hold=3), "cron", second="*/5", name="report")
+    scheduler, shutdown = BackgroundScheduler(), threading.Event()
+    scheduler.add_job(run_job, "cron", ["report", send_report], {"min_hold": 3, "shutdown": shutdown}, second="*/5")
     async with aio.lead_in_background("orders", process_orders, watchdog=60):
         scheduler.start()
         yield
-        await asyncio.to_thread(scheduler.shutdown)  # waits for a job that runs
+        shutdown.set()  # asks a job that runs to stop
+    await asyncio.to_thread(scheduler.shutdown)  # and waits for it
 
 
 app = FastAPI(lifespan=lifespan)

@@ -25,19 +25,38 @@ fn scheduled(client: &Client, url: &str, min_hold_ms: &str) -> Program {
     )
 }
 
+/// On a busy machine, the server may stand still for longer than a single try waits.
+async fn answered(mut attempt: impl AsyncFnMut() -> String) -> String {
+    let mut answer = attempt().await;
+    for _ in 0..3 {
+        if answer.starts_with("refused unknown") {
+            answer = attempt().await;
+        }
+    }
+    answer
+}
+
 async fn tick(replica: &mut Program, line: &str) -> String {
+    answered(async || tick_once(replica, line).await).await
+}
+
+async fn tick_once(replica: &mut Program, line: &str) -> String {
     replica.write(format!("{line}\n"));
     replica.prints("job").await
 }
 
 pub(crate) async fn h2_it_competes_again_after_a_failure_if_asked_to(client: Client) {
     let server = Server::new().await;
-    let [mut restarts, mut ends] = ["restarts", "again"].map(|mode| client.start(&server.url, mode));
-    restarts.touch("fail");
+    let mut ends = client.start(&server.url, "again");
     ends.touch("fail");
-    let _sidecar = server.start().await;
+    let mut sidecar = server.start().await;
     ends.fails_with("no longer competes. To compete again after a failure")
         .await;
+    sidecar.ends_after(Signal::TERM).await;
+
+    let mut restarts = client.start(&server.url, "restarts");
+    restarts.touch("fail");
+    let _sidecar = server.start().await;
     restarts.prints("leads").await;
     restarts.prints("leads").await;
     restarts.logs("Competing again in").await;
@@ -102,7 +121,7 @@ pub(crate) async fn h4_a_limited_wait_ends_but_never_stops_the_work(client: Clie
     leader.next_with("token").await;
     let mut patient = limited(&client, &server.url, "3600000");
     for wait_ms in ["0", "1500"] {
-        let refusal = limited(&client, &server.url, wait_ms).prints("").await;
+        let refusal = answered(async || limited(&client, &server.url, wait_ms).prints("").await).await;
         assert!(refusal.starts_with("refused held"), "{refusal}");
     }
     drop(leader);
@@ -111,6 +130,9 @@ pub(crate) async fn h4_a_limited_wait_ends_but_never_stops_the_work(client: Clie
     server.releases().await;
 
     let mut hasty = limited(&client, &server.url, "500");
+    if hasty.prints("").await.starts_with("refused unknown") {
+        hasty = limited(&client, &server.url, "500");
+    }
     for _ in 0..20 {
         assert_eq!(hasty.prints("").await, "works");
     }
@@ -125,7 +147,7 @@ pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Clien
             "{answer}"
         );
     };
-    is_outage(tick(&mut job, "").await);
+    is_outage(tick_once(&mut job, "").await);
     is_outage(limited(&client, &server.url, "1500").prints("").await);
 
     // A wait with time left outlasts a restart of the server.

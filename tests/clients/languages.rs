@@ -127,18 +127,22 @@ async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
 }
 
 #[tokio::test]
-async fn h5_java_releases_a_shedlock_lock_when_the_server_is_back() {
+async fn h5_java_releases_and_extends_a_shedlock_lock_when_the_server_is_back() {
     let server = Server::new().await;
     let folder = installed("java", None);
     let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
     // The task's own thread tries for a while, and then another one.
-    for (stream, at_least, is_away_for_long) in [("orders", "PT0S", false), ("held", "PT30M", true)] {
+    for (stream, at_least, input, is_away_for_long) in [
+        ("orders", "PT0S", "\n", false),
+        ("held", "PT30M", "\n", true),
+        ("extended", "PT0S", "x\n", false),
+    ] {
         let mut sidecar = server.start().await;
         let mut job = java(&class_path, "ShedLockJob");
         let mut job = Program::start(job.args([stream, at_least]).env("LEASEWARDEN_URL", &server.url));
         job.prints("locked").await;
         sidecar.kill();
-        job.write("\n");
+        job.write(input);
         job.logs("Trying again").await;
         if is_away_for_long {
             job.prints("unlocked").await;
@@ -169,7 +173,7 @@ async fn h6_jest_can_require_the_node_package() {
     )
     .await;
     assert!(
-        output.code() == Some(0) && output.stderr.contains("1 passed"),
+        output.code() == Some(0) && output.stderr.contains("2 passed"),
         "{output}"
     );
 }

@@ -20,6 +20,7 @@ lead("d", wait=False).__enter__()                                    => throws: 
 lead("d", wait=-1).__enter__()                                       => throws: wait must be finite
 lead("d", min_hold=float("nan")).__enter__()                         => throws: min_hold must be finite
 lead("d", ttl_ms=15000).__enter__()                                  => 'ttl_ms'
+bool(lead("d"))                                                      => the call needs `with`
 run_job("d", plain)                                                  => 'min_hold'
 run_job(plain, "d", min_hold=0)                                      => throws: stream must be a string
 run_job("d", None, min_hold=0)                                       => throws: work must be a function
@@ -30,6 +31,7 @@ run_job("e", lambda l: coroutine(l), ttl=600, min_hold=0)            => throws: 
 lead_until_shutdown("a", coroutine, restart=True, shutdown=stop)     => throws: work is an async function
 lead_until_shutdown("d", plain, shutdown=True)                       => throws: shutdown must be an Event
 lead_until_shutdown("d", plain, restart="no", shutdown=stop)         => throws: restart must be True or False
+stop.set() or run_job("g", lambda l: 1 / 0, min_hold=0, shutdown=stop)         =>
 call(lambda: run_job("a", plain, ttl=600, min_hold=0))               => warning: leading 'a' blocks the event loop
 "#;
 
@@ -40,10 +42,14 @@ enter(aio.lead_in_background("a", coroutine, 15000))                 => warning:
 enter(aio.lead_in_background("a", coroutine, "15s"))                 => throws: ttl must be a number of seconds
 enter(aio.lead_in_background("a", coroutine, url="tcp://x"))         => throws: the server's address
 enter(aio.lead_in_background("a", coroutine, watchdog_ms=60000))     => 'watchdog_ms'
-enter(aio.lead_in_background("a", plain))                            => warning: work (plain) is no async function
-aio.run_job("b", plain, ttl=600, min_hold=0)                         => throws: work is no async function
+enter(aio.lead_in_background("a", plain))                            => throws: work (plain) is not an async function
+stop.set() or aio.lead_until_shutdown("a", plain, shutdown=stop)     => warning: work (plain) is not an async function
+bool(aio.lead_in_background("a", coroutine))                         => the call needs `async with`
+aio.run_job("b", lambda l: plain(l), ttl=600, min_hold=0)            => throws: work is not an async function
 aio.lead_until_shutdown("a", None, shutdown=stop)                    => error: cannot lead 'a': work must be a function
 aio.lead_until_shutdown("c", awaits_a_cancelled_task_once, 600, restart=True, shutdown=stop) => error: the work of 'c' has failed
+cancels_work_that_raises(Cancelled())                                => cancelled: True
+cancels_work_that_raises(KeyError())                                 => during the shutdown cancelled: True
 "#;
 
 const NODE: &str = r#"
@@ -63,6 +69,7 @@ runJob("a", plain, { minHold: 30000 })                               => throws: 
 runJob("a", plain)                                                   => throws: runJob needs the option minHoldMs
 runJob("a", (async () => {})(), { minHoldMs: 0 })                    => throws: work must be a function
 runJob("a", async function* () {}, { minHoldMs: 0 })                 => throws: work must not be a generator
+leadOnce("d", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 16000)) => warning: no longer leading "d"
 lead("a", async () => {})                                            => Did you mean leadOnce?
 "#;
 
@@ -79,6 +86,8 @@ no hold                        => throws: runJob needs minHold
 a job that restarts            => throws: restart is only for leadUntilShutdown
 a loop that gives up           => throws: leadUntilShutdown waits without a limit
 async work                     => warning: the work of "c" has returned while this process leads
+a wrapped interrupt            => throws: interrupted
+an interrupt that the work handles =>
 lockAtLeastFor without a unit  => warning: lockAtLeastFor of "d" is only 30 ms
 "#;
 
@@ -99,10 +108,20 @@ pub(crate) async fn h7_each_wrong_argument_is_named(client: Client) {
         _ => (java(&class_path, "Mistakes"), JAVA),
     };
     let mut program = Program::start(command.env("LEASEWARDEN_URL", &server.url));
+    let mut repeats = 0;
     for row in table.trim().lines() {
         let (call, expected) = row.rsplit_once(" =>").unwrap();
-        program.write(format!("{}\n", call.trim()));
-        let said = program.prints("said").await;
+        let said = loop {
+            program.write(format!("{}\n", call.trim()));
+            let said = program.prints("said").await;
+            // On a busy machine, the server may stand still for longer than a single try waits.
+            let is_named = !expected.is_empty() && said.contains(expected.trim());
+            if is_named || !said.contains("Is `leasewarden serve` running?") {
+                break said;
+            }
+            repeats += 1;
+            assert!(repeats < 5, "{said}");
+        };
         // On a busy machine, a report may be late.
         let is_right = said.is_empty() || said.starts_with("warning: cannot report");
         let is_named = if expected.is_empty() {

@@ -54,6 +54,7 @@ struct Shop {
     /// The first log is that of the leader.
     logs: &'static [&'static str],
     folder: TempDir,
+    begun: Instant,
 }
 
 impl Shop {
@@ -63,6 +64,7 @@ impl Shop {
             replicas: Vec::new(),
             logs,
             folder,
+            begun: Instant::now(),
         };
         shop.let_writes_fail(false);
         for _ in 0..3 {
@@ -138,7 +140,7 @@ impl Shop {
 
     /// `failure` is in the error of a write. `failures` is more than the processes that are left, so one of them must have competed again.
     async fn survives_each_fault(mut self, failure: &str, failures: usize) {
-        let begun = Instant::now();
+        let begun = self.begun;
         self.all_answer().await;
         let leader = self.works("the start").await;
 

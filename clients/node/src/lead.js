@@ -35,7 +35,7 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
     const server = new Server(url, stream);
     const connection = new AbortController();
     const close = () => connection.abort();
-    const silence = setTimeout(() => connection.abort(new Error("the server does not answer")), SILENCE_MS);
+    const silence = setTimeout(() => connection.abort(new Error("the server does not answer, or the event loop was blocked")), SILENCE_MS);
     signal?.addEventListener("abort", close);
     try {
       const body = { wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs };
@@ -50,7 +50,7 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
         const reports = new Reports(url, stream, term);
         const leadership = new Leadership(stream, term, terms, connection, reports, signal);
         await reports.begin(leadership.remaining());
-        if (!leadership.stopping.aborted) return leadership;
+        if (leadership.isValid()) return leadership;
         await leadership.finish("unknown");
       }
       if (!timeLeft()) throw new LockError({ status: 503, code: "stopping", detail: "asked to stop before the work began" });

@@ -76,7 +76,11 @@ class Leadership {
     if (!this.#released) {
       if (this.#reports.hasFailed) this.ending = "failed";
       else if (this.isValid()) this.ending = "returned";
-      if (!this.remaining()) this.#reports.fail("lost the lock");
+      if (!this.remaining()) {
+        this.#reports.fail("lost the lock");
+        // No timer has noticed that yet if the work has blocked the event loop.
+        this.#lose("the lock was not renewed in time. Does the work block the event loop?");
+      }
       this.#reports.settle(this.isValid() ? outcome : "stopped");
       this.#released = this.#reports.end().then(() => this.#connection.abort());
       this.#end();

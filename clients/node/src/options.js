@@ -39,7 +39,7 @@ function checkOptions(call, given) {
   if (typeof given === "function") throw new TypeError(`the options of ${call} must be an object, but are a function. Did you mean leadOnce?`);
   /** @type {Partial<Options>} */
   const options = typeof given === "object" ? (given ?? {}) : { ttlMs: given };
-  if ("aborted" in options || "abort" in options) warnOnce(`${call} ignores this argument. Pass { signal: controller.signal }`);
+  if ("aborted" in options) warnOnce(`${call} ignores this argument. Pass { signal: controller.signal }`);
   const known = NAMES[call];
   for (const [name, value] of Object.entries(options)) {
     if (known.includes(name) || value === undefined) continue;

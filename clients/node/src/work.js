@@ -4,7 +4,7 @@
 
 /** @import * as api from "./api.js" */
 /** @import { Leadership } from "./leadership.js" */
-const { inspect } = require("./builtins.js").util;
+const { inspect, types } = require("./builtins.js").util;
 const { RETRY_PAUSE_MS, compete, pause } = require("./lead.js");
 const { checkOptions, checkWork, warnOnce } = require("./options.js");
 const { LockError, checkTarget } = require("./server.js");
@@ -103,13 +103,20 @@ async function perform(leadership, work, signal) {
  */
 function isAbort(error, signal, leadership) {
   // fetch throws a signal's reason, and the modules of Node.js throw an error that has it as its cause.
-  const causes = [error, error instanceof Error && error.cause];
+  const causes = [error, isError(error) && error.cause];
   return [signal, leadership?.stopping, leadership?.lost].some((each) => each?.aborted && causes.includes(each.reason));
 }
 
+/**
+ * In Jest, the errors of Node.js itself belong to another class `Error`.
+ * @param {unknown} value
+ * @returns {value is Error}
+ */
+const isError = (value) => value instanceof Error || types.isNativeError(value);
+
 /** @param {unknown} error its text may have the user's data, so that is never sent */
 function typeOf(error) {
-  if (!(error instanceof Error)) return `threw a value of type ${typeof error}`;
+  if (!isError(error)) return `threw a value of type ${typeof error}`;
   return error.name === "Error" ? error.constructor.name : error.name;
 }
 

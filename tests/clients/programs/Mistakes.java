@@ -44,6 +44,16 @@ final class Mistakes {
             case "a job that restarts" -> client.runJob("b", job.restart(), leadership -> {});
             case "a loop that gives up" -> client.leadUntilShutdown("b", job.waitAtMost(ofSeconds(5)), leadership -> {});
             case "async work" -> client.leadUntilShutdown("c", job, leadership -> leadership.lost().thenRunAsync(client::shutdown));
+            case "a wrapped interrupt" -> client.leadUntilShutdown("e", job.restart(), leadership -> {
+                throw new IllegalStateException("interrupted", new InterruptedException());
+            });
+            case "an interrupt that the work handles" -> {
+                client.leadUntilShutdown("f", job, leadership -> {
+                    client.shutdown();
+                    Thread.currentThread().interrupt();
+                });
+                Thread.interrupted();
+            }
             case "lockAtLeastFor without a unit" ->
                 new ShedLockProvider(client).lock(new LockConfiguration(Instant.now(), "d", ofSeconds(600), ofMillis(30)));
             default -> throw new AssertionError(name);

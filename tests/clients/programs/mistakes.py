@@ -46,6 +46,17 @@ async def awaits_a_cancelled_task_once(leadership):
     await task
 
 
+async def cancels_work_that_raises(error):
+    async def work(leadership):
+        task.cancel()
+        await leadership.stopping.wait()
+        raise error
+
+    task = asyncio.create_task(aio.lead_until_shutdown("f", work, 600, restart=True, shutdown=stop))
+    await asyncio.wait([task])
+    said.append(f"cancelled: {task.cancelled()}")
+
+
 logging.getLogger("leasewarden").addHandler(Collector())
 for line in sys.stdin:
     said.clear()

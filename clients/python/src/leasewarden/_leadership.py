@@ -4,13 +4,12 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from threading import Event
 
 from ._campaign import Campaign
-from ._options import Options, Seconds, check_work, warn_once
-from ._server import LockError
-from ._turns import Turns
+from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._turns import Run, Turns
 
 _IS_ASYNC = "work is an async function, which would never run here. Use the function of this name in `leasewarden.aio`"
 
@@ -55,7 +54,6 @@ class Leadership(BaseLeadership):
         return self._campaign.lost
 
 
-@contextmanager
 def lead(
     stream: str,
     ttl: Seconds = 15,
@@ -65,7 +63,7 @@ def lead(
     min_hold: Seconds = 0,
     shutdown: Event | None = None,
     url: str | None = None,
-) -> Iterator[Leadership]:
+) -> AbstractContextManager[Leadership]:
     """Waits until this process leads the stream. The end of the `with` block releases the lock.
 
     An exception in the block is reported as a failure, with its type only.
@@ -75,8 +73,7 @@ def lead(
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
-    with _lead(options, shutdown) as leadership:
-        yield leadership
+    return must_enter(_lead(options, shutdown), options, "with")
 
 
 def lead_until_shutdown(
@@ -113,27 +110,26 @@ def run_job(
     min_hold: Seconds,
     ttl: Seconds = 15,
     watchdog: Seconds | None = None,
+    shutdown: Event | None = None,
     url: str | None = None,
 ) -> bool:
     """Calls `work` unless another replica runs this job, or has begun it within `min_hold`. Returns whether it ran.
 
     Call this from the scheduler of each replica. Choose a `min_hold` of about half the time between two runs.
     An exception of `work` is reported as a failure, and raised. If the server cannot tell, this raises `LockError`.
+    Setting `shutdown` asks the work to stop, and skips later runs.
     """
-    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, url=url)
+    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url)
     _check_plain(work)
-    leadership = None
-    try:
-        with _lead(options, None) as leadership:
-            _call(work, leadership)
-    except LockError as error:
-        if leadership or error.code != "held":
-            raise
-    return leadership is not None
+    with Run() as run, _lead(options, shutdown) as leadership:
+        run.begin(leadership._campaign)
+        _call(work, leadership)
+    return run.has_begun
 
 
 @contextmanager
 def _lead(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
+    options.is_entered = True
     with suppress(KeyError, AttributeError, RuntimeError):  # no event loop runs in this thread
         sys.modules["asyncio"].get_running_loop()
         warn_once(f"leading {options.stream!r} blocks the event loop. In async code, use `leasewarden.aio`")

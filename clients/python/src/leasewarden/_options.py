@@ -3,16 +3,19 @@
 import inspect
 import logging
 import math
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import lru_cache
 from numbers import Real
+from typing import TypeVar
 
 from ._server import Json, parse_url
 
 Seconds = float | timedelta
+_Manager = TypeVar("_Manager")
 
 _log = logging.getLogger("leasewarden")
 
@@ -67,6 +70,7 @@ class Options:
             raise TypeError(f"shutdown must be an Event, but is {shutdown!r}")
         parse_url(url)
         self.stream, self.url = stream, url
+        self.is_entered = False
         self.wait = None if wait is None else milliseconds("wait", wait) / 1000
         # An older server refuses fields that it does not know, so this has only those that are needed.
         self.body: Json = {}
@@ -81,6 +85,17 @@ class Options:
         self.ttl: float = self.body["ttl_ms"] / 1000
         if not self.ttl:
             raise ValueError(f"ttl must be more than zero, but is {ttl!r}")
+
+
+def must_enter(manager: _Manager, options: Options, keyword: str) -> _Manager:
+    """Warns if the context manager is dropped unused. The program would otherwise go on as if it led."""
+
+    def check() -> None:
+        if not options.is_entered:
+            warn_once(f"this process does not compete for {options.stream!r}, because the call needs `{keyword}`")
+
+    weakref.finalize(manager, check).atexit = False
+    return manager
 
 
 def check_work(work: Callable[..., object]) -> None:

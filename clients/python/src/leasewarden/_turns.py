@@ -1,4 +1,4 @@
-"""Decides whether and when `lead_until_shutdown` competes again, and logs why."""
+"""The decisions that threads and asyncio share: whether a job has run, and when to compete again."""
 
 import logging
 import random
@@ -16,6 +16,26 @@ _LONGEST_PAUSE = 60
 _log = logging.getLogger("leasewarden")
 
 
+class Run:
+    """One call of `run_job`. As a context manager, it swallows the errors that only mean that the job is skipped."""
+
+    def __init__(self) -> None:
+        self.has_begun = False
+
+    def __enter__(self) -> "Run":
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        is_held = isinstance(error, LockError) and error.code == "held"
+        return not self.has_begun and (is_held or isinstance(error, Cancelled))
+
+    def begin(self, campaign: Campaign) -> None:
+        # A short job never asks whether it still leads, and this process may have been busy since it got the lock.
+        if not campaign.remaining():
+            raise LockError({"status": 409, "code": "expired", "detail": "lost the lock before the job began"})
+        self.has_begun = True
+
+
 class Turns:
     """Lead inside `next`, call `begin` and `returned` around the work, and then `rest`."""
 
@@ -25,6 +45,7 @@ class Turns:
         if not isinstance(restart, bool):
             raise TypeError(f"restart must be True or False, but is {restart!r}")
         self.restart = restart
+        self.is_cancelled = False
         self._options, self._shutdown = options, shutdown
         self._begun: float | None = None
         self._backoff = 0.0
@@ -63,7 +84,7 @@ class Turns:
         stream, has_begun = self._options.stream, self._begun is not None
         event = f"the work of {stream!r} has failed" if has_begun else f"cannot lead {stream!r}"
         is_mistake = not has_begun and isinstance(error, LockError) and error.status == 400
-        if self.restart and self._shutdown.is_set():
+        if self.restart and (self.is_cancelled or self._shutdown.is_set()):
             _log.error("%s during the shutdown", event, exc_info=error)
             return True
         if self.restart and not is_mistake:

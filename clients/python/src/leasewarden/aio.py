@@ -6,14 +6,13 @@ import logging
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext, suppress
 
 from ._campaign import Campaign
 from ._jobs import Jobs
 from ._leadership import BaseLeadership
-from ._options import Options, Seconds, check_work, warn_once
-from ._server import LockError
-from ._turns import Turns
+from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._turns import Run, Turns
 
 __all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "run_job"]
 
@@ -37,8 +36,7 @@ class Leadership(BaseLeadership):
 Work = Callable[[Leadership], Awaitable[object]]
 
 
-@asynccontextmanager
-async def lead(
+def lead(
     stream: str,
     ttl: Seconds = 15,
     *,
@@ -47,7 +45,7 @@ async def lead(
     min_hold: Seconds = 0,
     shutdown: asyncio.Event | None = None,
     url: str | None = None,
-) -> AsyncIterator[Leadership]:
+) -> AbstractAsyncContextManager[Leadership]:
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
     Failures, `watchdog`, `wait` and `min_hold` are as in `leasewarden.lead`.
@@ -55,8 +53,7 @@ async def lead(
     If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
-    async with _lead(options, shutdown) as leadership:
-        yield leadership
+    return must_enter(_lead(options, shutdown), options, "async with")
 
 
 async def lead_until_shutdown(
@@ -78,7 +75,7 @@ async def lead_until_shutdown(
     """
     try:
         options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
-        _check_async(work)
+        _check_async(work, only_warns=True)
         turns = Turns(options, restart, shutdown)
     except (TypeError, ValueError) as error:
         # This often runs in a task that nobody awaits before the program ends.
@@ -87,16 +84,22 @@ async def lead_until_shutdown(
     await _take_turns(options, work, turns, shutdown)
 
 
-@asynccontextmanager
-async def lead_in_background(
+def lead_in_background(
     stream: str, work: Work, ttl: Seconds = 15, *, watchdog: Seconds | None = None, url: str | None = None
-) -> AsyncIterator[None]:
+) -> AbstractAsyncContextManager[None]:
     """Runs `lead_until_shutdown` with `restart` in a task, as long as the block runs. Use it in an app's lifespan.
 
     The end of the block sets `stopping`, and waits for the work. After a TTL, the work is cancelled.
     """
-    options, shutdown = Options(stream, ttl, watchdog=watchdog, url=url), asyncio.Event()
+    options = Options(stream, ttl, watchdog=watchdog, url=url)
     _check_async(work)
+    return must_enter(_lead_in_background(options, work), options, "async with")
+
+
+@asynccontextmanager
+async def _lead_in_background(options: Options, work: Work) -> AsyncIterator[None]:
+    options.is_entered = True
+    shutdown = asyncio.Event()
     task = asyncio.create_task(_take_turns(options, work, Turns(options, True, shutdown), shutdown))
     try:
         yield
@@ -116,23 +119,22 @@ async def run_job(
     min_hold: Seconds,
     ttl: Seconds = 15,
     watchdog: Seconds | None = None,
+    shutdown: asyncio.Event | None = None,
     url: str | None = None,
 ) -> bool:
     """Like `leasewarden.run_job`. A cancellation or a stall ends the work as in `lead_until_shutdown`."""
-    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, url=url)
+    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url)
     _check_async(work)
-    leadership = None
-    try:
-        async with _lead(options, None) as leadership:
+    with Run() as run:
+        async with _lead(options, shutdown) as leadership:
+            run.begin(leadership._campaign)
             await _supervise(work, leadership, options.ttl)
-    except LockError as error:
-        if leadership or error.code != "held":
-            raise
-    return leadership is not None
+    return run.has_begun
 
 
 @asynccontextmanager
 async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
+    options.is_entered = True
     loop = asyncio.get_running_loop()
     decided, stopping, lost = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
@@ -176,21 +178,25 @@ async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyn
                     _log.error("the work of %r was cancelled, so this process no longer competes", options.stream)
                     raise
                 finally:
-                    # The work may answer a cancellation with an error of its own, which must not undo that.
-                    if leadership._is_cancelled and not shutdown.is_set():
-                        turns.restart = False
+                    turns.is_cancelled = leadership._is_cancelled
                 turns.returned(leadership._campaign)
+        if turns.is_cancelled:
+            # The work has answered the cancellation with an error of its own, which must not undo it.
+            raise asyncio.CancelledError
         for step in turns.rest():
             await asyncio.sleep(step)
 
 
-def _check_async(work: Work) -> None:
+def _check_async(work: Work, *, only_warns: bool = False) -> None:
+    """Programs that work today may give `lead_until_shutdown` a plain function that returns a coroutine."""
     check_work(work)
     # A lambda or a wrapper may well return a coroutine, so only a call can tell for sure.
     plain = inspect.unwrap(getattr(work, "__func__", work))
     is_plain = inspect.isfunction(plain) and not any(map(inspect.iscoroutinefunction, (work, plain)))
     if is_plain and plain.__name__ != "<lambda>":
-        warn_once(f"work ({plain.__name__}) is no async function. Unless it returns a coroutine, {_IS_PLAIN}")
+        if not only_warns:
+            raise TypeError(f"work ({plain.__name__}) is not an async function, so {_IS_PLAIN}")
+        warn_once(f"work ({plain.__name__}) is not an async function. Unless it returns a coroutine, {_IS_PLAIN}")
 
 
 async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
@@ -200,7 +206,7 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
     async def run() -> None:
         try:
             if not inspect.isawaitable(result := work(leadership)):
-                raise TypeError(f"work is no async function, so {_IS_PLAIN}")
+                raise TypeError(f"work is not an async function, so {_IS_PLAIN}")
             await result
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.

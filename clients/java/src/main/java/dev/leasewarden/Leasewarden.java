@@ -72,7 +72,7 @@ public final class Leasewarden implements AutoCloseable {
         }
     }
 
-    /** The work of a leader. It returns when {@link Leadership#isValid} is false. */
+    /** The work of a leader. It returns when {@link Leadership#isValid} is false. It must wait for the futures and threads that it starts. */
     @FunctionalInterface
     public interface Work<E extends Exception> {
         void run(Leadership leadership) throws E;
@@ -391,7 +391,11 @@ public final class Leasewarden implements AutoCloseable {
                     throw e;
                 }
             }
-            shutdown.await(turns.rest(), TimeUnit.MILLISECONDS);
+            var pause = turns.rest();
+            // Even a wait for no time would throw after an interrupt that the work has handled.
+            if (pause > 0) {
+                shutdown.await(pause, TimeUnit.MILLISECONDS);
+            }
         }
     }
 
@@ -436,7 +440,11 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Frees the lock, if the instance holds it. */
     public void release(String stream, String instance) throws IOException, InterruptedException {
-        server.send(stream, "/release", "{\"instance\":" + Json.quote(instance) + "}", TIMEOUT);
+        release(stream, instance, TIMEOUT);
+    }
+
+    void release(String stream, String instance, Duration limit) throws IOException, InterruptedException {
+        server.send(stream, "/release", "{\"instance\":" + Json.quote(instance) + "}", limit);
     }
 
     /** Reads the lock, as JSON. Get its fields with {@link #text}. */
@@ -451,24 +459,22 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Takes the lock for a job that ends within {@code ttl}, with {@link #endJob}. */
     void beginJob(String stream, String instance, Duration ttl) throws IOException, InterruptedException {
-        // ShedLock reads a plain number as milliseconds.
-        LeadOptions.checked("lockAtMostFor of " + Json.quote(stream), ttl, 1000);
         hold(stream, "/acquire", instance, ttl, TIMEOUT, Reports.HEADER, "outcome, never-renews");
     }
 
     /** Reports the job as finished, and frees its lock after {@code holdMillis}. */
-    void endJob(String stream, String instance, long holdMillis) throws IOException, InterruptedException {
+    void endJob(String stream, String instance, long holdMillis, Duration limit) throws IOException, InterruptedException {
         try {
-            server.send(stream, "/end", "{\"instance\":" + Json.quote(instance) + ",\"outcome\":\"finished\",\"hold_ms\":" + holdMillis + "}", TIMEOUT);
+            server.send(stream, "/end", "{\"instance\":" + Json.quote(instance) + ",\"outcome\":\"finished\",\"hold_ms\":" + holdMillis + "}", limit);
         } catch (LockException e) {
             if (e.status != 404) {
                 throw e;
             }
             // The server is older.
             if (holdMillis > 0) {
-                renew(stream, instance, Duration.ofMillis(holdMillis), TIMEOUT);
+                renew(stream, instance, Duration.ofMillis(holdMillis), limit);
             } else {
-                release(stream, instance);
+                release(stream, instance, limit);
             }
         }
     }
@@ -482,6 +488,10 @@ public final class Leasewarden implements AutoCloseable {
             throw server.refusal(200, reply);
         }
         return Grant.parse(reply, sent);
+    }
+
+    String url() {
+        return server.url;
     }
 
     private boolean isShutDown() {

@@ -26,6 +26,7 @@ import net.javacrumbs.shedlock.support.Utils;
  */
 public final class ShedLockProvider implements ExtensibleLockProvider {
     private static final System.Logger LOG = System.getLogger(ShedLockProvider.class.getName());
+    private static final Duration SHORTEST_TRY = Duration.ofSeconds(5);
 
     private final Leasewarden locks;
 
@@ -36,110 +37,117 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
     /** Is empty if the lock is held. Throws a {@link LockException} if the server cannot tell. */
     @Override
     public Optional<SimpleLock> lock(LockConfiguration task) {
+        // ShedLock reads a plain number as milliseconds.
+        LeadOptions.checked("lockAtMostFor of " + Json.quote(task.getName()), task.getLockAtMostFor(), 1000);
+        LeadOptions.checked("lockAtLeastFor of " + Json.quote(task.getName()), task.getLockAtLeastFor(), 100);
         // A name for each attempt, so that the threads of one process exclude each other too.
         var lock = new Lock(task, Utils.getHostname() + "_" + UUID.randomUUID());
         try {
-            LeadOptions.checked("lockAtLeastFor of " + Json.quote(task.getName()), task.getLockAtLeastFor(), 100);
             return lock.hold(() -> locks.beginJob(task.getName(), lock.instance, task.getLockAtMostFor()));
         } catch (LockException e) {
             // Perhaps only the answer was lost. Then the task would run nowhere until the lock expires.
             if (!(e.getCause() instanceof ConnectException || isFinal(e.getCause()))) {
                 // In an outage, each attempt gets here, so each must give up soon.
-                lock.free(() -> locks.release(task.getName(), lock.instance), Duration.ZERO, ClockProvider.now().plusSeconds(60));
+                lock.free(limit -> locks.release(task.getName(), lock.instance, limit), Duration.ofSeconds(2), in(Duration.ofMinutes(1)));
             }
             throw e;
         }
     }
 
+    private interface Call {
+        void run() throws IOException, InterruptedException;
+    }
+
     private interface Request {
-        void send() throws IOException, InterruptedException;
+        void send(Duration limit) throws IOException, InterruptedException;
     }
 
     private final class Lock extends AbstractSimpleLock {
         private final String instance;
-        private boolean hasWarned;
+        private final String name;
 
         Lock(LockConfiguration task, String instance) {
             super(task);
             this.instance = instance;
+            name = task.getName();
         }
 
         @Override
         protected void doUnlock() {
-            free(() -> {
-                var hold = Duration.between(ClockProvider.now(), lockConfiguration.getLockAtLeastUntil());
-                locks.endJob(lockConfiguration.getName(), instance, Math.max(0, hold.toMillis()));
-            }, Duration.ofSeconds(10), lockConfiguration.getLockAtMostUntil());
+            Request end = limit -> locks.endJob(name, instance, Math.max(0, until(lockConfiguration.getLockAtLeastUntil()).toMillis()), limit);
+            free(end, Duration.ofSeconds(10), lockConfiguration.getLockAtMostUntil());
         }
 
+        /** Tries for a while, because ShedLock's KeepAliveLockProvider never extends a lock again after an exception. */
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration task) {
-            return new Lock(task, instance).hold(() -> locks.renew(task.getName(), instance, task.getLockAtMostFor(), Leasewarden.TIMEOUT));
+            Request renewal = limit -> locks.renew(name, instance, task.getLockAtMostFor(), limit);
+            var end = earlier(lockConfiguration.getLockAtMostUntil(), in(Duration.ofMinutes(1)));
+            try {
+                return new Lock(task, instance).hold(() -> retry("extend", renewal, end));
+            } catch (LockException e) {
+                LOG.log(Level.WARNING, "gave up extending " + name + ". Its task may run twice after lockAtMostFor: " + e.getCause());
+                throw e;
+            }
         }
 
-        Optional<SimpleLock> hold(Request request) {
+        Optional<SimpleLock> hold(Call call) {
             try {
-                request.send();
+                call.run();
                 return Optional.of(this);
             } catch (IOException e) {
                 if (e instanceof Leasewarden.LockException refusal && refusal.status == 409) {
                     return Optional.empty();
                 }
-                throw new LockException("cannot lock " + lockConfiguration.getName(), e);
+                var advice = e instanceof Leasewarden.LockException ? "" : ". Is `leasewarden serve` running?";
+                throw new LockException("cannot lock " + name + " through " + locks.url() + advice, e);
             } catch (InterruptedException e) {
                 Thread.currentThread().interrupt();
-                throw new LockException("cannot lock " + lockConfiguration.getName(), e);
+                throw new LockException("cannot lock " + name, e);
             }
         }
 
         /** Tries in this thread for {@code patience}, because the process may exit next, and then in the background. */
-        void free(Request request, Duration patience, Instant until) {
-            var handOver = ClockProvider.now().plus(patience);
+        void free(Request request, Duration patience, Instant end) {
             // A task that was interrupted must release its lock too.
             var isInterrupted = Thread.interrupted();
-            var isDone = false;
             try {
-                isDone = retry(request, handOver.isBefore(until) ? handOver : until);
-            } catch (InterruptedException e) {
-                isInterrupted = true;
-            }
-            if (!isDone) {
-                Leasewarden.startDaemon(() -> freeLater(request, until));
+                retry("release", request, earlier(in(patience), end));
+            } catch (IOException | InterruptedException e) {
+                isInterrupted |= e instanceof InterruptedException;
+                if (isFinal(e)) {
+                    LOG.log(Level.WARNING, "cannot release " + name + ": " + e);
+                } else {
+                    Leasewarden.startDaemon(() -> freeInBackground(request, end));
+                }
             }
             if (isInterrupted) {
                 Thread.currentThread().interrupt();
             }
         }
 
-        private void freeLater(Request request, Instant until) {
+        private void freeInBackground(Request request, Instant end) {
             try {
-                if (!retry(request, until)) {
-                    LOG.log(Level.WARNING, "gave up releasing " + lockConfiguration.getName() + ". It expires after lockAtMostFor");
-                }
-            } catch (InterruptedException e) {
-                Thread.currentThread().interrupt();
+                retry("release", request, end);
+            } catch (IOException | InterruptedException e) {
+                LOG.log(Level.WARNING, "gave up releasing " + name + ". It expires after lockAtMostFor: " + e);
             }
         }
 
-        /** Returns false if a later try may still succeed. */
-        private boolean retry(Request request, Instant until) throws InterruptedException {
-            while (true) {
+        /** Tries at least once, and throws the last error. */
+        private void retry(String action, Request request, Instant end) throws IOException, InterruptedException {
+            for (var isFirst = true; ; isFirst = false) {
                 try {
-                    request.send();
-                    return true;
+                    var left = until(earlier(in(Leasewarden.TIMEOUT), end));
+                    request.send(left.compareTo(SHORTEST_TRY) > 0 ? left : SHORTEST_TRY);
+                    return;
                 } catch (IOException e) {
-                    var text = "cannot release " + lockConfiguration.getName() + ": " + e;
-                    if (isFinal(e)) {
-                        LOG.log(Level.WARNING, text);
-                        return true;
+                    if (isFinal(e) || until(end).isNegative()) {
+                        throw e;
                     }
-                    if (!hasWarned) {
-                        hasWarned = true;
-                        LOG.log(Level.WARNING, text + ". Trying again");
+                    if (isFirst) {
+                        LOG.log(Level.WARNING, "cannot " + action + " " + name + ": " + e + ". Trying again");
                     }
-                }
-                if (!ClockProvider.now().isBefore(until)) {
-                    return false;
                 }
                 Thread.sleep(500);
             }
@@ -149,5 +157,17 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
     /** A wrong request, or a lock that is no longer ours. */
     private static boolean isFinal(Throwable error) {
         return error instanceof Leasewarden.LockException refusal && Set.of(400, 404, 409).contains(refusal.status);
+    }
+
+    private static Instant in(Duration time) {
+        return ClockProvider.now().plus(time);
+    }
+
+    private static Duration until(Instant end) {
+        return Duration.between(ClockProvider.now(), end);
+    }
+
+    private static Instant earlier(Instant one, Instant other) {
+        return one.isBefore(other) ? one : other;
     }
 }

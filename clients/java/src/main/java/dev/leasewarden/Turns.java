@@ -1,6 +1,8 @@
 package dev.leasewarden;
 
 import java.lang.System.Logger.Level;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
 
 /** Decides whether and when {@code leadUntilShutdown} competes again, and logs why. */
@@ -48,7 +50,10 @@ final class Turns {
     boolean survives(Throwable error, boolean isShutDown) {
         var event = begun == null ? "cannot lead " + name : "the work of " + name + " has failed";
         var isMistake = begun == null && error instanceof Leasewarden.LockException refusal && refusal.status == 400;
-        if (options.restart && !isMistake && !(error instanceof VirtualMachineError)) {
+        // Work often wraps its interrupt. The exceptions of a future wrap that of another thread.
+        var isOfFuture = error instanceof ExecutionException || error instanceof CompletionException;
+        var isInterrupt = error.getCause() instanceof InterruptedException && !isOfFuture;
+        if (options.restart && !isMistake && !isInterrupt && !(error instanceof VirtualMachineError)) {
             pause = backOff();
             LOG.log(Level.ERROR, event + (isShutDown ? " during the shutdown" : ". Competing again in " + pause + " ms"), error);
             return true;
