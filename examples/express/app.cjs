@@ -37,5 +37,6 @@ for (const signal of ["SIGTERM", "SIGINT"]) {
     shutdown.abort();
     reports.stop();
     server.close();
+    process.channel?.unref(); // the channel to its primary would keep a cluster's worker alive
   });
 }

@@ -252,6 +252,31 @@ async fn express_as_typescript() {
 }
 
 #[tokio::test]
+async fn express_ends_as_the_worker_of_a_cluster() {
+    const PRIMARY: &str = "
+        const cluster = require('node:cluster');
+        cluster.setupPrimary({ exec: process.argv[1], args: [], execArgv: [] });
+        const worker = cluster.fork();
+        process.on('SIGTERM', () => worker.process.kill('SIGTERM'));
+        worker.on('exit', (code) => process.exit(code ?? 1));";
+    let folder = recipe("express");
+    for program in ["app.cjs", "dist/app.js"] {
+        let app = |port: u16| {
+            let mut node = command("node");
+            node.args(["--eval", PRIMARY]).arg(folder.join(program));
+            node.env("PORT", port.to_string());
+            node
+        };
+        let mut shop = Shop::start(&["orders.log"], app).await;
+        shop.all_answer().await;
+        shop.works("the start").await;
+        for replica in &mut shop.replicas {
+            assert!(replica.app.ends_after(Signal::TERM).await.success(), "{program}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn spring_boot_with_shedlock() {
     let jar = recipe("spring").join("target/shop.jar");
     let app = |port: u16| {
