@@ -1,4 +1,4 @@
-//! The manifests of `docs/http.md`.
+//! The manifests of `docs/sidecar.md`.
 
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::kubectl;
@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test]
 async fn the_manifests_in_the_docs_are_valid() {
     let ns = Namespace::new("http-manifests").await;
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/http.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/sidecar.md")).unwrap();
     let manifests: Vec<_> = page
         .split("```yaml")
         .skip(1)
