@@ -4,7 +4,7 @@
   <artifactId>leasewarden</artifactId>
   <version>0.1.2</version>
   <description>Leader election and locks with fencing tokens: the client of `leasewarden serve`</description>
-  <url>https://github.com/leasewarden/leasewarden/blob/main/docs/http.md</url>
+  <url>https://github.com/leasewarden/leasewarden/blob/main/docs/java.md</url>
   <licenses>
     <license>
       <name>Apache-2.0</name>
