@@ -45,9 +45,9 @@ struct CleanUp<'a>(&'a str);
 impl Drop for CleanUp<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let _ = std::panic::catch_unwind(|| run(self.0, "6. Clean up"));
+            let _ = std::panic::catch_unwind(|| run(self.0, "9. Clean up"));
         } else {
-            run(self.0, "6. Clean up");
+            run(self.0, "9. Clean up");
         }
     }
 }
@@ -109,6 +109,13 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
         };
         (says("Crash Reason:") && says("LeaderCrashed")).then_some(())
     });
+
+    run(&page, "6. Break the work");
+    eventually("the state names the cause", || {
+        let shown = run(&page, "7. Find the cause");
+        (shown.contains("Failing") && shown.contains("exit code 2")).then_some(())
+    });
+    run(&page, "8. Repair the work");
     drop(clean_up);
     let left = node().json(&["get", "pods", "--namespace", "default"]).unwrap();
     assert_eq!(living(&left), Vec::<String>::new());
