@@ -64,7 +64,7 @@ fn values_that_the_pages_show_render() {
             shown += 1;
         }
     }
-    assert_eq!(shown, 7);
+    assert_eq!(shown, 8);
 }
 
 #[test]
@@ -102,6 +102,7 @@ fn every_value_that_a_page_names_exists() {
         "docs/troubleshooting.md",
         "docs/security-model.md",
         "docs/choose-a-ttl.md",
+        "docs/crash-takeover.md",
     ];
     for page in PAGES.into_iter().chain(more).map(str::to_owned).chain(runbooks) {
         let text = read(&page);
