@@ -119,8 +119,8 @@ bench-election: bench-programs ## Measure leader election, also that of other li
 	@ulimit -Sn hard; $(dir $(BIN))release/leasewarden-bench $(ARGS)
 
 .PHONY: bench-rivals
-bench-rivals: ## Only compare leader election with other libraries, and draw the plot of the README (8 minutes)
-	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg $(ARGS)'
+bench-rivals: ## Only compare leader election with other libraries, and draw the plots of the docs (10 minutes)
+	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg --plot-ttl docs/images/ttl.svg $(ARGS)'
 
 .PHONY: bench-spread
 bench-spread: bench-programs ## Only measure replicas that spread their streams (8 minutes)

@@ -49,6 +49,9 @@ pub(crate) struct Options {
     /// Draw the figures of the part rivals into this SVG file
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
+    /// Draw the takeover after a crash against the outage survived, from the part rivals, into this SVG file
+    #[arg(long, value_name = "FILE")]
+    plot_ttl: Option<PathBuf>,
     /// Measure only these parts, separated by commas
     #[arg(long, value_delimiter = ',', value_name = "PART")]
     only: Vec<Part>,
@@ -130,12 +133,18 @@ fn run(options: &Options) -> Result<(), Error> {
 fn measure(part: Part, stage: &Stage, options: &Options, report: &mut Report) -> Result<(), Error> {
     match part {
         Part::Rivals => {
-            let table = report.rivals.insert(rivals::compare(stage, options));
-            if let Some(file) = &options.plot {
-                let written = std::fs::write(file, rivals::plot(table));
-                written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+            let (table, trade_off) = rivals::compare(stage, options);
+            let (table, trade_off) = (report.rivals.insert(table), report.trade_off.insert(trade_off));
+            for (file, svg) in [
+                (&options.plot, rivals::plot(table)),
+                (&options.plot_ttl, trade_off.plot()),
+            ] {
+                if let Some(file) = file {
+                    let written = std::fs::write(file, svg);
+                    written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+                }
             }
-            if !table.failures().is_empty() {
+            if !table.failures().is_empty() || !trade_off.is_complete() {
                 return Err("not all libraries could be measured".into());
             }
         }

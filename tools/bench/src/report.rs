@@ -9,7 +9,7 @@ use crate::{
     many::{Many, Start, TTL},
     overload::{Overload, Shutdown},
     requests::Requests,
-    rivals::Table,
+    rivals::{Table, TradeOff},
     spread::Spread,
 };
 
@@ -18,6 +18,7 @@ pub(crate) struct Report {
     machine: String,
     load_before: String,
     pub(crate) rivals: Option<Table>,
+    pub(crate) trade_off: Option<TradeOff>,
     rows: Vec<Row>,
 }
 
@@ -40,6 +41,7 @@ impl Report {
             machine: machine(),
             load_before: load(),
             rivals: None,
+            trade_off: None,
             rows: Vec::new(),
         }
     }
@@ -209,6 +211,9 @@ impl Report {
         );
         if let Some(rivals) = &self.rivals {
             print!("\n{rivals}");
+        }
+        if let Some(trade_off) = &self.trade_off {
+            print!("\n{trade_off}");
         }
         if !self.rows.is_empty() {
             println!("\n| | Leasewarden | client-go |\n|---|---|---|");

@@ -1,4 +1,4 @@
-//! The implementations that are measured, each with a TTL of 15 s.
+//! The implementations that are measured. The TTL is 15 s, unless the name of a side has another.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,6 +14,8 @@ use crate::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Ours,
+    OursTtl10,
+    OursTtl20,
     KubeLeaseManager,
     KubeLeaderElection,
     /// With the defaults of Kubernetes' own components.
@@ -23,6 +25,7 @@ pub(crate) enum Side {
 }
 
 impl Side {
+    /// All that have a TTL of 15 s.
     pub(crate) const ALL: [Self; 5] = [
         Self::Ours,
         Self::KubeLeaseManager,
@@ -33,7 +36,7 @@ impl Side {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Ours => "Leasewarden",
+            Self::Ours | Self::OursTtl10 | Self::OursTtl20 => "Leasewarden",
             Self::KubeLeaseManager => "kube-lease-manager",
             Self::KubeLeaderElection => "kube-leader-election",
             Self::ClientGo => "client-go",
@@ -41,10 +44,23 @@ impl Side {
         }
     }
 
+    pub(crate) fn is_ours(self) -> bool {
+        matches!(self, Self::Ours | Self::OursTtl10 | Self::OursTtl20)
+    }
+
+    pub(crate) fn ttl(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::OursTtl10 => 10,
+            Self::OursTtl20 => 20,
+            _ => 15,
+        })
+    }
+
     /// How often a leader renews, on average.
     pub(crate) fn period(self) -> Duration {
         match self {
-            Self::Ours | Self::KubeLeaderElection => Duration::from_secs(5),
+            Self::Ours | Self::OursTtl10 | Self::OursTtl20 => self.ttl() / 3,
+            Self::KubeLeaderElection => Duration::from_secs(5),
             Self::KubeLeaseManager => Duration::from_secs(10),
             Self::ClientGo => Duration::from_secs(2),
             Self::QuickClientGo => Duration::from_millis(100),
@@ -54,7 +70,7 @@ impl Side {
     /// The program that competes. Go builds that of client-go at the first call.
     pub(crate) fn program(self) -> Result<PathBuf, Error> {
         let name = match self {
-            Self::Ours => "leasewarden-elector",
+            Self::Ours | Self::OursTtl10 | Self::OursTtl20 => "leasewarden-elector",
             Self::KubeLeaseManager => "kube-lease-manager-elector",
             Self::KubeLeaderElection => "kube-leader-election-elector",
             Self::ClientGo | Self::QuickClientGo => return Ok(locate("clientgo-elector")?),
@@ -86,6 +102,9 @@ impl Side {
             format!("--id={id}"),
         ];
         arguments.extend_from_slice(options);
+        if self.is_ours() {
+            arguments.push(format!("--ttl={}", self.ttl().as_secs()));
+        }
         if self == Self::QuickClientGo {
             arguments.push(format!("--retry-period={:?}", self.period()));
         }

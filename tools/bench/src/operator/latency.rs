@@ -1,5 +1,7 @@
 //! How soon a status shows a change of leadership. Each hand-over has two changes: the release and the acquisition. For each, the time runs
 //! from when the Lease's write is sent until a watch shows the status. At the same time, all Leases are renewed.
+//!
+//! Then [`bare`] takes the place of the operator, and the same is measured again.
 
 use std::{
     collections::HashMap,
@@ -23,7 +25,7 @@ use leasewarden_bench::{process::Cpu, stats::Summary};
 use leasewarden_harness::eventually_within;
 
 use crate::{
-    Error, Options,
+    Error, Options, bare,
     footprint::Footprint,
     say,
     stage::{LIMIT, Stage},
@@ -33,6 +35,7 @@ const NAMESPACE: &str = "latency";
 
 pub(crate) struct Truth {
     pub(crate) latency: Summary,
+    pub(crate) bare: Summary,
     pub(crate) rate: f64,
     pub(crate) renewals: f64,
     pub(crate) beside: Footprint,
@@ -141,57 +144,76 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
     })
     .await;
 
+    let cpu = Cpu::start(operator.id())?;
+    let (before, begun) = (renewals.load(Ordering::SeqCst), Instant::now());
+    let latency = time_changes(&objects, &leaders, &held, options).await?;
+    let (renewed, window) = (renewals.load(Ordering::SeqCst) - before, begun.elapsed());
+    let beside = Footprint::new(operator.id(), &cpu, options.streams)?;
+    drop(operator);
+
+    say("measuring the same with bare writes and watches");
+    let mut relay = tokio::spawn(bare::start(&stage.client, NAMESPACE).await?);
+    let bare = tokio::select! {
+        bare = time_changes(&objects, &leaders, &held, options) => bare?,
+        ended = &mut relay => return Err(Error::Failed(format!("the bare writes have ended: {ended:?}"))),
+    };
+    relay.abort();
+    renewing.abort();
+    #[allow(clippy::cast_precision_loss)]
+    Ok(Truth {
+        rate: latency.n as f64 / options.window().as_secs_f64(),
+        renewals: renewed as f64 / window.as_secs_f64(),
+        latency,
+        bare,
+        beside,
+    })
+}
+
+/// Hands Leases over for one window, and waits until the statuses show each change.
+async fn time_changes(
+    objects: &Api<ChangeStreamLeader>,
+    leaders: &Arc<Leaders>,
+    held: &[Arc<tokio::sync::Mutex<Held>>],
+    options: &Options,
+) -> Result<Summary, Error> {
     let pending = Arc::<Mutex<Pending>>::default();
-    let watching = tokio::spawn(watch(objects, Arc::clone(&pending)));
+    let watching = tokio::spawn(watch(objects.clone(), Arc::clone(&pending)));
     tokio::time::sleep(Duration::from_secs(2)).await;
     say(&format!(
         "changing the leader {} times per second, for {} s",
         options.transitions, options.seconds
     ));
-    let cpu = Cpu::start(operator.id())?;
-    let before = renewals.load(Ordering::SeqCst);
     let begun = Instant::now();
     let between = Duration::from_secs(1) / options.transitions;
     let mut ticks = tokio::time::interval(between * 2);
     let mut handovers = tokio::task::JoinSet::new();
-    let mut transitions = 0_u32;
+    let mut transitions = 0;
     for held in held.iter().cycle() {
         ticks.tick().await;
         if begun.elapsed() >= options.window() {
             break;
         }
-        let (held, leaders, pending) = (Arc::clone(held), Arc::clone(&leaders), Arc::clone(&pending));
+        let (held, leaders, pending) = (Arc::clone(held), Arc::clone(leaders), Arc::clone(&pending));
         handovers.spawn(async move { hand_over(&leaders, &held, between, &pending).await });
         transitions += 2;
     }
-    let window = begun.elapsed();
     while let Some(done) = handovers.join_next().await {
         done.map_err(|e| Error::Failed(e.to_string()))??;
     }
-    let renewed = renewals.load(Ordering::SeqCst) - before;
-    let beside = Footprint::new(operator.id(), &cpu, options.streams)?;
     eventually_within(LIMIT, "every change is shown", async || {
         lock(&pending).sent.is_empty()
     })
     .await;
-    renewing.abort();
     watching.abort();
 
     let seconds = std::mem::take(&mut lock(&pending).seconds);
-    if seconds.len() < usize::try_from(transitions).unwrap_or_default() {
+    if seconds.len() < transitions {
         return Err(Error::Failed(format!(
             "of {transitions} changes of leadership, only {} were timed",
             seconds.len()
         )));
     }
-    let latency = Summary::of(seconds).ok_or_else(|| Error::Failed("no samples".to_owned()))?;
-    #[allow(clippy::cast_precision_loss)]
-    Ok(Truth {
-        latency,
-        rate: f64::from(transitions) / window.as_secs_f64(),
-        renewals: renewed as f64 / window.as_secs_f64(),
-        beside,
-    })
+    Summary::of(seconds).ok_or_else(|| Error::Failed("no samples".to_owned()))
 }
 
 fn lock(pending: &Mutex<Pending>) -> std::sync::MutexGuard<'_, Pending> {

@@ -3,6 +3,7 @@
 //! The operator runs in a process of its own, on a real API server. This program holds the Leases and watches the statuses.
 //! `docs/dev/benchmarks.md` explains the method.
 
+mod bare;
 mod footprint;
 mod latency;
 mod pods;
@@ -83,6 +84,8 @@ pub(crate) enum Error {
 struct Report {
     /// From when the Lease's write is sent until the status that shows it arrives, in seconds.
     latency: Summary,
+    /// The same without the operator, with only the requests that this needs.
+    bare: Summary,
     /// Changes of leadership per second.
     rate: f64,
     /// Renewals per second at the same time.
@@ -153,6 +156,7 @@ async fn run(options: &Options) -> Result<Report, Error> {
     stage.end().await?;
     Ok(Report {
         latency: truth.latency,
+        bare: truth.bare,
         rate: truth.rate,
         renewals: truth.renewals,
         beside: truth.beside,
@@ -165,16 +169,23 @@ async fn run(options: &Options) -> Result<Report, Error> {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |seconds: f64| format!("{:.0} ms", seconds * 1000.0);
-        let s = &self.latency;
-        writeln!(f, "| from a change of leadership to its status | |\n|---|---|")?;
+        let (ours, bare) = (&self.latency, &self.bare);
         writeln!(
             f,
-            "| changes | {} ({:.1} per second, beside {:.0} renewals per second) |",
-            s.n, self.rate, self.renewals
+            "{} changes, {:.1} per second, beside {:.0} renewals per second.\n",
+            ours.n, self.rate, self.renewals
         )?;
-        writeln!(f, "| median | {} |", ms(s.median))?;
-        writeln!(f, "| p99 | {} |", ms(s.p99))?;
-        writeln!(f, "| longest | {} |", ms(s.worst))?;
+        writeln!(
+            f,
+            "| from a change of leadership to its status | the operator | bare writes and watches | ratio |\n|---|---|---|---|"
+        )?;
+        for (what, ours, bare) in [
+            ("median", ours.median, bare.median),
+            ("99th percentile", ours.p99, bare.p99),
+            ("longest", ours.worst, bare.worst),
+        ] {
+            writeln!(f, "| {what} | {} | {} | {:.1} |", ms(ours), ms(bare), ours / bare)?;
+        }
         writeln!(f, "\n| the operator | Leases | |\n|---|---|---|")?;
         for footprint in std::iter::once(&self.beside).chain(&self.many) {
             writeln!(f, "{footprint}")?;

@@ -4,10 +4,13 @@ use super::{
     cost, crash, handover, hang, outage,
     pairs::at_once,
     table::{Better, Row, Table, Unit},
+    trade_off::{self, TradeOff},
 };
 use crate::{Options, progress, side::Side, stage::Stage};
 
-pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
+const OTHER_TTLS: [Side; 2] = [Side::OursTtl10, Side::OursTtl20];
+
+pub(crate) fn compare(stage: &Stage, options: &Options) -> (Table, TradeOff) {
     for side in Side::ALL {
         // A build must not slow down a measurement. If it fails, the measurements report that.
         let _ = side.program();
@@ -24,6 +27,21 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
         let crashes = at_once(Side::ALL, |side| crash::takeovers(stage, side, options.pairs));
         (crashes, join(outages), join(overlaps))
     });
+
+    // Not together with the others, because the API server would be too busy.
+    progress("measuring crashes and outages at other TTLs");
+    let (more_crashes, more_outages) = std::thread::scope(|scope| {
+        let outages = scope.spawn(|| at_once(OTHER_TTLS, |side| outage::longest_survived(stage, side)));
+        let crashes = at_once(OTHER_TTLS, |side| crash::takeovers(stage, side, options.pairs));
+        (crashes, join(outages))
+    });
+    let trade_off = TradeOff::new(
+        trade_off::points(&Side::ALL, &crashes, &outages).chain(trade_off::points(
+            &OTHER_TTLS,
+            &more_crashes,
+            &more_outages,
+        )),
+    );
 
     progress("comparing work that hangs");
     let [hangs, blocks] = std::thread::scope(|scope| {
@@ -49,7 +67,7 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
     );
     let after = |what| format!("Takeover after {what}, watchdog {} s", hang::WATCHDOG.as_secs());
     let (seconds, less) = (Unit::Seconds, Better::Less);
-    Table::new(vec![
+    let table = Table::new(vec![
         Row::new("Graceful hand-over, median", seconds, less, &handovers, |s| {
             s.median
         }),
@@ -64,7 +82,8 @@ pub(crate) fn compare(stage: &Stage, options: &Options) -> Table {
             c.requests
         }),
         Row::new(&format!("Memory, {load}"), Unit::Mib, less, &costs, |c| c.mib),
-    ])
+    ]);
+    (table, trade_off)
 }
 
 fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {

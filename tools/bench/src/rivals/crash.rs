@@ -16,15 +16,16 @@ use crate::{
     stage::{LIMIT, Stage, seconds},
 };
 
-/// The shortest and the longest time between two of our renewals, in seconds, at a TTL of 15 s. All between are equally likely.
-const SHORTEST: f64 = 4.5;
-const LONGEST: f64 = 5.5;
+/// The shortest and the longest time between two of our renewals, in periods. All between are equally likely.
+const SHORTEST: f64 = 0.9;
+const LONGEST: f64 = 1.1;
 
 pub(super) fn takeovers(stage: &Stage, side: Side, count: u32) -> Result<Summary, Error> {
     let samples = trials(stage, side, "crash", count, |trial| {
         let mut pair = trial.start_and_settle()?;
-        if side == Side::Ours {
-            wait_for_age(&pair.leader, age_at_a_random_moment(trial.quantile()))?;
+        if side.is_ours() {
+            let age = side.period().mul_f64(age_at_a_random_moment(trial.quantile()));
+            wait_for_age(&pair.leader, age)?;
         }
         let killed = pair.leader.kill();
         let elected = pair.standby.wait_for(|event| event.event == What::Elected, LIMIT);
@@ -56,17 +57,17 @@ fn wait_for_age(leader: &Elector, age: Duration) -> Result<(), Error> {
     Err(format!("no renewal reached the age of {age:?}").into())
 }
 
-/// The age of the last renewal at a random moment, by its quantile. Ages up to the shortest time between two renewals are equally
-/// likely. Longer ones get rarer in a straight line.
-fn age_at_a_random_moment(quantile: f64) -> Duration {
+/// The age of the last renewal at a random moment, in periods, by its quantile. Ages up to the shortest time between two renewals are
+/// equally likely. Longer ones get rarer in a straight line.
+fn age_at_a_random_moment(quantile: f64) -> f64 {
     let range = LONGEST - SHORTEST;
     let area = quantile * f64::midpoint(SHORTEST, LONGEST);
     if area <= SHORTEST {
-        return Duration::from_secs_f64(area);
+        return area;
     }
     // area − SHORTEST = x − x² / (2 · range), for x beyond SHORTEST
     let beyond = range - (range * (range - 2.0 * (area - SHORTEST)).max(0.0)).sqrt();
-    Duration::from_secs_f64(SHORTEST + beyond)
+    SHORTEST + beyond
 }
 
 #[cfg(test)]
@@ -78,8 +79,8 @@ mod tests {
         let mean = f64::midpoint(SHORTEST, LONGEST);
         // E[P²] / 2·E[P], where P is the time between two renewals.
         let expected = (mean * mean + (LONGEST - SHORTEST).powi(2) / 12.0) / (2.0 * mean);
-        let ages = (0..10_000).map(|n| age_at_a_random_moment((f64::from(n) + 0.5) / 10_000.0).as_secs_f64());
-        assert!((ages.sum::<f64>() / 10_000.0 - expected).abs() < 1e-3);
-        assert!(age_at_a_random_moment(0.9999).as_secs_f64() <= LONGEST);
+        let ages = (0..10_000).map(|n| age_at_a_random_moment((f64::from(n) + 0.5) / 10_000.0));
+        assert!((ages.sum::<f64>() / 10_000.0 - expected).abs() < 2e-4);
+        assert!(age_at_a_random_moment(0.9999) <= LONGEST);
     }
 }

@@ -1,7 +1,7 @@
 //! Leasewarden beside the other libraries: all get the same faults and the same load.
 //!
 //! A measurement that does not work for one library fails only the cells of that library. [`compare`] chooses the rows, `table` holds
-//! the figures, and `plot` draws them.
+//! the figures, and `plot` draws them. `trade_off` does both for two of the rows, at several TTLs.
 
 mod compare;
 mod cost;
@@ -12,7 +12,9 @@ mod outage;
 mod pairs;
 mod plot;
 mod table;
+mod trade_off;
 
 pub(crate) use compare::compare;
 pub(crate) use plot::plot;
 pub(crate) use table::Table;
+pub(crate) use trade_off::TradeOff;

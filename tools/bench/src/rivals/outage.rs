@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The outages last 0.5 s, 1.5 s and so on. A whole number of seconds would end just as a library tries again.
-const LENGTHS: u32 = 12;
+const LENGTHS: u32 = 14;
 /// How often each length is tried, because some libraries wait for a random time.
 const TRIES: u32 = 3;
 
@@ -47,6 +47,9 @@ pub(super) fn longest_survived(stage: &Stage, side: Side) -> Result<f64, Error> 
             .any(|event| event.event == What::Elected);
         Ok((length, leads_still(&pair.leader).is_ok() && !taken_over))
     })?;
+    if outages.iter().all(|(_, survived)| *survived) {
+        return Err("it survived all outages, so they are too short to find the longest".into());
+    }
     Ok(longest_without_a_loss(&outages))
 }
 

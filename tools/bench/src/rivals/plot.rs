@@ -15,7 +15,9 @@ const STYLE: &str = "
   svg { --paper: #fff; --ink: #1f2328; --faint: #59636e; --bar: #9aa4af; --ours: #0969da; font: 13px system-ui, sans-serif }
   @media (prefers-color-scheme: dark) { svg { --paper: #0d1117; --ink: #e6edf3; --faint: #9198a1; --bar: #656c76; --ours: #4493f8 } }
   text { fill: var(--ink) }
-  rect { fill: var(--bar) }
+  rect, circle { fill: var(--bar) }
+  line { stroke: var(--bar); stroke-opacity: .35 }
+  polyline { fill: none; stroke: var(--ours) }
   .paper { fill: var(--paper) }
   .ours { fill: var(--ours) }
   .faint { fill: var(--faint); font-size: 12px }
@@ -25,14 +27,7 @@ const STYLE: &str = "
 pub(crate) fn plot(table: &Table) -> String {
     let width = COLUMNS * CHART_WIDTH + MARGIN;
     let height = table.rows.len().div_ceil(COLUMNS) * CHART_HEIGHT + MARGIN;
-    let mut svg = vec![
-        format!(
-            r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}">"#
-        ),
-        "<title>Leader election on Kubernetes Leases, with a TTL of 15 s</title>".to_owned(),
-        format!("<style>{STYLE}</style>"),
-        r#"<rect class="paper" width="100%" height="100%" rx="6"/>"#.to_owned(),
-    ];
+    let mut svg = Vec::new();
     for (n, row) in table.rows.iter().enumerate() {
         let (x, y) = (
             n % COLUMNS * CHART_WIDTH + MARGIN,
@@ -42,7 +37,21 @@ pub(crate) fn plot(table: &Table) -> String {
         svg.extend(chart(row, &table.libraries));
         svg.push("</g>".to_owned());
     }
-    svg.join("\n") + "\n</svg>\n"
+    let title = "Leader election on Kubernetes Leases, with a TTL of 15 s";
+    picture(title, width, height, &svg)
+}
+
+pub(super) fn picture(title: &str, width: usize, height: usize, elements: &[String]) -> String {
+    format!(
+        r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}">
+<title>{title}</title>
+<style>{STYLE}</style>
+<rect class="paper" width="100%" height="100%" rx="6"/>
+{}
+</svg>
+"#,
+        elements.join("\n")
+    )
 }
 
 fn chart(row: &Row, libraries: &[&str]) -> Vec<String> {
