@@ -176,7 +176,7 @@ impl Scope {
 
     pub(crate) fn reconcile_object(&self, object: &ChangeStreamLeader) {
         if let Some((_, queue)) = &*lock(&self.queues) {
-            let _ = queue.send(ObjectRef::from_obj(object));
+            let _ = queue.send(key(object));
         }
     }
 
@@ -186,7 +186,7 @@ impl Scope {
             self.reconcile_object(&object);
         }
         for lease in self.leases.locks.state() {
-            self.reconcile_lease(ObjectRef::from_obj(&*lease));
+            self.reconcile_lease(key(&*lease));
         }
     }
 
@@ -307,6 +307,15 @@ impl Scope {
     }
 }
 
+/// Unlike `ObjectRef::from_obj`, this leaves out the uid and the version. kube keeps two copies of the key for each timer.
+fn key<K: Resource<DynamicType = ()>>(object: &K) -> ObjectRef<K> {
+    ObjectRef::new(&object.name_any()).within(&object.namespace().unwrap_or_default())
+}
+
+/// kube reads a queue to its end before it reconciles anything, and its tables never shrink. So it gets one item at a time.
 fn queue<T>(mut receiver: UnboundedReceiver<T>) -> impl Stream<Item = Result<T, Infallible>> {
-    stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok)
+    stream::poll_fn(move |context| receiver.poll_recv(context)).then(async |item| {
+        tokio::task::yield_now().await;
+        Ok(item)
+    })
 }
