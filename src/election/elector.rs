@@ -127,7 +127,7 @@ impl LeaderElector {
     ///
     /// On Kubernetes, the leader writes a line to its container's termination log, and the operator releases the lock when the Pod's
     /// status shows that line. [Set up the
-    /// operator](https://github.com/leasewarden/leasewarden/blob/main/docs/choose-a-ttl.md#take-over-at-once-after-a-crash) for that.
+    /// operator](https://github.com/leasewarden/leasewarden/blob/main/docs/crash-takeover.md) for that.
     /// SQLite uses a file lock. With other stores, or if anything is missing, the lock expires after its TTL.
     #[must_use]
     pub fn crash_takeover(mut self, enabled: bool) -> Self {

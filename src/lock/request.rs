@@ -27,7 +27,7 @@ use super::{
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct LockRequest<'a> {
-    /// What to do with the lock.
+    /// The operation on the lock.
     pub operation: Operation,
     /// The stream whose lock it is.
     pub stream: &'a StreamName,

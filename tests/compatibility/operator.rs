@@ -108,7 +108,7 @@ async fn each_change_gives_the_same_status_metrics_events_and_history() {
         Operated::start(&release, 1).await,
     ];
     let [released, today] = &both;
-    // What the old operator writes must look the same to both versions.
+    // The statuses of the old operator must look the same to both versions.
     let readers = &released.readers;
     let dashboards = [readers[0].dashboard().await, readers[1].dashboard().await];
     let term = |number: u64| Term(["a", "b", "c", "d", PAUSE, "e"][number as usize - 1], number);

@@ -92,7 +92,7 @@ The value is 0, because these are no failures in a row. */ -}}
   annotations:
     summary: Nobody leads the stream {{ "{{ $labels.stream }}" }}
     description: >-
-      For 5 minutes no instance has led the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}),
+      For 5 minutes no replica has led the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}),
       so nobody processes it.
 - alert: LeasewardenLeaderFlapping
   expr: {{ include "leasewarden.withStreamLabels" (list . $flapping "10m") | quote }}
@@ -112,7 +112,7 @@ The value is 0, because these are no failures in a row. */ -}}
     summary: The lock of the stream {{ "{{ $labels.stream }}" }} has a TTL of more than a day
     description: >-
       If the holder of the stream {{ "{{ $labels.stream }}" }} (ChangeStreamLeader {{ "{{ $labels.namespace }}/{{ $labels.name }}" }}) has crashed,
-      no instance takes over until the TTL has passed.
+      no replica takes over until the TTL has passed.
 - alert: LeasewardenNoStandby
   expr: {{ include "leasewarden.withStreamLabels" (list . $noStandby "2m") | quote }}
   for: 15m

@@ -11,9 +11,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["operator", "crd", "completion", "version"]),
 ];
 
-const STREAMS: &str = "A stream is work that only one instance may do at a time, such as processing a queue. You choose its name. Each \
-                       stream has a lock, which is a Lease in your cluster, unless --store names another place. The instance that \
-                       holds the lock is the leader. If it stops, another instance takes over.";
+const STREAMS: &str = "A stream is work that only one replica may do at a time, such as processing a queue. You choose its name. Each \
+                       stream has a lock, which is a Lease in your cluster, unless --store names another place. The replica that \
+                       holds the lock is the leader. If it stops, another replica takes over.";
 
 /// `program` is what the user types to start it.
 pub(super) fn grouped(command: Command, program: &str) -> Command {

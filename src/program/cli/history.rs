@@ -18,7 +18,7 @@ use crate::{StreamName, program::observe::observation::Term};
 ///   Released    the leader released the lock, or its minimum hold ran out
 ///   Crashed     the operator released it after a crash, as in Crashed(OOMKilled)
 ///   Expired     the leader crashed, or could not renew the lock in time
-///   TakenOver   another instance took the lock before it had expired
+///   TakenOver   another replica took the lock before it had expired
 ///   Wiped       somebody removed the leader from the Lease
 ///   Deleted     somebody deleted the Lease
 ///   Reacquired  the leader acquired the lock again (only from older operators)

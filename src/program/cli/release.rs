@@ -22,12 +22,12 @@ const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 /// Release the lock of a crashed leader, without waiting for the TTL.
 ///
 /// Only do this if you are sure that the leader no longer runs. If it was only cut
-/// off from the store, two instances work at the same time until it notices.
+/// off from the store, two replicas work at the same time until it notices.
 ///
 ///   leasewarden release orders
 ///
 /// You rarely need this. A leader that shuts down releases its lock itself. After a
-/// crash, another instance takes over when the TTL has passed. Use this command if
+/// crash, another replica takes over when the TTL has passed. Use this command if
 /// the TTL is too long to wait.
 ///
 /// This command first watches the lock for up to half of the TTL. If the leader
@@ -49,7 +49,7 @@ pub(crate) struct Args {
     #[arg(long, short = 'y')]
     yes: bool,
 
-    /// Do not check whether the leader still renews the lock. If it still runs, two instances work at the same time until its next
+    /// Do not check whether the leader still renews the lock. If it still runs, two replicas work at the same time until its next
     /// renewal. After --min-hold, the same job may run again.
     #[arg(long)]
     force: bool,

@@ -12,14 +12,14 @@ use crate::{
     program::{http::Address, run::exit::NOT_AVAILABLE},
 };
 
-/// Run a command only while this instance is the leader.
+/// Run a command only while this replica is the leader.
 ///
 /// Start this on as many machines or in as many Pods as you like. One of them
 /// becomes the leader of the stream orders, and runs the command. The others wait:
 ///
 ///   leasewarden run orders -- ./process-orders --queue orders
 ///
-/// When the command ends, another instance takes over at once. If the leader
+/// When the command ends, another replica takes over at once. If the leader
 /// crashes, that takes 15 seconds by default. The lock is a Lease in your cluster.
 ///
 /// If cron starts a job on several machines, use --no-wait. Otherwise, each machine
@@ -48,11 +48,11 @@ use crate::{
 /// The command gets these environment variables:
 ///
 ///   LEASEWARDEN_STREAM         the name of the stream
-///   LEASEWARDEN_HOLDER         the name of this instance, as the Lease shows it
+///   LEASEWARDEN_HOLDER         the instance id of this replica, as the Lease shows it
 ///   LEASEWARDEN_TOKEN          the fencing token, a number that is higher for each
 ///                              new leader. Send it with each write, so that your
 ///                              database can reject late writes of a former leader
-///   LEASEWARDEN_EXPIRES_FILE   a file with the time until which this instance leads,
+///   LEASEWARDEN_EXPIRES_FILE   a file with the time until which this replica leads,
 ///                              in seconds since 1970. Each renewal updates it
 ///   LEASEWARDEN_PROGRESS_FILE  a file to touch whenever the work makes progress
 ///
@@ -74,7 +74,7 @@ use crate::{
 #[command(verbatim_doc_comment)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Args {
-    /// The stream: a name that you choose for the work that only one instance may do at a time.
+    /// The stream: a name that you choose for the work that only one replica may do at a time.
     #[arg(value_name = "STREAM")]
     pub(crate) stream: StreamName,
 
@@ -109,11 +109,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
 
-    /// Give up at once if another instance holds the lock.
+    /// Give up at once if another replica holds the lock.
     #[arg(long, conflicts_with_all = ["wait", "restart"])]
     pub(crate) no_wait: bool,
 
-    /// The exit code if --wait or --no-wait gives up because another instance holds the lock.
+    /// The exit code if --wait or --no-wait gives up because another replica holds the lock.
     #[arg(long, short = 'E', value_name = "CODE", default_value_t = NOT_AVAILABLE)]
     pub(crate) conflict_exit_code: u8,
 
@@ -132,7 +132,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "0s")]
     pub(crate) min_hold: Duration,
 
-    /// Let a standby take over as soon as this instance has crashed, without waiting for the TTL. Use it only if all work ends with the
+    /// Let a standby take over as soon as this replica has crashed, without waiting for the TTL. Use it only if all work ends with the
     /// command. If this process dies, the command is killed at once. Works with --store local, and in a Pod if the chart has
     /// operator.crashTakeover. Has no effect with --min-hold.
     #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]

@@ -20,7 +20,7 @@ use crate::program::http::listen::Listen;
 /// lines extend that time. If the time runs out, your program must stop its work.
 ///
 /// If your program closes the connection or crashes, the lock is released, and
-/// another instance can lead.
+/// another replica can lead.
 ///
 /// This page has the clients for Java, Python, Node.js and bash:
 ///

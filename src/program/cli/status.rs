@@ -22,7 +22,7 @@ const NO_LEADER: &str = "found no leader. If your program leads, check that it u
 ///
 /// The columns:
 ///
-///   HOLDER       the instance that leads, or "paused:" and the reason
+///   HOLDER       the replica that leads, or "paused:" and the reason
 ///   SINCE        how long it has led, or how long there has been no leader
 ///   EXPIRES IN   when the lock expires, unless the leader renews it
 ///   TOKEN        the fencing token of the leader

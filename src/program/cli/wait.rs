@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 ///
 ///   leasewarden wait orders --for working --timeout 2m
 ///
-/// Wait until any instance leads, until none does, or until a certain Pod leads:
+/// Wait until any replica leads, until none does, or until a certain Pod leads:
 ///
 ///   leasewarden wait orders --for held
 ///   leasewarden wait orders --for free
@@ -45,7 +45,8 @@ pub(crate) struct Args {
     #[arg(value_name = "STREAM")]
     stream: StreamName,
 
-    /// What to wait for: working, held, free, holder=NAME, or state=STATE. NAME is the name of a Pod, or of an instance as `leasewarden who` prints it.
+    /// The condition: working, held, free, holder=NAME, or state=STATE. NAME is the name of a Pod, or an instance id as `leasewarden who`
+    /// prints it.
     #[arg(long = "for", value_name = "STATE")]
     goal: Goal,
 

@@ -8,12 +8,12 @@ use std::{
 use super::{print::note, store::Store};
 use crate::{StreamName, program::text::printable};
 
-/// Print the name of the instance that leads a stream.
+/// Print the instance id of the replica that leads a stream.
 ///
 ///   leasewarden who orders
 ///   leader=$(leasewarden who orders) || echo "nobody leads"
 ///
-/// Exit codes: 0 if an instance leads, 1 if none does, 2 for a failure, for example
+/// Exit codes: 0 if a replica leads, 1 if none does, 2 for a failure, for example
 /// if the store does not respond.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
@@ -26,7 +26,7 @@ pub(crate) struct Args {
     store: Store,
 }
 
-/// Returns whether an instance leads.
+/// Returns whether a replica leads.
 pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let streams = args.store.streams().await?;
     let stream = streams.get(&args.stream).await?;

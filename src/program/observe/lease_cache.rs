@@ -75,7 +75,7 @@ impl Notes {
     }
 }
 
-/// What has changed in the cache.
+/// A change in the cache.
 pub(crate) enum LeaseEvent {
     /// It has a new list, in which anything may have changed.
     Listed,

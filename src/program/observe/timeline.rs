@@ -16,7 +16,7 @@ use crate::{
 /// A poll that comes later than this after an expiry cannot tell whether the holder has renewed and released the lock in between.
 const POLL_DELAY_MAX: Duration = Duration::from_secs(3);
 
-/// What may have happened between two observations of a lock.
+/// The changes that may have been missed between two observations of a lock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Gap {
     /// Nothing: a watch has reported one right after the other.

@@ -32,7 +32,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// For [`Recovery::List`], whose user may be allowed to list, but never to watch.
 const LONGEST_LIST_PAUSE: Duration = Duration::from_secs(30);
 
-/// What to do after an error.
+/// How a watch goes on after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recovery {
     /// Go on without a new list where that is possible. The caller does not learn when the watch works again.

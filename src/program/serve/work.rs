@@ -192,7 +192,7 @@ pub(super) struct Progress {
     age_ms: Option<u64>,
     /// How far the work is behind its input, in milliseconds. The lag then grows until you send another.
     lag_ms: Option<u64>,
-    /// What keeps the work from getting on. If you send a problem for 10 seconds, the stream shows as failing. Progress without one ends it.
+    /// The reason why the work cannot go on. If you send a problem for 10 seconds, the stream shows as failing. Progress without one ends it.
     problem: Option<WorkProblem>,
 }
 

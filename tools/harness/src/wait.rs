@@ -12,7 +12,7 @@ pub const LIMIT: Duration = Duration::from_secs(60);
 
 /// The result of one check: a `bool`, an `Option`, or a `Result` whose error is what the check saw instead.
 pub trait Outcome {
-    /// What the wait returns.
+    /// The result of the wait.
     type Value;
 
     /// The value, or a text for the failure message.

@@ -77,7 +77,7 @@ tests:
           - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
             exp_annotations:
               summary: Nobody leads the stream orders
-              description: For 5 minutes no instance has led the stream orders (ChangeStreamLeader shop/orders), so nobody processes it.
+              description: For 5 minutes no replica has led the stream orders (ChangeStreamLeader shop/orders), so nobody processes it.
               runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenNoLeader.md
 
   - name: one old series of a replica that does not lead any more raises nothing
@@ -166,7 +166,7 @@ tests:
           - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
             exp_annotations:
               summary: The lock of the stream orders has a TTL of more than a day
-              description: If the holder of the stream orders (ChangeStreamLeader shop/orders) has crashed, no instance takes over until the TTL has passed.
+              description: If the holder of the stream orders (ChangeStreamLeader shop/orders) has crashed, no replica takes over until the TTL has passed.
               runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenTTLTooLong.md
       - eval_time: 12m
         alertname: LeasewardenTTLTooLong

@@ -18,7 +18,7 @@ use crate::{LIMIT, Replica, now, wait::until};
 pub struct Term {
     stream: String,
     token: i64,
-    /// Who led, and when.
+    /// The leaderships, with their times.
     pub span: Span,
 }
 
