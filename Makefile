@@ -114,12 +114,12 @@ bench-programs:
 
 # It has more pipes to other processes than the usual limit of 1,024 open files allows.
 .PHONY: bench-election
-bench-election: bench-programs ## Measure leader election, also that of other libraries (35 minutes; ARGS=--help)
+bench-election: bench-programs ## Measure leader election, also that of other libraries (30 minutes; ARGS=--help)
 	cargo build --locked --release $(RIVALS) --target-dir $(dir $(BIN))
 	@ulimit -Sn hard; $(dir $(BIN))release/leasewarden-bench $(ARGS)
 
 .PHONY: bench-rivals
-bench-rivals: ## Only compare leader election with other libraries, and draw the plots of the docs (10 minutes)
+bench-rivals: ## Only compare leader election with other libraries, and draw the plots of the docs (8 minutes)
 	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg --plot-ttl docs/images/ttl.svg $(ARGS)'
 
 .PHONY: bench-spread
@@ -127,7 +127,7 @@ bench-spread: bench-programs ## Only measure replicas that spread their streams 
 	@$(dir $(BIN))release/leasewarden-bench --only spread $(ARGS)
 
 .PHONY: bench-change-streams
-bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (10 minutes; ARGS=--help)
+bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (7 minutes; ARGS=--help)
 	@PATH=$$PATH:$(dir $(call tool,mongod)) $(dir $(BIN))release/leasewarden-bench-change-streams $(ARGS)
 
 .PHONY: bench-crash
@@ -141,7 +141,7 @@ bench-dashboard: bench-programs ## Measure how soon the dashboard shows 10,000 s
 		$(dir $(BIN))release/leasewarden-bench-dashboard $(ARGS)
 
 .PHONY: bench-operator
-bench-operator: bench-programs ## Measure how quickly the operator updates statuses, and its memory and CPU (12 minutes; ARGS=--json)
+bench-operator: bench-programs ## Measure how quickly the operator updates statuses, and its memory and CPU (7 minutes; ARGS=--json)
 	@$(dir $(BIN))release/leasewarden-bench-operator $(ARGS)
 
 .PHONY: bench-stores

@@ -8,6 +8,7 @@ mod client;
 mod conformance;
 mod copied;
 mod follower;
+mod guides;
 mod jobs;
 mod languages;
 mod mistakes;

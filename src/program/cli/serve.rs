@@ -22,7 +22,7 @@ use crate::program::http::listen::Listen;
 /// If your program closes the connection or crashes, the lock is released, and
 /// another replica can lead.
 ///
-/// This page has the clients for Java, Python, Node.js and bash:
+/// This page has the API, and leads to the guides for Python, Node.js, Java and bash:
 ///
 ///   https://github.com/leasewarden/leasewarden/blob/main/docs/http.md
 ///

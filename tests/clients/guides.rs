@@ -1,0 +1,123 @@
+//! The guide of each language, followed as a reader does: run its program twice, stop the leader, break the work, and find the cause.
+
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
+
+use leasewarden_harness::{Process, Signal, built, command, eventually_within, leasewarden, output};
+use tempfile::TempDir;
+
+use crate::client::{installed, java};
+
+/// Java compiles the program at each start.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// The first block of this language in the page.
+fn program(page: &str, language: &str) -> String {
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(page)).unwrap();
+    let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap();
+    rest.split_once("```").unwrap().0.to_owned()
+}
+
+fn folder_with(file: &str, program: &str) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join(file), program).unwrap();
+    folder
+}
+
+/// `stop` stands for Ctrl-C. `cause` is how the page says that the failure shows.
+async fn follow(folder: &Path, replica: &mut Command, stop: Signal, cause: &str) {
+    let store = format!("local:{}", folder.join("locks.db").display());
+    let mut serve = leasewarden(&["serve", "--store", &store, "--listen", "127.0.0.1:0"]);
+    let server = Process::start(serve.args(["--log-format", "json"]));
+    let url = format!("http://{}", server.address().await);
+    replica.current_dir(folder).env("LEASEWARDEN_URL", url);
+    let mut start = || Process::start(replica).with_limit(LIMIT);
+
+    let mut first = start();
+    first.prints("processed an order").await;
+    let mut second = start();
+    first.ends_after(stop).await;
+    second.prints("processed an order").await;
+
+    let mut first = start();
+    for (file, cause) in [("fail", cause), ("hang", "stalled: no progress for 5s")] {
+        fs::write(folder.join(file), "").unwrap();
+        eventually_within(LIMIT, cause, async || {
+            let status = output(&mut leasewarden(&["status", "--store", &store])).await;
+            status.stdout.contains("Failing") && status.stderr.contains(&format!("({cause})"))
+        })
+        .await;
+    }
+    assert!(first.is_running() || second.is_running());
+}
+
+#[tokio::test]
+async fn rust() {
+    assert!(include_str!("../../examples/orders.rs").ends_with(&program("rust.md", "rust")));
+    let folder = tempfile::tempdir().unwrap();
+    let mut replica = command(built("examples/orders"));
+    follow(
+        folder.path(),
+        &mut replica,
+        Signal::INT,
+        "could not reach the database",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn python() {
+    let folder = folder_with("orders.py", &program("python.md", "python"));
+    let mut replica = command("python3");
+    replica
+        .args(["-u", "orders.py"])
+        .env("PYTHONPATH", installed("python", None));
+    follow(folder.path(), &mut replica, Signal::INT, "ConnectionError").await;
+}
+
+#[tokio::test]
+async fn node() {
+    let folder = folder_with("orders.mjs", &program("nodejs.md", "js"));
+    symlink(
+        installed("node", None).join("node_modules"),
+        folder.path().join("node_modules"),
+    )
+    .unwrap();
+    follow(
+        folder.path(),
+        command("node").arg("orders.mjs"),
+        Signal::INT,
+        "RangeError",
+    )
+    .await;
+}
+
+// Java and bash cannot handle SIGINT if the tests run in the background of a shell, which ignores it.
+#[tokio::test]
+async fn java_from_its_source() {
+    let folder = folder_with("Orders.java", &program("java.md", "java"));
+    let mut replica = java(&[installed("java", None).join("leasewarden.jar")], "Orders.java");
+    follow(
+        folder.path(),
+        &mut replica,
+        Signal::TERM,
+        "java.lang.IllegalStateException",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn bash() {
+    let folder = folder_with("orders.sh", &program("bash.md", "bash"));
+    symlink(
+        installed("bash", None).join("leasewarden.sh"),
+        folder.path().join("leasewarden.sh"),
+    )
+    .unwrap();
+    follow(
+        folder.path(),
+        command("bash").arg("orders.sh"),
+        Signal::TERM,
+        "the database is down",
+    )
+    .await;
+}
