@@ -56,6 +56,12 @@ impl TradeOff {
         self.0.iter().all(|point| point.seconds.is_ok())
     }
 
+    /// Outages are measured in steps of a second, so several points often have the same height.
+    fn has_point_right_of(&self, crash: f64, outage: f64) -> bool {
+        let mut others = self.0.iter().filter_map(|point| point.seconds.as_ref().ok());
+        others.any(|other| other.0 > crash && (other.1 - outage).abs() < 0.5)
+    }
+
     /// An SVG with a dot for each point, and a line through ours.
     pub(crate) fn plot(&self) -> String {
         let mut svg = scales();
@@ -75,6 +81,8 @@ impl TradeOff {
                         point.library, point.ttl
                     ),
                 )
+            } else if self.has_point_right_of(crash, outage) {
+                ("rival", format!(r#"dx="-4" dy="21">{}"#, point.library))
             } else {
                 ("rival", format!(r#"dx="9" dy="5">{}"#, point.library))
             };
