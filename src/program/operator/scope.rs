@@ -312,7 +312,8 @@ fn key<K: Resource<DynamicType = ()>>(object: &K) -> ObjectRef<K> {
     ObjectRef::new(&object.name_any()).within(&object.namespace().unwrap_or_default())
 }
 
-/// kube reads a queue to its end before it reconciles anything, and its tables never shrink. So it gets one item at a time.
+/// kube reads a queue to its end before it reconciles anything, and its tables never shrink. With one item at a time, those that need no
+/// request are done before the next ones come. After a restart, that is nearly all of them.
 fn queue<T>(mut receiver: UnboundedReceiver<T>) -> impl Stream<Item = Result<T, Infallible>> {
     stream::poll_fn(move |context| receiver.poll_recv(context)).then(async |item| {
         tokio::task::yield_now().await;

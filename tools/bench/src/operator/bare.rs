@@ -1,5 +1,5 @@
 //! The least that any operator must do to show a change: watch the Leases, and write a status when a holder changes. It sends no Events,
-//! refreshes nothing and decides nothing. So its time is that of the API server alone.
+//! refreshes nothing and decides nothing. So most of its time is that of the API server.
 
 use std::collections::HashMap;
 
