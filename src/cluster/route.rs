@@ -83,6 +83,10 @@ fn explain_distrust(error: BoxError) -> BoxError {
 }
 
 /// Another dependency of the program may bring a second TLS provider. Then rustls panics unless one of them is chosen.
+#[allow(
+    deprecated,
+    reason = "rustls 0.23.48 deprecates ring, but the program has chosen it"
+)]
 pub(crate) fn choose_tls_provider() {
     #[cfg(feature = "aws-lc-rs")]
     use rustls::crypto::aws_lc_rs as provider;
