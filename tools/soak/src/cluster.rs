@@ -1,6 +1,11 @@
 //! The API server of a run on Leases, and the faults that only such a run has: to requests and replies, to the server, and to Leases.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use leasewarden::LeaseLockService;
 use leasewarden_controlplane::{ControlPlane, TestNamespace};
@@ -11,7 +16,7 @@ use serde_json::{Value, json};
 use crate::{
     Error,
     faults::{EFFECT_WITHIN, Kind, part_of},
-    node::Locks,
+    node::{Locks, keep_file},
     process::{Output, number_of},
     streams::{Group, Turns},
 };
@@ -29,12 +34,19 @@ pub(crate) struct Cluster {
     turns: Arc<Turns>,
     ttl: Duration,
     output: Output,
+    /// The folder of the nodes.
+    folder: PathBuf,
     /// One fault at a time kills the API server.
     server: tokio::sync::Mutex<()>,
 }
 
 impl Cluster {
-    pub(crate) async fn start(turns: Arc<Turns>, ttl: Duration, output: Output) -> Result<Self, Error> {
+    pub(crate) async fn start(
+        turns: Arc<Turns>,
+        ttl: Duration,
+        output: Output,
+        folder: &Path,
+    ) -> Result<Self, Error> {
         eprintln!("soak: starting etcd and kube-apiserver");
         let plane = ControlPlane::builder()
             .without_controller_manager()
@@ -48,6 +60,7 @@ impl Cluster {
             turns,
             ttl,
             output,
+            folder: folder.to_owned(),
             server: tokio::sync::Mutex::default(),
         })
     }
@@ -59,12 +72,13 @@ impl Cluster {
     }
 
     /// Starts the proxy of the next node, and writes its kubeconfig.
-    pub(crate) fn add_proxy(&mut self, kubeconfig: &Path) -> Result<Locks, Error> {
+    pub(crate) fn add_proxy(&mut self, node: &str) -> Result<Locks, Error> {
+        let kubeconfig = self.folder.join(node);
         let proxy = FaultProxy::start(&self.plane.kube_config())?;
-        proxy.write_kubeconfig(kubeconfig)?;
+        proxy.write_kubeconfig(&kubeconfig)?;
         self.proxies.push(proxy);
         Ok(Locks::Leases {
-            kubeconfig: kubeconfig.to_owned(),
+            kubeconfig,
             namespace: self.namespace.name().to_owned(),
         })
     }
@@ -247,11 +261,19 @@ impl Cluster {
         let Some(stream) = self.turns.take(&Group::ALL, random) else {
             return Ok(false);
         };
-        let lease = self.lease(&stream);
+        // With a short `--term`, no holder would last long enough.
+        let keep = keep_file(&self.folder, &stream);
+        fs::write(&keep, "")?;
+        let deleted = self.delete_when_seen(&self.lease(&stream)).await;
+        fs::remove_file(keep)?;
+        deleted
+    }
+
+    async fn delete_when_seen(&self, lease: &str) -> Result<bool, Error> {
         let mut version = None;
         let is_ready = self.all_watch().await
             && happens_within(EFFECT_WITHIN, async || {
-                version = self.version_of_a_lasting_holder(&lease).await;
+                version = self.version_of_a_lasting_holder(lease).await;
                 version.is_some()
             })
             .await;
@@ -259,12 +281,12 @@ impl Cluster {
             return Ok(false);
         }
         let options = json!({"preconditions": {"resourceVersion": version}});
-        let delete = http::Request::delete(&lease).header("content-type", "application/json");
+        let delete = http::Request::delete(lease).header("content-type", "application/json");
         let delete = delete.body(serde_json::to_vec(&options)?)?;
         if self.client.request::<Value>(delete).await.is_err() {
             return Ok(false);
         }
-        let is_back = async || self.read(&lease).await.is_some();
+        let is_back = async || self.read(lease).await.is_some();
         Ok(happens_within(EFFECT_WITHIN + 3 * self.ttl, is_back).await)
     }
 

@@ -171,9 +171,11 @@ impl Faults<'_> {
             .target
             .output
             .checker(|c| (c.hand_overs(), c.clashes().len()));
-        let rarest = state.happened.values().min().copied().unwrap_or_default();
+        let Some((rarest, times)) = state.happened.iter().min_by_key(|(_, times)| **times) else {
+            return;
+        };
         eprintln!(
-            "soak: {} s, {hand_overs} of {} hand-overs, each fault at least {rarest} of {} times, {clashes} clashes",
+            "soak: {} s, {hand_overs} of {} hand-overs, {clashes} clashes, rarest fault {times} of {} times ({rarest})",
             self.begun.elapsed().as_secs(),
             self.run.hand_overs,
             self.run.faults_at_least
@@ -239,24 +241,24 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     eprintln!("soak: seed {seed}");
     let (output, turns) = (Output::default(), Arc::new(Turns::new(streams)));
     let ttl = Duration::from_secs(run.ttl);
+    let folder = tempfile::tempdir()?;
     let (mut cluster, url) = (None, Locks::At(run.store.clone().unwrap_or_default()));
     let locks = if run.store.is_some() {
         url.open().await?
     } else {
-        let started = Cluster::start(Arc::clone(&turns), ttl, output.clone()).await?;
+        let started = Cluster::start(Arc::clone(&turns), ttl, output.clone(), folder.path()).await?;
         Arc::new(cluster.insert(started).locks()?)
     };
     let store = Arc::new(Store::default());
     let (address, serving) = Arc::clone(&store).serve().await?;
     let mut background = JoinSet::new();
     background.spawn(serving);
-    let folder = tempfile::tempdir()?;
     let mut nodes = Vec::new();
     for (number, released) in programs.into_iter().enumerate() {
         let name = format!("node-{number}");
         let options = Options {
             locks: match &mut cluster {
-                Some(cluster) => cluster.add_proxy(&folder.path().join(&name))?,
+                Some(cluster) => cluster.add_proxy(&name)?,
                 None => url.clone(),
             },
             name,

@@ -2,7 +2,7 @@
 
 use std::{
     ffi::CStr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -168,6 +168,11 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
     Ok(())
 }
 
+/// While this file exists, the leader of `stream` does not hand over by itself.
+pub(crate) fn keep_file(folder: &Path, stream: &str) -> PathBuf {
+    folder.join(format!("{stream}.keep"))
+}
+
 /// Leads for a random time, hands over, and competes again.
 async fn compete(
     mut work: Work,
@@ -176,6 +181,7 @@ async fn compete(
     wanted: Wanted,
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), Error> {
+    let keep = keep_file(&options.folder, &work.stream);
     while !*stop.borrow() {
         let patience = Duration::from_millis(work.random.u64(..=10 * options.term_ms));
         let leadership = tokio::select! {
@@ -185,7 +191,7 @@ async fn compete(
             _ = stop.wait_for(|stop| *stop) => break,
         };
         let end = work.end_of_term(options.term_ms);
-        let is_time = || now() >= end || *stop.borrow();
+        let is_time = || (now() >= end && !keep.exists()) || *stop.borrow();
         lead(
             &mut work,
             &leadership,

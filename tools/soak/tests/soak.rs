@@ -16,12 +16,16 @@ fn soak() -> Command {
     command(env!("CARGO_BIN_EXE_leasewarden-soak"))
 }
 
-#[tokio::test]
-async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() {
+/// Runs a soak that must pass, and returns its report.
+async fn passes(args: &[&str]) -> String {
+    // Two at once would mostly test how slow the machine is.
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _turn = TURN.lock().await;
     let kept = tempfile::tempdir().unwrap();
     let mut soak = soak();
     let soak = soak
-        .args(["--for", "100s", "--at-most", "10m", "--keep"])
+        .args(args)
+        .args(["--at-most", "10m", "--keep"])
         .arg(kept.path());
     let output = output_within(Duration::from_secs(20 * 60), soak).await;
     println!("{output}");
@@ -32,15 +36,30 @@ async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() 
     let cause = output.stdout.split_once("FAILED:").map(|(_, failures)| failures);
     let cause = cause.or_else(|| output.stderr.lines().last());
     assert!(output.status.success(), "{}", cause.unwrap_or_default().trim());
-    let report = output.stdout;
+    output.stdout
+}
+
+fn times(report: &str, what: &str) -> u64 {
+    let times = report.lines().find_map(|line| line.strip_suffix(what));
+    times.unwrap().trim().parse().unwrap()
+}
+
+#[tokio::test]
+async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() {
+    let report = passes(&["--for", "100s"]).await;
     for what in [
         "work stalled in a future that never wakes",
         "work stalled in a thread that wakes late",
         "of them from a thread that woke after a stall",
     ] {
-        let times = report.lines().find_map(|line| line.strip_suffix(what));
-        assert!(times.unwrap().trim().parse::<u64>().unwrap() >= 2, "{what}");
+        assert!(times(&report, what) >= 2, "{what}");
     }
+}
+
+#[tokio::test]
+async fn every_fault_happens_even_if_leaders_hand_over_within_half_a_ttl() {
+    let report = passes(&["--term=800ms", "--spread=0", "--for=1s", "--faults-at-least=1"]).await;
+    assert!(times(&report, "Lease deleted") >= 1);
 }
 
 /// The processes of a soak with this name. They have it only after they have told the kernel to end them together with the driver.
