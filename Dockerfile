@@ -10,7 +10,7 @@ ARG REVISION=unknown
 RUN LEASEWARDEN_REVISION=$REVISION hack/static.sh /out
 
 FROM scratch
-ARG VERSION=0.1.2
+ARG VERSION=0.1.3
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="leasewarden" \
       org.opencontainers.image.description="Leader election and locks for services on Kubernetes" \
