@@ -116,6 +116,8 @@ pub(super) async fn run_command(
         }
     };
     if status.is_none() {
+        // The supervisor dies last. If we are killed on the way, nobody else would end the command.
+        processes::kill_all_except(pid);
         supervisor.process.kill().await?;
     }
     // A supervisor that was not killed has left nothing behind.

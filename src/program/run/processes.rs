@@ -1,6 +1,10 @@
 //! The processes of the command, for both processes of `leasewarden run`.
 
-use std::{collections::HashMap, fs, io, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    fs, io,
+    time::Duration,
+};
 
 use nix::{
     errno::Errno,
@@ -88,6 +92,18 @@ pub(super) fn signal_all(signal: Signal) {
 pub(super) fn continue_stopped() {
     for process in descendants().iter().filter(|process| process.is_stopped) {
         let _ = kill(process.pid, Signal::SIGCONT);
+    }
+}
+
+/// Sends SIGKILL to everything that descends from this process, except to `spared`. It does not wait for their end.
+pub(super) fn kill_all_except(spared: Option<Pid>) {
+    let mut seen: HashSet<_> = spared.into_iter().collect();
+    let mut has_killed = true;
+    // A process may start another one until it gets the signal.
+    while std::mem::take(&mut has_killed) {
+        for process in descendants() {
+            has_killed |= seen.insert(process.pid) && kill(process.pid, Signal::SIGKILL).is_ok();
+        }
     }
 }
 

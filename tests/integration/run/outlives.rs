@@ -118,6 +118,40 @@ async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
 }
 
 #[tokio::test]
+async fn nothing_outlives_the_lock_if_leasewarden_is_killed_while_it_kills_the_command() {
+    for has_killed_the_supervisor in [true, false] {
+        let place = Place::new("run-killed-late").await;
+        let source = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/integration/run/dies_after_kill.c"
+        );
+        let library = place.ns.folder().join("dies_after_kill.so");
+        output(
+            command("cc")
+                .args(["-shared", "-fPIC", source, "-o"])
+                .arg(&library),
+        )
+        .await
+        .success();
+        let mut run = place.command(&["--ttl=60s", "--grace-period=1s", "--", "sh", "-c", STUBBORN]);
+        let mut run = Process::start(run.env("LD_PRELOAD", library));
+        let old = place.stubborn().await;
+        let supervisor = supervisor_of(&run).await.to_string();
+        let last = if has_killed_the_supervisor {
+            &supervisor
+        } else {
+            &old[0]
+        };
+        place.write("last-kill", &format!("{} {last}", run.id()));
+        place.is_taken_away().await;
+        assert_eq!(run.ends().await.signal(), Some(9));
+        for pid in &old {
+            is_gone(pid).await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_daemon_that_the_command_leaves_behind_ends_before_the_lock_is_released() {
     let place = Place::new("run-daemon").await;
     let script = "setsid sh -c 'echo $$ > daemon; exec sleep 600' > /dev/null 2>&1 &
