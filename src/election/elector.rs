@@ -53,7 +53,7 @@ pub struct LeaderElector {
     reports: bool,
     /// For each stream whose work has just stalled in this process, until when the standbys go first.
     stalled: Arc<Mutex<HashMap<StreamName, Moment>>>,
-    listener: Listener,
+    pub(super) listener: Listener,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.

@@ -199,7 +199,8 @@ impl Instance {
     /// Waits for the lock. Fails only if a person must solve a problem. Whenever this ends or is dropped, `was_refused` says whether
     /// the latest request has shown that this instance does not hold the lock.
     async fn acquire(&self, seat: Option<&Seat>, was_refused: &mut bool) -> Result<Grant, LockError> {
-        let mut last_logged = LastLogged::default();
+        // Each has its own limit, so that a closed connection does not keep a refusal out of the log.
+        let (mut logged_action, mut logged_other) = (LastLogged::default(), LastLogged::default());
         let mut action_required_since = None;
         let mut failures = 0;
         let yields_until = lock(&self.stalled).get(&self.stream).copied();
@@ -234,19 +235,28 @@ impl Instance {
             if error.is_definite() && !self.waits {
                 return Err(error);
             }
-            log_standby(&mut last_logged, &self.stream, &error);
+            let requires_action = matches!(error, LockError::ActionRequired(_));
+            if error.is_definite() && action_required_since.is_some() {
+                // The log must show that the problem is solved, even if the holder is the same.
+                (logged_action, logged_other) = Default::default();
+            }
+            let logged = if requires_action {
+                &mut logged_action
+            } else {
+                &mut logged_other
+            };
+            log_standby(logged, &self.stream, &error);
             if error.is_definite() {
                 (action_required_since, failures) = (None, 0);
                 self.locks.changed(&self.stream, &self.id, false).await;
                 continue;
             }
-            if matches!(error, LockError::ActionRequired(_)) {
-                // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby.
+            if requires_action {
+                // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an
+                // answer neither resets this time nor ends the wait: the problem may or may not be solved.
                 if asked - *action_required_since.get_or_insert(asked) >= self.ttl.as_duration() {
                     return Err(error);
                 }
-            } else {
-                action_required_since = None;
             }
             failures += 1;
             sleep(self.pause(failures)).await;

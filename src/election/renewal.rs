@@ -70,7 +70,7 @@ impl Instance {
                     });
                 }
                 Err(error) => {
-                    state.send_modify(|state| state.error = Some(error.clone()));
+                    state.send_modify(|state| state.error = Some(error.clone().after(state.error.take())));
                     if error.is_definite() {
                         break true;
                     }

@@ -14,8 +14,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
-    validity::LeadershipLost,
+    elector::LeaderElector, events::ElectionEvent, leadership::Leadership, shutdown::Shutdown,
+    stop::StopReason, validity::LeadershipLost,
 };
 use crate::{
     lock::{FencingToken, LockError, StreamName},
@@ -74,7 +74,7 @@ pub struct StreamStatus {
     pub token: Option<FencingToken>,
     /// Why the work of this process last ended.
     pub last_end: Option<WorkEnd>,
-    /// Why this process cannot lead, if a person must solve the problem. `None` again once requests no longer fail for this reason.
+    /// Why this process cannot lead, if a person must solve the problem. `None` again once an answer shows that it is solved.
     pub problem: Option<LockError>,
 }
 
@@ -171,16 +171,25 @@ impl RegisteredStream {
             return Some(Ok(Leadership::of_all_instances(self.name.clone())));
         }
         self.set_role(Role::Standby, None);
-        let mut leading = pin!(self.elector.lead_unless(&self.name, stop.cancelled()));
-        // A problem that lasts ends the call after about a TTL. So if the call goes on, the problem is solved, or the lock
-        // service does not respond.
-        let solved = self.elector.ttl.as_duration() * 2;
+        let (mut elector, solved) = (Arc::clone(&self.elector), CancellationToken::new());
+        if self.status.borrow().problem.is_some() {
+            let (listener, is_solved) = (elector.listener.clone(), solved.clone());
+            let on_event = move |event: ElectionEvent| {
+                if matches!(&event, ElectionEvent::Request { error: Some(error), .. } if error.is_definite())
+                {
+                    is_solved.cancel();
+                }
+                listener.notify(|| event);
+            };
+            elector = Arc::new(LeaderElector::clone(&elector).on_event_immediately(on_event));
+        }
+        let mut leading = pin!(elector.lead_unless(&self.name, stop.cancelled()));
         tokio::select! {
             leadership = &mut leading => return leadership,
-            () = sleep(solved) => {}
+            () = solved.cancelled() => {}
         }
-        self.status
-            .send_if_modified(|status| status.problem.take().is_some());
+        // Not in the listener, because a reader of the status could then block all renewals.
+        self.status.send_modify(|status| status.problem = None);
         leading.await
     }
 

@@ -7,7 +7,7 @@ use crate::lock::{Grant, LockError, Moment, NotHeld, StreamName};
 pub(super) struct LeadershipState {
     /// The grant of the last renewal. This process must stop when it ends.
     pub(super) grant: Grant,
-    /// Why the last renewal failed. A [definite](LockError::is_definite) error has ended the leadership.
+    /// Why the renewals since then have failed. A [definite](LockError::is_definite) error has ended the leadership.
     pub(super) error: Option<LockError>,
 }
 

@@ -132,6 +132,7 @@ impl Api {
             permit: None,
             time: limit.min(AGAIN_MAX),
         };
+        let mut failure = None;
         loop {
             tokio::select! {
                 // The semaphore is never closed.
@@ -147,10 +148,13 @@ impl Api {
                     }
                     next.as_mut().reset(Instant::now() + again);
                 }
-                Some((copy, reply)) = copies.next() => match reply {
+                Some((copy, reply)) = copies.next() => match reply.map_err(|error| error.after(failure.take())) {
                     // Another copy may still succeed. Send this one again after those on the other connections, and only when the next
                     // one is due, because quick repetitions would overload a busy server.
-                    Err(_) if !copies.is_empty() => idle.push_back(copy),
+                    Err(error) if !copies.is_empty() => {
+                        failure = Some(error);
+                        idle.push_back(copy);
+                    }
                     reply => {
                         if reply.is_err() {
                             self.first.store((copy + 1) % COPIES, Relaxed);
@@ -162,7 +166,8 @@ impl Api {
                     }
                 },
                 () = &mut end => {
-                    return unknown(format!("the API server did not answer within {limit:.1?}"));
+                    let silence = LockError::Unknown(format!("the API server did not answer within {limit:.1?}"));
+                    return Err(silence.after(failure));
                 }
             }
         }

@@ -77,6 +77,14 @@ impl LockError {
     pub fn is_definite(&self) -> bool {
         matches!(self, Self::Held { .. } | Self::NotHeld(_))
     }
+
+    /// The error that stands if this one follows `earlier`. A request without an answer does not disprove an error that needs a
+    /// person, and may even be its effect: after a 401, the API server closes the connection.
+    pub(crate) fn after(self, earlier: Option<Self>) -> Self {
+        match (earlier, self) {
+            (Some(error @ Self::ActionRequired(_)), Self::Unknown(_)) | (_, error) => error,
+        }
+    }
 }
 
 impl From<InvalidInput> for LockError {

@@ -33,6 +33,7 @@ mod lease_permissions;
 mod lease_watch;
 #[cfg(feature = "cli")]
 mod operator;
+mod refusals;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
 mod scenarios;

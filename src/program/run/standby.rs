@@ -27,7 +27,7 @@ pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for each request that decides the exit code, however short `--wait` is.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the last try to acquire the lock has failed.
+/// Why the lock could not be acquired so far.
 #[derive(Clone, Default)]
 pub(super) struct LastError(watch::Sender<Option<LockError>>);
 
@@ -39,7 +39,8 @@ impl LastError {
             ..
         } = event
         {
-            self.0.send_replace(Some(error.clone()));
+            self.0
+                .send_modify(|last| *last = Some(error.clone().after(last.take())));
         }
     }
 }
@@ -122,10 +123,12 @@ impl Standby {
 
     async fn time_is_up(&self) {
         let mut errors = self.last_error.0.subscribe();
-        let first_try = async {
-            let _ = timeout(ANSWER_TIMEOUT, errors.wait_for(Option::is_some)).await;
+        // A closed connection is no answer. The next try may show its cause, such as an expired token.
+        let is_answer = |error: &Option<_>| !matches!(error, None | Some(LockError::Unknown(_)));
+        let first_answer = async {
+            let _ = timeout(ANSWER_TIMEOUT, errors.wait_for(is_answer)).await;
         };
-        tokio::join!(first_try, sleep(self.wait.unwrap_or(Duration::MAX)));
+        tokio::join!(first_answer, sleep(self.wait.unwrap_or(Duration::MAX)));
     }
 
     /// The answer when the time is up. It is `Held` only if a try says so. A record alone does not show that: it may have expired, or
@@ -141,7 +144,8 @@ impl Standby {
         // A standby on Leases sends nothing, so it may not have noticed an outage.
         let state = timeout(ANSWER_TIMEOUT, self.locks.lock_state(&self.stream))
             .await
-            .map_err(failure)??;
+            .map_err(failure)?
+            .map_err(|error| error.after(last_error()))?;
         let try_now = async || {
             timeout(ANSWER_TIMEOUT, self.elector.try_lead(&self.stream))
                 .await

@@ -15,7 +15,7 @@ use super::{app::App, lead::Line, options::Options, problem::Problem, work::Clie
 use crate::{
     LeaderElector, Leadership, LockError, StreamName,
     election::ElectionEvent,
-    lock::{Clock, SystemClock},
+    lock::{Clock, Operation, SystemClock},
     support::mutex::lock,
 };
 
@@ -85,8 +85,16 @@ impl App {
         let elector = elector.on_event_immediately({
             let fault = Arc::clone(&fault);
             move |event| {
-                if let ElectionEvent::Request { error, .. } = event {
-                    *lock(&fault) = error.filter(|error| !error.is_definite());
+                if let ElectionEvent::Request {
+                    operation: Operation::Acquire,
+                    error,
+                    ..
+                } = event
+                {
+                    let mut fault = lock(&fault);
+                    *fault = error
+                        .filter(|error| !error.is_definite())
+                        .map(|error| error.after(fault.take()));
                 }
             }
         });

@@ -3,6 +3,7 @@
 use leasewarden_controlplane::ControlPlane;
 
 use super::*;
+use crate::refusals::refuse_once;
 
 #[tokio::test]
 async fn exit_codes_tell_what_happened() {
@@ -96,4 +97,20 @@ async fn without_permission_or_with_expired_credentials_it_says_so() {
         assert!(said.contains(says), "{said}");
     }
     assert!(!place.ns.folder().join("ran").exists());
+}
+
+#[tokio::test]
+async fn a_refusal_is_named_among_closed_connections() {
+    for (wait, closed_before) in [("--no-wait", 0), ("--no-wait", 2), ("--wait=2s", 1)] {
+        let mut place = Place::new("run-closed").await;
+        let proxy = place.ns.behind_proxy();
+        refuse_once(&proxy, Match::get(place.ns.path("orders")), closed_before);
+        let mut run = place.start(&[wait, "--ttl=2s", "--", "true"]);
+        assert_eq!(run.code().await, Some(69));
+        let said = run.stderr();
+        assert!(
+            said.contains("cannot lead orders: the API server rejected"),
+            "{said}"
+        );
+    }
 }

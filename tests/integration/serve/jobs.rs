@@ -1,6 +1,9 @@
 //! A limited wait and a minimum hold in a request to lead.
 
+use leasewarden_faultproxy::Match;
+
 use super::*;
+use crate::refusals::refuse_once;
 
 /// Longer than a test waits.
 const LONG: u64 = 600_000;
@@ -116,6 +119,16 @@ async fn a_limited_wait_tells_an_outage_from_another_leader() {
         let mut caller = ask(&server, json!({"wait_ms": wait_ms, "ttl_ms": 15_000})).await;
         assert_eq!(caller.hears("ended").await["code"], "unknown");
     }
+}
+
+#[tokio::test]
+async fn a_limited_wait_names_a_refusal_among_closed_connections() {
+    let mut ns = Namespace::new("serve-closed").await;
+    let proxy = ns.behind_proxy();
+    let server = Server::start(&ns, &[]).await;
+    refuse_once(&proxy, Match::get(ns.path("orders")), 0);
+    let mut caller = ask(&server, json!({"wait_ms": 0, "ttl_ms": 15_000})).await;
+    assert_eq!(caller.hears("ended").await["code"], "action-required");
 }
 
 #[tokio::test]
