@@ -11,6 +11,7 @@ mod follower;
 mod guides;
 mod jobs;
 mod languages;
+mod losses;
 mod mistakes;
 mod protocol;
 mod recipes;

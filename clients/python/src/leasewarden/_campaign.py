@@ -41,7 +41,6 @@ class Campaign:
         self.stream, self._url, self._body = options.stream, options.url, options.body
         self._deadline = None if options.wait is None else time.monotonic() + options.wait
         self.reports = Reports(self.stream, self._url)
-        self.has_stalled = False
         self.decided, self.stopping, self.lost, self._closed = Event(), Event(), Event(), Event()
         self._shutdown, self._notify = shutdown, notify
         self._outcome: int | Exception = Cancelled()
@@ -50,7 +49,7 @@ class Campaign:
         self._socket: socket.socket | None = None
 
     def start(self) -> None:
-        if self._is_shut_down():
+        if self.is_shut_down():
             raise Cancelled
         _open.add(self)
         Thread(target=self._run, name="leasewarden", daemon=True).start()
@@ -70,7 +69,7 @@ class Campaign:
             return max(0, self._until - time.monotonic())
 
     def is_valid(self) -> bool:
-        return not self.stopping.is_set() and not self._is_shut_down() and self.remaining() > 0
+        return not self.stopping.is_set() and not self.is_shut_down() and self.remaining() > 0
 
     def ask_to_stop(self) -> None:
         self._set(self.stopping)
@@ -124,20 +123,20 @@ class Campaign:
             event.set()
         self._notify()
 
-    def _is_shut_down(self) -> bool:
+    def is_shut_down(self) -> bool:
         return self._shutdown is not None and self._shutdown.is_set()
 
     def _relay_shutdown(self) -> None:
         # A thread cannot wait for two events at once.
         while not self.stopping.wait(0.1):
-            if self._is_shut_down():
+            if self.is_shut_down():
                 self._set(self.stopping, self.decided)
 
-    def _time_left(self) -> float:
+    def time_left(self) -> float:
         return math.inf if self._deadline is None else max(0, self._deadline - time.monotonic())
 
     def _request(self) -> Json:
-        return self._body if self._deadline is None else {"wait_ms": math.ceil(self._time_left() * 1000), **self._body}
+        return self._body if self._deadline is None else {"wait_ms": math.ceil(self.time_left() * 1000), **self._body}
 
     def _run(self) -> None:
         stream, reported = self.stream, None
@@ -150,16 +149,16 @@ class Campaign:
                         if not self._closed.is_set():
                             self._lead(connection.sock, _terms(server, connection, stream, self._request()))
                 except (OSError, HTTPException, LockError) as error:
-                    if isinstance(error, LockError) and (error.status not in _PASSING or not self._time_left()):
+                    if isinstance(error, LockError) and (error.status not in _PASSING or not self.time_left()):
                         raise
-                    if not self._time_left():
+                    if not self.time_left():
                         detail = f"cannot lead {stream!r} through {server.url}: {error!r}"
                         detail += ". Is `leasewarden serve` running?"
                         raise LockError({"status": 503, "code": "unknown", "detail": detail}) from error
                     if repr(error) != reported and not self._closed.is_set():
                         reported = repr(error)
                         _log.warning("cannot lead %r through %s: %r. Trying again", stream, server.url, error)
-                self._closed.wait(min(RETRY_PAUSE, self._time_left()))
+                self._closed.wait(min(RETRY_PAUSE, self.time_left()))
         except Exception as error:
             self._outcome = error
             self._set(self.decided)
@@ -167,7 +166,7 @@ class Campaign:
     def _lead(self, connection: socket.socket, terms: Iterator[tuple[Json, float]]) -> None:
         line, until = next(term for term in terms if time.monotonic() < term[1])
         if line["event"] == "stopping":
-            if self._time_left():
+            if self.time_left():
                 return
             raise LockError({"status": 503, "code": "stopping", "detail": "asked to stop before the work began"})
         self._until, self.reports.instance = until, line.get("instance")
@@ -190,7 +189,6 @@ class Campaign:
                     self.ask_to_stop()
         except Exception as error:
             is_released = self.lost.is_set()
-            self.has_stalled = isinstance(error, LockError) and error.code == "stalled"
             self._set(self.lost, self.stopping)
             if not is_released:
                 _log.warning("no longer leading %r: %r", self.stream, error)

@@ -6,16 +6,28 @@ Any timeout or task group inside the work does that, and so does the end of `asy
 """
 
 import asyncio
-import logging
+import os
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from contextvars import ContextVar
 from typing import Any
 from weakref import WeakSet
 
+from ._options import Options
+
 # A task can lead several streams at once.
 _current: ContextVar[tuple["Jobs", ...]] = ContextVar("leasewarden.jobs", default=())
 _wrapped: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+# The server and the stream of each leadership that has ended before its functions.
+_left_behind: dict["Jobs", tuple[str | None, str]] = {}
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_left_behind.clear)
+
+
+def is_left_behind(options: Options) -> bool:
+    """Whether a function from an earlier leadership of this stream still runs."""
+    return (options.url, options.stream) in _left_behind.copy().values()
 
 
 class Jobs:
@@ -33,18 +45,19 @@ class Jobs:
         self._unfinished.add(job)
         job.add_done_callback(self._unfinished.discard)
 
-    def close(self, stream: str, then: Callable[[], None]) -> None:
+    def close(self, options: Options, then: Callable[[], None]) -> None:
         """Calls `then` when all functions have ended, from any thread. This needs no running loop."""
 
         def check(_: object = None) -> None:
             if job := self._running():
                 job.add_done_callback(check)
             else:
+                _left_behind.pop(self, None)
                 then()
 
         self.is_open = False
         if self._running():
-            logging.getLogger("leasewarden").warning("keeping the lock of %r until the work's threads end", stream)
+            _left_behind[self] = options.url, options.stream
         check()
 
     def _running(self) -> Future[Any] | None:

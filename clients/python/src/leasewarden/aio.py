@@ -5,19 +5,29 @@ import inspect
 import logging
 import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 
 from ._campaign import Campaign
-from ._jobs import Jobs
+from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
 from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._server import LockError
 from ._turns import Run, Turns
 
 __all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "run_job"]
 
 # How long the outcome may block the event loop. An `await` could be cancelled, and would hide the work's error then.
 _PATIENCE = 0.25
+# Work can miss a cancellation: before Python 3.12, `asyncio.wait_for` drops one that comes together with its result.
+_CANCEL_AGAIN = 1
 _IS_PLAIN = "it blocks the event loop. Define it with `async def`, and call blocking code with `asyncio.to_thread`"
 
 _log = logging.getLogger("leasewarden")
@@ -48,12 +58,20 @@ def lead(
 ) -> AbstractAsyncContextManager[Leadership]:
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
+    If the lock is lost, the block is cancelled, and your code goes on after it, without an exception.
     Failures, `watchdog`, `wait` and `min_hold` are as in `leasewarden.lead`.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task.
     If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
-    return must_enter(_lead(options, shutdown), options, "async with")
+    return must_enter(_lead_block(options, shutdown), options, "async with")
+
+
+@asynccontextmanager
+async def _lead_block(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
+    async with _lead(options, shutdown) as leadership:
+        with _until_lost(leadership):
+            yield leadership
 
 
 async def lead_until_shutdown(
@@ -70,8 +88,8 @@ async def lead_until_shutdown(
     """Awaits `work` each time this process leads, until `shutdown` is set or `work` raises an exception.
 
     With `restart`, an exception is logged, and this process competes again after a pause.
-    Cancelling the task sets `stopping`. The work is cancelled only after a TTL, or when the lock is lost.
-    Work that has stalled is cancelled too, and this process competes again.
+    Cancelling the task sets `stopping`. The work then has a TTL to finish before it is cancelled too.
+    A loss of the lock or a stall cancels the work at once. This process then competes again, also without `restart`.
     """
     try:
         options = Options(stream, ttl, watchdog=watchdog, min_hold=min_hold, shutdown=shutdown, url=url)
@@ -122,7 +140,7 @@ async def run_job(
     shutdown: asyncio.Event | None = None,
     url: str | None = None,
 ) -> bool:
-    """Like `leasewarden.run_job`. A cancellation or a stall ends the work as in `lead_until_shutdown`."""
+    """Like `leasewarden.run_job`. A cancellation or a loss ends the work as in `lead_until_shutdown`."""
     options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url)
     _check_async(work)
     with Run() as run:
@@ -148,18 +166,64 @@ async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterat
             loop.call_soon_threadsafe(copy_events)
 
     campaign = Campaign(options, shutdown, notify)
-    jobs = Jobs(loop)
+    await _wait_for_earlier_work(options, campaign)
+    jobs, is_held = Jobs(loop), False
     try:
         campaign.start()
         await decided.wait()
-        yield Leadership(campaign, stopping, lost)
+        try:
+            yield Leadership(campaign, stopping, lost)
+        finally:
+            is_held = campaign.remaining() > 0
     except BaseException as error:
         campaign.end(error)
         raise
     else:
         campaign.end(None)
     finally:
-        jobs.close(options.stream, then=lambda: campaign.close(_PATIENCE))
+        jobs.close(options, then=lambda: campaign.close(_PATIENCE))
+        if is_held and is_left_behind(options):
+            _log.warning("keeping the lock of %r until the work's threads end", options.stream)
+
+
+async def _wait_for_earlier_work(options: Options, campaign: Campaign) -> None:
+    """Otherwise, each leadership would start another copy of a function that hangs."""
+    detail = f"not competing for {options.stream!r} while a thread of its earlier work still runs"
+    if is_left_behind(options):
+        _log.warning("%s", detail)
+    while is_left_behind(options) and not campaign.is_shut_down():
+        if not campaign.time_left():
+            raise LockError({"status": 409, "code": "held", "detail": detail})
+        await asyncio.sleep(0.1)
+
+
+@contextmanager
+def _until_lost(leadership: Leadership) -> Iterator[None]:
+    """Cancels the block when the lock is lost. Only a cancellation by somebody else reaches the caller."""
+    task = asyncio.current_task()
+    # Python 3.10 does not count cancellations.
+    cancelling, uncancel = (getattr(task, name, lambda: 0) for name in ("cancelling", "uncancel"))
+    earlier, ours = cancelling(), 0
+
+    async def cancel() -> None:
+        nonlocal ours
+        await leadership.lost.wait()
+        # Work that awaits `stopping` or `lost` wakes first, so that it can stop a scheduler or a task.
+        await asyncio.sleep(0)
+        while task and task.cancel():
+            ours += 1
+            await asyncio.sleep(_CANCEL_AGAIN)
+
+    watcher = asyncio.create_task(cancel())
+    try:
+        yield
+    except asyncio.CancelledError:
+        if not ours or cancelling() > earlier + ours:
+            raise
+    finally:
+        watcher.cancel()
+        for _ in range(ours):
+            uncancel()
 
 
 async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyncio.Event) -> None:
@@ -207,19 +271,13 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
         try:
             if not inspect.isawaitable(result := work(leadership)):
                 raise TypeError(f"work is not an async function, so {_IS_PLAIN}")
-            await result
+            with _until_lost(leadership):
+                await result
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
 
-    async def cancel_after_stall() -> None:
-        await leadership.lost.wait()
-        if leadership._campaign.has_stalled:
-            task.cancel()
-
     task = asyncio.create_task(run())
-    watcher = asyncio.create_task(cancel_after_stall())
-    task.add_done_callback(lambda _: watcher.cancel())
     try:
         await asyncio.wait([task])
     except asyncio.CancelledError:
@@ -227,7 +285,7 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
         leadership._campaign.ask_to_stop()
         deadline = time.monotonic() + ttl
         with _anyio_shield():
-            while not task.done() and leadership.remaining() and time.monotonic() < deadline:
+            while not task.done() and time.monotonic() < deadline:
                 # Frameworks cancel a task more than once, which must not shorten the time to finish.
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([task], timeout=0.1)
@@ -235,7 +293,7 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
         await task
         if not exits:
             raise
-    if not (task.cancelled() and leadership._campaign.has_stalled):
+    if not (task.cancelled() and leadership.lost.is_set()):
         await task
     if exits:
         raise exits[0]
