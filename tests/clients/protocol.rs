@@ -25,15 +25,29 @@ async fn no_request_can_use_the_name_of_an_open_lead() {
     .await;
 }
 
+/// The time between two lines is tested on paused time, in `serve::lead`.
 #[tokio::test]
-async fn lines_come_well_within_five_seconds_even_with_a_long_ttl() {
-    let server = Server::new().await;
+async fn a_leader_and_a_standby_get_lines_between_two_renewals() {
+    let server = Server::on(Store::file());
     let _sidecar = server.start().await;
     let mut leader = server.lead().await;
-    let mut sent_ms = async || leader.next_with("sent_ms").await["sent_ms"].as_u64().unwrap();
-    // A busy machine delays some lines, but not all.
-    eventually("two lines are at most 4 s apart", async || {
-        sent_ms().await + 4000 >= sent_ms().await
-    })
-    .await;
+    let mut last = leader.next_with("token").await;
+    let mut standby = server.lead().await;
+    for _ in 0..2 {
+        let line = leader.next_with("event").await;
+        assert_eq!(
+            (&line["event"], &line["token"]),
+            (&json!("leading"), &last["token"])
+        );
+        assert!(
+            line["sent_ms"].as_u64() > last["sent_ms"].as_u64(),
+            "{last} {line}"
+        );
+        assert!(
+            line["valid_ms"].as_u64().unwrap() < last["valid_ms"].as_u64().unwrap(),
+            "{last} {line}"
+        );
+        assert_eq!(standby.next_with("event").await["event"], "waiting");
+        last = line;
+    }
 }

@@ -41,6 +41,32 @@ async fn a_client_survives_what_the_docs_say() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn each_line_comes_well_within_five_seconds_whatever_the_ttl() {
+    for seconds in [15, 600, 86_400] {
+        let store = Store::new();
+        let app = Arc::new(App {
+            elector: store.elector(seconds),
+            ..App::new(store.clone(), true)
+        });
+        let mut callers = Vec::new();
+        for leads in [true, false] {
+            let (stream, ttl) = (
+                StreamName::new("orders").unwrap(),
+                Ttl::from_secs(seconds).unwrap(),
+            );
+            let (app, (tell, mut lines)) = (Arc::clone(&app), watch::channel(Line::Waiting));
+            tokio::spawn(async move { app.lead(&stream, options(ttl), SystemClock.now(), tell).await });
+            for _ in 0..200 {
+                let next = timeout(Duration::from_secs(3), lines.changed()).await;
+                assert!(matches!(next, Ok(Ok(()))), "TTL {ttl}, leads: {leads}");
+                assert_eq!(matches!(*lines.borrow(), Line::Leading(_)), leads);
+            }
+            callers.push(lines);
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
     let locks = Arc::new(InMemoryLockService::new());
