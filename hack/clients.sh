@@ -73,7 +73,8 @@ install() { # language, folder
         python) python3 -m pip install --quiet --no-index --target . ./*.whl ;;
         node) npm install --offline --prefix . ./*.tgz ;;
         java)
-            [ -n "$release" ] || mv leasewarden-*-sources.jar sources.jar
+            # Version 0.1.1 has no such file.
+            ! compgen -G 'leasewarden-*-sources.jar' >/dev/null || mv leasewarden-*-sources.jar sources.jar
             mv leasewarden-*.jar leasewarden.jar
             javac=(javac --release 17 -Xlint:all -Werror -encoding UTF-8)
             "${javac[@]}" -cp leasewarden.jar -d client Client.java

@@ -4,6 +4,7 @@
 #
 #   hack/released.sh [program [VERSION]]   prints the path of its program, and builds it if necessary
 #   hack/released.sh follower [VERSION]    does the same for its example `follow`
+#   hack/released.sh mirror [VERSION]      does the same for its example `mirror`
 #   hack/released.sh source [VERSION]      prints the path of its files
 #   hack/released.sh versions              lists the releases, the latest first
 #   hack/released.sh api                   checks that the Rust programs of all releases compile with today's library
@@ -11,6 +12,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly RELEASES="\
+0.1.2 ae85e2b378cb19f971d70b21ca81bf2e6e8453d5
 0.1.1 4b267a7eb74bbdafaa15c3ca328d210d7245ff61
 0.1.0 4f28e4cf6d5dd469557712abcc3e97e4792b36dd"
 
@@ -48,7 +50,7 @@ unpack() { # version
 
 # Today's workspace, with manifests that may be changed. Its dependencies have the same versions and features as in the Makefile's
 # builds, so they are not compiled again.
-mirror() {
+copy_workspace() {
   mkdir "$workspace"
   cp Cargo.toml Cargo.lock "$workspace"
   for file in *; do
@@ -56,7 +58,7 @@ mirror() {
   done
 }
 
-cargo_in_mirror() {
+cargo_in_copy() {
   # A test that calls this script has these variables. Build scripts watch them, and would run again.
   unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}"
   cargo "$@" --manifest-path "$workspace/Cargo.toml" --workspace --features leasewarden/cli,leasewarden/testkit >&2
@@ -65,8 +67,10 @@ cargo_in_mirror() {
 # The release is a dependency outside the workspace. As a member, it would share its files in target/ with today's library.
 build() {
   local program programs=(leasewarden) examples=()
-  [ ! -e "$home/source/examples/follow.rs" ] || programs+=(follow)
-  mirror
+  for program in follow mirror; do
+    [ ! -e "$home/source/examples/$program.rs" ] || programs+=("$program")
+  done
+  copy_workspace
   sed 's/^members = \[/&"released",/' Cargo.toml > "$workspace/Cargo.toml"
   # This code is only run. Debug information and checks would only make it take longer to compile.
   for program in released '"leasewarden@0.0.0"'; do
@@ -88,8 +92,13 @@ path = '''$home/source/src/main.rs'''
 name = "released_follow"
 path = '''$home/source/examples/follow.rs'''
 
+[[example]]
+name = "released_mirror"
+path = '''$home/source/examples/mirror.rs'''
+
 [dependencies]
 leasewarden = { path = '''$home/source''', features = ["cli"] }
+serde.workspace = true
 tokio.workspace = true
 tracing.workspace = true
 tracing-subscriber.workspace = true
@@ -97,7 +106,7 @@ TOML
   for program in "${programs[@]}"; do
     examples+=(--example "released_$program")
   done
-  cargo_in_mirror build "${examples[@]}"
+  cargo_in_copy build "${examples[@]}"
   for program in "${programs[@]}"; do
     cp "$CARGO_TARGET_DIR/debug/examples/released_$program" "$scratch/$program"
     mv "$scratch/$program" "$home/"
@@ -114,7 +123,7 @@ provide() { # program
 
 check_api() {
   local version file name
-  mirror
+  copy_workspace
   for version in $(versions); do
     unpack "$version"
     for file in "$home"/source/{examples/*.rs,tests/{consumer/src/main,contract/main,telemetry}.rs}; do
@@ -122,15 +131,17 @@ check_api() {
       printf "\n[[test]]\nname = 'released_%s'\npath = '''%s'''\n" "${name//[\/.]/_}" "$file"
     done >> "$workspace/Cargo.toml"
   done
-  cargo_in_mirror check --locked --test 'released_*'
+  cargo_in_copy check --locked --test 'released_*'
 }
 
-unpack "${2:-${RELEASES%% *}}"
+# The list needs no git history.
+[ "${1:-}" = versions ] || unpack "${2:-${RELEASES%% *}}"
 case ${1:-program} in
   program) provide leasewarden ;;
   follower) provide follow ;;
+  mirror) provide mirror ;;
   source) echo "$home/source" ;;
   versions) versions ;;
   api) check_api ;;
-  *) fail "unknown argument $1. Use program, follower, source, versions or api" ;;
+  *) fail "unknown argument $1. Use program, follower, mirror, source, versions or api" ;;
 esac

@@ -1,4 +1,4 @@
-//! The faults that each client must handle in the same way. The clients of the latest release go through those that involve
+//! The faults that each client must handle in the same way. The clients of the releases go through those that involve
 //! the real server.
 
 use std::fs;
@@ -42,17 +42,24 @@ macro_rules! suite {
             );
             $(suite!(@$jobs $language, $program);)?
 
-            mod released {
-                suite!(@tests $language, $program, Some(&crate::conformance::Release::latest()),
-                    the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
-                    a_stolen_lock_is_a_loss,
-                    a_crash_of_the_server_is_a_loss,
-                    a_shutdown_ends_the_wait,
-                    failed_work_and_wrong_settings_are_errors,
-                    w13_the_end_of_a_released_client_is_no_failure
-                    $(, $more)*
-                );
-            }
+            suite!(@released released_0_1_1, "0.1.1", $language, $program, w13_the_end_of_a_released_client_is_no_failure $(, $more)*);
+            suite!(@released released_0_1_2, "0.1.2", $language, $program,
+                w3_the_lock_says_how_the_work_has_ended,
+                w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs
+                $(, $more)*
+            );
+        }
+    };
+    (@released $module:ident, $version:literal, $language:literal, $program:literal $(, $more:ident)*) => {
+        mod $module {
+            suite!(@tests $language, $program, Some(&crate::conformance::Release::new($version)),
+                the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
+                a_stolen_lock_is_a_loss,
+                a_crash_of_the_server_is_a_loss,
+                a_shutdown_ends_the_wait,
+                failed_work_and_wrong_settings_are_errors
+                $(, $more)*
+            );
         }
     };
     (@jobs $language:literal, $program:literal) => {

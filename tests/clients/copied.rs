@@ -10,8 +10,7 @@ use leasewarden_harness::{Process, Release, command, output};
 use crate::server::Server;
 
 fn source() -> PathBuf {
-    let version = "0.1.0".to_owned();
-    Release { version }.source()
+    Release::new("0.1.0").source()
 }
 
 fn clients() -> PathBuf {

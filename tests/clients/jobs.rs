@@ -1,12 +1,11 @@
 //! Jobs, limited waits and restarts. `conformance.rs` runs these cases in Python, Node.js and Java.
 
-use leasewarden_harness::{Signal, eventually, output};
+use leasewarden_harness::{Release, Signal, eventually, output};
 
 use crate::{
     client::{Client, LONG, Program},
     scripted::Scripted,
     server::Server,
-    work::without_reports,
 };
 
 fn limited(client: &Client, url: &str, wait_ms: &str) -> Program {
@@ -157,7 +156,7 @@ pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Clien
     patient.prints("works").await;
     sidecar.kill();
 
-    let _sidecar = server.start_released(&without_reports()).await;
+    let _sidecar = server.start_released(&Release::without_reports()).await;
     let answer = tick(&mut job, "").await;
     assert!(answer.contains("too old for a job"), "{answer}");
 

@@ -104,15 +104,17 @@ async fn w4_java_frameworks_get_their_locks_and_shedlock_reports_finished_runs()
 
 #[tokio::test]
 async fn the_released_java_adapters_work() {
-    let server = Server::new().await;
-    let _sidecar = server.start().await;
-    keeps_the_contract(&server, Some(&Release::latest())).await;
+    for release in Release::since("0.1.1") {
+        let server = Server::new().await;
+        let _sidecar = server.start().await;
+        keeps_the_contract(&server, Some(&release)).await;
+    }
 }
 
 #[tokio::test]
 async fn w13_the_java_adapters_work_with_a_released_server() {
     let server = Server::new().await;
-    let _sidecar = server.start_released(&crate::work::without_reports()).await;
+    let _sidecar = server.start_released(&Release::without_reports()).await;
     keeps_the_contract(&server, None).await;
 }
 

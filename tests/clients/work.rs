@@ -9,12 +9,6 @@ use crate::{
     server::Server,
 };
 
-/// The last release whose server and clients know neither outcomes nor a watchdog.
-pub(crate) fn without_reports() -> Release {
-    let version = "0.1.1".to_owned();
-    Release { version }
-}
-
 fn watched(client: &Client, server: &Server, watchdog_ms: &str) -> Program {
     watched_on(client, server, "orders", 6000, watchdog_ms)
 }
@@ -95,7 +89,7 @@ pub(crate) async fn w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs(c
 
 pub(crate) async fn w13_it_works_with_a_released_server_but_not_without_its_watchdog(client: Client) {
     let server = Server::new().await;
-    let _sidecar = server.start_released(&without_reports()).await;
+    let _sidecar = server.start_released(&Release::without_reports()).await;
     for (mode, code) in [("complains", 0), ("raises", 1)] {
         assert!(
             after(&server, client.start(&server.url, mode), code)

@@ -1,7 +1,7 @@
-//! Followers of the latest release and of this version continue at each other's checkpoint. Both are the example `follow`.
-//! Dead letters of format 1 stay readable.
+//! Followers of a release and of this version continue at each other's checkpoint. Both are the example `follow`.
+//! With the example `mirror`, they replay each other's dead letters.
 
-use std::fs;
+use std::path::Path;
 
 use futures_util::TryStreamExt;
 use leasewarden::{
@@ -11,30 +11,30 @@ use leasewarden::{
         change_stream::event::ChangeStreamEvent,
     },
 };
-use leasewarden_harness::{Mongo, Namespace, Process, Release, Signal, built, command, eventually};
-use serde_json::Value;
+use leasewarden_harness::{Mongo, Namespace, Process, Release, Signal, built, command, eventually, output};
 
-#[tokio::test]
-async fn each_version_continues_at_the_checkpoint_in_mongodb() {
-    let (mongo, namespace) = (
+use crate::facts::{self, assert_kept};
+
+with_each_release! {
+    since "0.1.1":
+    each_version_continues_at_the_checkpoint_in_mongodb,
+}
+
+with_each_release! {
+    since "0.1.2":
+    each_version_replays_the_dead_letters_of_the_other_in_mongodb,
+}
+
+async fn each_version_continues_at_the_checkpoint_in_mongodb(release: &Release) {
+    let (mongo, mut namespace) = (
         Mongo::replica_set_of(1).await,
         Namespace::new("checkpoints").await,
     );
-    let mut config: Value =
-        serde_saphyr::from_str(&fs::read_to_string(&namespace.kubeconfig).unwrap()).unwrap();
-    for context in config["contexts"].as_array_mut().unwrap() {
-        context["context"]["namespace"] = namespace.name().into();
-    }
-    let kubeconfig = namespace.folder().join("kubeconfig");
-    fs::write(&kubeconfig, config.to_string()).unwrap();
-    let programs = [Release::latest().follower(), built("examples/follow")];
+    namespace.put_into_kubeconfig();
+    let programs = [release.follower(), built("examples/follow")];
     let start = |turn: i32| {
         let mut follower = command(&programs[turn as usize % 2]);
-        Process::start(
-            follower
-                .env("KUBECONFIG", &kubeconfig)
-                .env("MONGODB_URL", &mongo.url),
-        )
+        Process::start(namespace.configure(&mut follower).env("MONGODB_URL", &mongo.url))
     };
     let (orders, audit) = (mongo.collection("orders").await, mongo.collection("audit").await);
     let has_handled = async |last: i32| {
@@ -65,11 +65,14 @@ async fn each_version_continues_at_the_checkpoint_in_mongodb() {
     let mut before = Document::new();
     for turn in 1..=2 {
         assert!(follower.ends_after(Signal::TERM).await.success());
-        if turn == 2 {
+        // Version 0.1.1 must keep the fields that it does not know. Later versions act on them.
+        if turn == 2 && release.version == "0.1.1" {
             // This version has written `origin`. A failure and `leasewarden checkpoint --rebuild` add the others.
             let error = doc! { "time": "$$NOW", "message": "failed", "after": "$resumeToken", "skipTo": "$resumeToken" };
             let add = doc! { "$set": { "lastError": error, "rebuild": { "$literal": {} } } };
             checkpoints.update_one(doc! {}, vec![add]).await.unwrap();
+        }
+        if turn == 2 {
             before = new_fields().await;
             assert!(before.contains_key("origin"), "{before}");
         }
@@ -133,4 +136,81 @@ async fn dead_letters_of_format_1_are_replayed_from_mongodb() {
     assert_eq!(DeadLetters::new(&shop).replay("audit", handler).await.unwrap(), 1);
     assert_eq!(replayed, [(1, 1), (2, 8_000_000)]);
     assert_eq!(letters.count_documents(doc! {}).await.unwrap(), 1);
+}
+
+async fn each_version_replays_the_dead_letters_of_the_other_in_mongodb(release: &Release) {
+    let (mongo, mut namespace) = (Mongo::replica_set_of(1).await, Namespace::new("letters").await);
+    namespace.put_into_kubeconfig();
+    let programs = [release.mirror(), built("examples/mirror")];
+    let on_mongo = |program: &Path| {
+        let mut command = command(program);
+        namespace.configure(&mut command).env("MONGODB_URL", &mongo.url);
+        command
+    };
+    let (orders, totals) = (mongo.collection("orders").await, mongo.collection("totals").await);
+    let letters = mongo.collection("_leasewarden_dead_letters").await;
+    let is_copied = async |id: i32| {
+        orders
+            .insert_one(doc! { "_id": id, "total": 1_i64 })
+            .await
+            .unwrap();
+        eventually(("the totals have order", id), async || {
+            totals.find_one(doc! { "_id": id }).await.unwrap()
+        })
+        .await;
+    };
+    for (first, program) in [10, 20].into_iter().zip(&programs) {
+        let mut follower = Process::start(&mut on_mongo(program));
+        // The rebuild may copy the first order. It has read all orders by then, so the later ones come as events.
+        is_copied(first).await;
+        // An order without a total fails. The second letter has two parts.
+        let large = doc! { "_id": first + 2, "text": "x".repeat(8_000_000) };
+        orders
+            .insert_many([doc! { "_id": first + 1 }, large])
+            .await
+            .unwrap();
+        is_copied(first + 3).await;
+        assert!(follower.ends_after(Signal::TERM).await.success());
+
+        let mut shown = Vec::new();
+        for reader in [release.program(), built("leasewarden")] {
+            let json = output(on_mongo(&reader).args(["checkpoint", "totals", "-ojson"]))
+                .await
+                .json();
+            shown.push(facts::shape("", &json));
+        }
+        assert_kept(&shown[0], &shown[1]);
+    }
+
+    let stored: Vec<_> = letters
+        .find(doc! {})
+        .sort(doc! { "_id": 1 })
+        .await
+        .unwrap()
+        .try_collect()
+        .await
+        .unwrap();
+    assert_eq!(stored.len(), 6);
+    let types = |letter: &Document| {
+        letter
+            .iter()
+            .map(|(name, value)| format!("{name}: {:?}", value.element_type()))
+            .collect()
+    };
+    for (released, today) in stored.iter().zip(&stored[3..]) {
+        assert_kept(&types(released), &types(today));
+    }
+    // Each version gets the other's orders repaired. So the release also tries its own letters, and must leave them readable.
+    for (program, ids, left) in [(&programs[0], [21, 22], 2), (&programs[1], [11, 12], 0)] {
+        let repaired = doc! { "_id": { "$in": ids.to_vec() } };
+        orders
+            .update_many(repaired.clone(), doc! { "$set": { "total": 1_i64 } })
+            .await
+            .unwrap();
+        output(on_mongo(program).arg("replay"))
+            .await
+            .assert(0, &format!("dead letters left: {left}\n"));
+        assert_eq!(totals.count_documents(repaired).await.unwrap(), 2);
+    }
+    assert_eq!(letters.count_documents(doc! {}).await.unwrap(), 0);
 }

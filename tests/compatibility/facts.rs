@@ -141,7 +141,7 @@ pub(crate) fn extends_table(released: &str, today: &str) -> bool {
     released.len() <= today.len() && released.iter().zip(&today).all(is_same)
 }
 
-/// Removes the condition `Working` from all statuses, because the release does not have it.
+/// Removes the condition `Working` from all statuses.
 pub(crate) fn without_working(mut json: Value) -> Value {
     match &mut json {
         Value::Array(items) => {

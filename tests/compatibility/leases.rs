@@ -56,6 +56,15 @@ impl Term<'_> {
     }
 }
 
+/// Adds a record of the work, as version 0.1.2 does.
+pub(crate) fn with_work(mut lease: Value, work: Value) -> Value {
+    let annotation = &mut lease["metadata"]["annotations"]["leasewarden.dev/term"];
+    let mut term: Value = serde_json::from_str(annotation.as_str().unwrap()).unwrap();
+    term["work"] = work;
+    *annotation = term.to_string().into();
+    lease
+}
+
 pub(crate) fn labels() -> Value {
     json!({"app.kubernetes.io/managed-by": "leasewarden", "app.kubernetes.io/component": "stream-lock"})
 }

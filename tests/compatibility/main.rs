@@ -4,24 +4,38 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
-/// Makes two tests of each function that takes a `Release`. `make test` runs only those of the latest release.
+/// Makes a test of each function that takes a `Release`. It gets all releases, or those since a version.
 macro_rules! with_each_release {
     ($($case:ident),+ $(,)?) => {
-        mod latest_release {$(
-            #[tokio::test]
-            async fn $case() {
-                super::$case(&leasewarden_harness::Release::latest()).await;
+        with_each_release! { since "0.1.0": $($case),+ }
+    };
+    (since $oldest:literal: $($case:ident),+ $(,)?) => {$(
+        mod $case {
+            with_each_release!(@test with_each_release, $oldest, $case);
+        }
+    )+};
+    (@test $name:ident, $oldest:literal, $case:ident $(, $store:expr)?) => {
+        #[tokio::test]
+        async fn $name() {
+            for release in leasewarden_harness::Release::since($oldest) {
+                println!("with {release:?}");
+                super::$case(&release $(, $store)?).await;
             }
-        )+}
-        mod earlier_releases {$(
-            #[tokio::test]
-            async fn $case() {
-                for release in leasewarden_harness::Release::earlier() {
-                    println!("with {release:?}");
-                    super::$case(&release).await;
-                }
-            }
-        )+}
+        }
+    };
+}
+
+/// Makes four tests of a function that takes a `Release` and a `Store`.
+macro_rules! on_each_store {
+    (since $oldest:literal: $case:ident) => {
+        mod $case {
+            use leasewarden_harness::Store;
+
+            with_each_release!(@test leases, $oldest, $case, Store::kubernetes().await);
+            with_each_release!(@test file, $oldest, $case, Store::file());
+            with_each_release!(@test redis, $oldest, $case, Store::redis().await);
+            with_each_release!(@test mongodb, $oldest, $case, Store::mongodb().await);
+        }
     };
 }
 
@@ -34,6 +48,7 @@ mod leases;
 mod operator;
 mod placement;
 mod reading;
+mod reports;
 mod rust;
 mod stored;
 mod stores;

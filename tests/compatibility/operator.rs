@@ -1,4 +1,4 @@
-//! The operators of the latest release and of this version see the same changes of a Lease, and report the same.
+//! The operators of a release and of this version see the same changes of a Lease, and report the same.
 
 use k8s_openapi::api::events::v1::Event;
 use kube::{
@@ -9,11 +9,16 @@ use leasewarden_harness::{Release, Store, eventually};
 use serde_json::{Value, json};
 
 use crate::{
-    facts::{self, Facts, assert_kept, same, without_working},
-    leases::{HOUR, PAUSE, Term, write},
+    facts::{self, Facts, assert_kept, same},
+    leases::{HOUR, PAUSE, Term, with_work, write},
     reading::{answer_alike, show_alike},
     support::{Server, Stage},
 };
+
+with_each_release! {
+    since "0.1.1":
+    each_change_gives_the_same_status_metrics_events_and_history,
+}
 
 /// The fields of a status that differ between two Leases with the same content.
 const VARYING: [&str; 5] = [
@@ -24,7 +29,7 @@ const VARYING: [&str; 5] = [
     "to",
 ];
 
-/// The metrics of streams that the release has. A series of these that it leaves out must still be left out.
+/// The metrics of streams that 0.1.1 has. A series of these that a release leaves out must still be left out.
 const METRICS: [&str; 7] = [
     "held",
     "expiration_timestamp_seconds",
@@ -33,6 +38,16 @@ const METRICS: [&str; 7] = [
     "standbys",
     "holder_info",
     "transitions_total",
+];
+
+/// Those that 0.1.2 adds.
+const METRICS_OF_WORK: [&str; 6] = [
+    "state",
+    "failures",
+    "failure_info",
+    "finished_runs_total",
+    "lag_seconds",
+    "alert_labels",
 ];
 
 /// An operator in a namespace of its own.
@@ -50,7 +65,7 @@ impl Operated {
         // Unlike a discovered object, this one outlasts its Lease.
         let object = json!({
             "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",
-            "metadata": {"name": "orders"}, "spec": {"streamName": "orders"},
+            "metadata": {"name": "orders"}, "spec": {"streamName": "orders", "alertLabels": {"team": "shop"}},
         });
         let (params, patch) = (PatchParams::apply("kim"), Patch::Apply(object));
         objects.patch("orders", &params, &patch).await.unwrap();
@@ -78,13 +93,13 @@ impl Operated {
     async fn metrics(&self) -> Facts {
         let page = self.operator.request("/metrics", "").await.body;
         let page = page.replace(self.readers[0].namespace().name(), "");
+        let is_released = |name| {
+            METRICS.contains(&name) || (self.readers[0].has_reports && METRICS_OF_WORK.contains(&name))
+        };
         let samples = page
             .lines()
             .filter_map(|line| line.strip_prefix("leasewarden_stream_"))
-            .filter(|line| {
-                line.split_once('{')
-                    .is_some_and(|(name, _)| METRICS.contains(&name))
-            });
+            .filter(|line| line.split_once('{').is_some_and(|(name, _)| is_released(name)));
         let samples = samples.map(|line| match line.rsplit_once(' ') {
             Some((series, _)) if series.contains("timestamp") => series,
             _ => line,
@@ -100,19 +115,17 @@ impl Operated {
     }
 }
 
-#[tokio::test]
-async fn each_change_gives_the_same_status_metrics_events_and_history() {
-    let release = Release::latest();
+async fn each_change_gives_the_same_status_metrics_events_and_history(release: &Release) {
     let both = [
-        Operated::start(&release, 0).await,
-        Operated::start(&release, 1).await,
+        Operated::start(release, 0).await,
+        Operated::start(release, 1).await,
     ];
     let [released, today] = &both;
     // The statuses of the old operator must look the same to both versions.
     let readers = &released.readers;
     let dashboards = [readers[0].dashboard().await, readers[1].dashboard().await];
     let term = |number: u64| Term(["a", "b", "c", "d", PAUSE, "e"][number as usize - 1], number);
-    let steps = [
+    let mut steps = vec![
         (Some(term(1).held(HOUR)), "LeaseHeld"),
         (Some(term(1).released()), "LeaseReleased"),
         (Some(term(2).held(HOUR)), "LeaseHeld"),
@@ -125,8 +138,22 @@ async fn each_change_gives_the_same_status_metrics_events_and_history() {
         (Some(term(6).held(HOUR)), "LeaseHeld"),
         (Some(term(6).crashed()), "LeaderCrashed"),
         (Some(Term("f", 9).held(HOUR)), "LeaseHeld"),
-        (None, "LeaseNotFound"),
     ];
+    if release.has_reports() {
+        let (failing, job) = (Term("g", 10), Term("h", 11));
+        let running = json!({"problem": "cannot follow", "lag_s": 120, "watchdog_ms": 60_000, "finished": 2});
+        let failed = json!({"outcome": "failed", "failures": 1, "failure": "refused", "finished": 2});
+        let again = json!({"failures": 1, "failure": "refused", "finished": 2, "never_renews": true});
+        let finished = json!({"outcome": "finished", "finished": 3});
+        steps.extend([
+            (Some(with_work(failing.held(HOUR), running)), "LeaseHeld"),
+            (Some(with_work(failing.released(), failed)), "LeaseReleased"),
+            (Some(with_work(job.held(HOUR), again)), "LeaseHeld"),
+            (Some(with_work(job.released(), finished)), "LeaseReleased"),
+            (Some(Term("i", 12).held(HOUR)), "LeaseHeld"),
+        ]);
+    }
+    steps.push((None, "LeaseNotFound"));
     for side in &both {
         side.status("LeaseNotFound", None).await;
     }
@@ -144,7 +171,7 @@ async fn each_change_gives_the_same_status_metrics_events_and_history() {
         let holder = holder.filter(|_| reason != "LeaseExpired");
         let statuses = [
             released.status(reason, holder).await,
-            without_working(today.status(reason, holder).await),
+            readers[0].known(today.status(reason, holder).await),
         ];
         same(&statuses[0], &statuses[1], &VARYING).expect(reason);
         eventually(("the metrics are the same", reason), async || {

@@ -5,11 +5,19 @@ use serde_json::json;
 
 use crate::support::Stage;
 
+on_each_store!(since "0.1.0": a_pause_holds_back);
+on_each_store!(since "0.1.1": each_version_moves_and_pauses_the_other);
+with_each_release! {
+    since "0.1.1":
+    on_redis_each_version_stops_the_other_without_spreading,
+    on_mongodb_each_version_stops_the_other_without_spreading,
+}
+
 /// `flock` fails while another command works.
 const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors; echo working; exec sleep 600";
 
-async fn each_version_moves_and_pauses_the_other(store: Store) {
-    let stages = Stage::both(&Release::latest(), store);
+async fn each_version_moves_and_pauses_the_other(release: &Release, store: Store) {
+    let stages = Stage::both(release, store);
     let names = ["old", "new"];
     let start = |version: usize| {
         let mut run = stages[version].command("run orders --spread --restart --ttl=10m -- sh -c");
@@ -32,16 +40,7 @@ async fn each_version_moves_and_pauses_the_other(store: Store) {
             .await;
         }
         let transfer = format!("transfer orders --to={} --timeout=50s", names[standby]);
-        // On a busy machine, the target may miss its turn.
-        let moved = eventually("the stream is transferred", async || {
-            let output = stages[standby].output(&transfer).await;
-            if output.stderr.contains(&format!("{:?}", names[standby])) {
-                Err(output.stderr)
-            } else {
-                Ok(output)
-            }
-        });
-        let named = moved.await.success();
+        let named = stages[standby].output(&transfer).await.success();
         assert!(named.contains(names[standby]), "from {}: {named}", names[leader]);
         replicas[standby].prints("working").await;
     }
@@ -71,8 +70,8 @@ async fn each_version_moves_and_pauses_the_other(store: Store) {
 }
 
 /// Such replicas read the notes on a server only if one claims their stream.
-async fn each_version_stops_the_other_without_spreading(store: Store) {
-    let stages = Stage::both(&Release::latest(), store);
+async fn each_version_stops_the_other_without_spreading(release: &Release, store: Store) {
+    let stages = Stage::both(release, store);
     let round = async |first: &Stage, second: &Stage, stream: &str| {
         let start = |stage: &Stage| {
             let mut run = stage.command(&format!("run {stream} --ttl=1h -- sh -c"));
@@ -94,14 +93,12 @@ async fn each_version_stops_the_other_without_spreading(store: Store) {
     tokio::join!(round(old, new, "a"), round(new, old, "b"));
 }
 
-#[tokio::test]
-async fn on_redis_each_version_stops_the_other_without_spreading() {
-    each_version_stops_the_other_without_spreading(Store::redis().await).await;
+async fn on_redis_each_version_stops_the_other_without_spreading(release: &Release) {
+    each_version_stops_the_other_without_spreading(release, Store::redis().await).await;
 }
 
-#[tokio::test]
-async fn on_mongodb_each_version_stops_the_other_without_spreading() {
-    each_version_stops_the_other_without_spreading(Store::mongodb().await).await;
+async fn on_mongodb_each_version_stops_the_other_without_spreading(release: &Release) {
+    each_version_stops_the_other_without_spreading(release, Store::mongodb().await).await;
 }
 
 async fn a_pause_holds_back(release: &Release, store: Store) {
@@ -119,31 +116,4 @@ async fn a_pause_holds_back(release: &Release, store: Store) {
     ends(&released, once).await.assert(75, "");
     ends(&today, "resume orders").await.assert(0, "is resumed");
     ends(&released, once).await.success();
-}
-
-macro_rules! on {
-    ($($module:ident: $store:expr,)+) => {$(
-        mod $module {
-            use super::*;
-
-            #[tokio::test]
-            async fn the_latest_release_and_this_version_move_and_pause_each_other() {
-                each_version_moves_and_pauses_the_other($store).await;
-            }
-
-            #[tokio::test]
-            async fn a_pause_holds_back_earlier_releases() {
-                for release in Release::earlier() {
-                    a_pause_holds_back(&release, $store).await;
-                }
-            }
-        }
-    )+};
-}
-
-on! {
-    leases: Store::kubernetes().await,
-    file: Store::file(),
-    redis: Store::redis().await,
-    mongodb: Store::mongodb().await,
 }

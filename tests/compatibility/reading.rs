@@ -1,14 +1,22 @@
-//! The latest release and this version read the same locks, and show the same: in tables, as JSON, and on the dashboard.
+//! A release and this version read the same locks, and show the same: in tables, as JSON, and on the dashboard.
 
 use leasewarden::{InstanceId, StreamName, Ttl};
 use leasewarden_harness::{Release, Store, eventually};
 use serde_json::{Value, json};
 
 use crate::{
-    facts::{extends_table, same, table, without_working},
+    facts::{extends_table, same, table},
     leases::{HOUR, PAUSE, Term, labels, write},
     support::{Server, Stage},
 };
+
+with_each_release! {
+    since "0.1.1":
+    leases_in_each_state_look_the_same,
+    locks_in_a_file_look_the_same,
+    locks_in_redis_look_the_same,
+    locks_in_mongodb_look_the_same,
+}
 
 /// Both versions give the same exit code and output, apart from additions and the time that has passed.
 pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
@@ -19,7 +27,7 @@ pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
             return Ok(());
         }
         let [first, second] = [&released, &today].map(|output| {
-            let answer = serde_json::from_str::<Value>(&output.stdout).map(without_working);
+            let answer = serde_json::from_str::<Value>(&output.stdout).map(|json| stages[0].known(json));
             json!({"code": output.code(), "answer": answer.unwrap_or_else(|_| json!(table(&output.stdout)))})
         });
         same(&first, &second, &["lastTransitionTime"])
@@ -40,7 +48,7 @@ pub(crate) async fn show_alike(dashboards: &[Server; 2], query: &str, text: &str
         same(
             &released.json(),
             &today.json(),
-            &[&["now", "age"], varying].concat(),
+            &[&["now", "age", "firstRead"], varying].concat(),
         )
     })
     .await;
@@ -65,9 +73,8 @@ async fn describes_alike(stages: &[Stage; 2], stream: &str) {
     }
 }
 
-#[tokio::test]
-async fn leases_in_each_state_look_the_same() {
-    let stages = Stage::both(&Release::latest(), Store::kubernetes().await);
+async fn leases_in_each_state_look_the_same(release: &Release) {
+    let stages = Stage::both(release, Store::kubernetes().await);
     let (namespace, term) = (stages[0].namespace(), Term("shop-7d4f_0123456789ab", 1));
     stages[0].install_crd().await;
     let mut unusable = term.released();
@@ -115,11 +122,11 @@ async fn leases_in_each_state_look_the_same() {
 }
 
 /// These stores keep no history, so a dashboard concludes it from what it reads.
-async fn records_look_the_same(store: Store) {
+async fn records_look_the_same(release: &Release, store: Store) {
     let locks = store.locks();
     // MongoDB gets the token with a second write. The dashboard of 0.1.1 that reads before it sees one more leader, so it must start later.
     let acquires_in_one_write = !store.url().starts_with("mongodb");
-    let stages = Stage::both(&Release::latest(), store);
+    let stages = Stage::both(release, store);
     let (orders, hour) = (StreamName::new("orders").unwrap(), Ttl::from_secs(HOUR).unwrap());
     for (holder, state) in [("shop_0123456789ab", "steady"), (PAUSE, "paused")] {
         let holder = InstanceId::new(holder).unwrap();
@@ -144,17 +151,14 @@ async fn records_look_the_same(store: Store) {
     describes_alike(&stages, "orders").await;
 }
 
-#[tokio::test]
-async fn locks_in_a_file_look_the_same() {
-    records_look_the_same(Store::file()).await;
+async fn locks_in_a_file_look_the_same(release: &Release) {
+    records_look_the_same(release, Store::file()).await;
 }
 
-#[tokio::test]
-async fn locks_in_redis_look_the_same() {
-    records_look_the_same(Store::redis().await).await;
+async fn locks_in_redis_look_the_same(release: &Release) {
+    records_look_the_same(release, Store::redis().await).await;
 }
 
-#[tokio::test]
-async fn locks_in_mongodb_look_the_same() {
-    records_look_the_same(Store::mongodb().await).await;
+async fn locks_in_mongodb_look_the_same(release: &Release) {
+    records_look_the_same(release, Store::mongodb().await).await;
 }

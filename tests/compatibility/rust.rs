@@ -1,9 +1,10 @@
-//! Uses the public items of the latest release, with their types. It only has to compile. After a release, add the new items. If a
+//! Uses the public items of all releases, with their types. It only has to compile. After a release, add the new items. If a
 //! line must change, so must somebody's program.
 
 #![allow(dead_code, deprecated)]
 
 use std::{
+    collections::BTreeMap,
     error::Error,
     fmt::{Debug, Display},
     hash::Hash,
@@ -24,7 +25,9 @@ use leasewarden::{
     lease::*,
     lock::{flamingock::Flamingock, *},
     mongodb::{
-        self, ClientSession, Collection, Database, bson::Document, change_stream::event::ChangeStreamEvent,
+        self, ClientSession, Collection, Database,
+        bson::{Document, RawDocument},
+        change_stream::event::ChangeStreamEvent,
         options::ChangeStreamOptions,
     },
     stores::*,
@@ -51,16 +54,16 @@ macro_rules! implement {
 }
 
 implement! {
-    [Sized]: LeaderElectionCoordinator, LeaseLockServiceBuilder, Contract;
+    [Sized]: LeaderElectionCoordinator, LeaseLockServiceBuilder, Contract, Failure;
     [Clone]: leasewarden::LeaderElector, leasewarden::Leadership, Flamingock<NoopLockService>, CaseResult, Notes,
-        LeaseLockServiceBuilder, Follower, Follower<u8>;
+        LeaseLockServiceBuilder, Follower, Follower<u8>, DeadLetters, LockRequest<'static>;
     [Clone + Eq]: leasewarden::Grant, leasewarden::LockState, ElectionEvent, StreamStatus, WorkEnd, Verdict, PastLeader,
-        ChangeStreamLeaderSpec;
-    [Copy + Eq]: StatusPolicy, Ended;
+        ChangeStreamLeaderSpec, Pause, WorkStatus;
+    [Copy + Eq]: StatusPolicy, Ended, Decision;
     [Copy + Eq + Hash]: NotHeld, Operation, DeploymentMode, Role;
     [Copy + Ord + Hash]: Moment, leasewarden::Ttl, leasewarden::FencingToken;
     [Copy + Default]: Ttl, SystemClock, NoopLockService, StatusPolicy;
-    [Default]: ManualClock, InMemoryLockService, TokenChecker, ChangeStreamLeaderStatus;
+    [Default]: ManualClock, InMemoryLockService, TokenChecker, ChangeStreamLeaderStatus, WorkStatus;
     [Clone + Display]: Ttl, FencingToken, Report;
     [Clone + Ord + Hash + Display + AsRef<str> + FromStr<Err = InvalidInput>]: leasewarden::StreamName, leasewarden::InstanceId;
     [Error]: ClusterError, ConnectError, FollowError;
@@ -72,7 +75,7 @@ implement! {
     [Clone + leasewarden::LockService]: leasewarden::LeaseLockService, InMemoryLockService, NoopLockService, MongoLockService,
         RedisLockService, SqliteLockService, Arc<NoopLockService>;
     [Clone + PartialEq + Serialize + DeserializeOwned]: FencingToken, ChangeStreamLeader, ChangeStreamLeaderSpec,
-        ChangeStreamLeaderStatus, StatusPolicy, PastLeader, Ended;
+        ChangeStreamLeaderStatus, StatusPolicy, PastLeader, Ended, Pause, WorkStatus;
     [kube::Resource + kube::CustomResourceExt]: ChangeStreamLeader;
 }
 
@@ -94,15 +97,27 @@ fields! {
     CaseResult { name: &'static str, origin: &'static str, verdict: Verdict }
     Report { results: Vec<CaseResult> }
     ChangeStreamLeader { spec: ChangeStreamLeaderSpec, status: Option<ChangeStreamLeaderStatus> }
-    ChangeStreamLeaderSpec { stream_name: String, lease_name: Option<String>, status_policy: Option<StatusPolicy> }
+    ChangeStreamLeaderSpec {
+        stream_name: String, lease_name: Option<String>, status_policy: Option<StatusPolicy>, alert_labels: BTreeMap<String, String>,
+        paused: Option<Pause>
+    }
     ChangeStreamLeaderStatus {
         observed_generation: Option<i64>, lease_name: Option<String>, holder_identity: Option<String>, acquire_time: Option<Time>,
         lease_duration_seconds: Option<i32>, lease_transitions: Option<i32>, expiration_time: Option<Time>, fencing_token: Option<i64>,
-        lease_uid: Option<String>, lease_resource_version: Option<String>, history: Vec<PastLeader>, conditions: Vec<Condition>
+        lease_uid: Option<String>, lease_resource_version: Option<String>, history: Vec<PastLeader>, conditions: Vec<Condition>,
+        work: Option<WorkStatus>
     }
     PastLeader {
         holder_identity: String, lease_transitions: Option<i32>, fencing_token: Option<i64>, from: Option<Time>, to: Option<Time>, ended: Ended,
-        crash_reason: Option<String>
+        crash_reason: Option<String>, outcome: Option<String>, failure: Option<String>
+    }
+    Pause { reason: String }
+    WorkStatus {
+        failures: i64, last_failure: Option<String>, problem: Option<String>, finished_runs: i64, watchdog_seconds: Option<i64>,
+        lag_seconds: Option<i64>
+    }
+    LockRequest<'static> {
+        operation: Operation, stream: &'static StreamName, instance: &'static InstanceId, ttl: Ttl, grace_period: Duration, crash_takeover: bool
     }
 }
 
@@ -305,6 +320,50 @@ fn change_streams(database: &Database, orders: &Collection<u8>, leadership: &Lea
     ];
     if let FollowError::Invalidated { resume_token, .. } = any() {
         drop::<Document>(resume_token);
+    }
+}
+
+fn reports(elector: LeaderElector, leadership: &Leadership, locks: &dyn LockService) {
+    let _: Result<LeaderElector, InvalidInput> = elector.watchdog(Duration::ZERO);
+    let _: fn(&Leadership) = Leadership::progress;
+    leadership.fail(any::<&dyn Display>());
+    let _: bool = any::<&LeadershipLost>().is_stall();
+    let _: (NotHeld, &str) = (NotHeld::Stalled, WORKING);
+    let _: [Pause; 2] = [Pause::new(""), Pause::new(String::new())];
+    let request = LockRequest::new(
+        Operation::Renew,
+        leadership.stream(),
+        any::<&InstanceId>(),
+        Ttl::DEFAULT,
+    );
+    yields::<Result<Option<Grant>, LockError>>(locks.lock_request(request));
+}
+
+fn hooks_and_batches(follower: Follower<u8>, database: &Database, leadership: &Leadership) {
+    type Events = Vec<ChangeStreamEvent<u8>>;
+    let follower: Follower<u8> = follower
+        .checkpoint_in(database)
+        .on_failure(async |_: Failure| any::<Result<Decision, HandlerError>>())
+        .dead_letters(DeadLetters::new(database))
+        .rebuild(async |_: Leadership| any::<Result<(), HandlerError>>())
+        .rebuild_when_lost();
+    yields::<Result<(), FollowError>>(follower.run_each(leadership, async |_: ChangeStreamEvent<u8>| Ok(())));
+    yields::<Result<(), FollowError>>(follower.run_batches(leadership, async |_: Events| Ok(())));
+    let handler = async |_: Events, _: &mut ClientSession| any::<Result<(), HandlerError>>();
+    yields::<Result<(), FollowError>>(follower.run_batches_in_transactions(leadership, handler));
+}
+
+fn failures(failure: &Failure, letters: &DeadLetters) {
+    let _: (&StreamName, u32, bool) = (failure.stream(), failure.attempt(), failure.is_complete());
+    let _: (Option<Document>, Document, &RawDocument) = (failure.key(), failure.position(), failure.event());
+    let _: &(dyn Error + Send + Sync + 'static) = failure.error();
+    yields::<Result<(), FollowError>>(letters.store(failure));
+    yields::<Result<u64, FollowError>>(letters.replay("", async |_: ChangeStreamEvent<u8>| Ok(())));
+    let _ = [Decision::Retry(Duration::ZERO), Decision::Skip, Decision::Stop];
+    let _: [fn(HandlerError) -> _; 2] = [FollowError::Hook, FollowError::Rebuild];
+    let _ = [FollowError::ForeignCheckpoint, FollowError::Timeout];
+    if let FollowError::Unreadable { event, source, .. } = any() {
+        drop::<(String, HandlerError)>((event, source));
     }
 }
 

@@ -1,12 +1,12 @@
-//! A release does not report on its work, and leaves alone whatever this version has stored about its own.
+//! A release that does not report on its work leaves alone whatever this version has stored about its own.
 
 use leasewarden_harness::{Process, Release, Signal, Store, command, output};
 use serde_json::json;
 
-with_each_release! {
-    w13_a_release_gets_no_false_failure_in_redis,
-    w13_a_release_gets_no_false_failure_in_mongodb,
-    w13_a_release_gets_no_false_failure_in_a_file,
+fn without_reports() -> impl Iterator<Item = Release> {
+    Release::all()
+        .into_iter()
+        .filter(|release| !release.has_reports())
 }
 
 async fn takes_turns_with_a_command_that_fails(release: &Release, store: Store) {
@@ -42,14 +42,23 @@ async fn takes_turns_with_a_command_that_fails(release: &Release, store: Store) 
     fails_once().await;
 }
 
-async fn w13_a_release_gets_no_false_failure_in_redis(release: &Release) {
-    takes_turns_with_a_command_that_fails(release, Store::redis().await).await;
+#[tokio::test]
+async fn w13_a_release_gets_no_false_failure_in_redis() {
+    for release in without_reports() {
+        takes_turns_with_a_command_that_fails(&release, Store::redis().await).await;
+    }
 }
 
-async fn w13_a_release_gets_no_false_failure_in_mongodb(release: &Release) {
-    takes_turns_with_a_command_that_fails(release, Store::mongodb().await).await;
+#[tokio::test]
+async fn w13_a_release_gets_no_false_failure_in_mongodb() {
+    for release in without_reports() {
+        takes_turns_with_a_command_that_fails(&release, Store::mongodb().await).await;
+    }
 }
 
-async fn w13_a_release_gets_no_false_failure_in_a_file(release: &Release) {
-    takes_turns_with_a_command_that_fails(release, Store::file()).await;
+#[tokio::test]
+async fn w13_a_release_gets_no_false_failure_in_a_file() {
+    for release in without_reports() {
+        takes_turns_with_a_command_that_fails(&release, Store::file()).await;
+    }
 }

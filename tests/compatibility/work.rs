@@ -1,4 +1,4 @@
-//! The state of the work, if a replica or the operator is of the latest release.
+//! The state of the work, if a replica or the operator is of a release that has no reports.
 
 use kube::api::{DynamicObject, Patch, PatchParams};
 use leasewarden_harness::{Process, Release, Signal, Store, eventually};
@@ -24,7 +24,7 @@ async fn status(objects: &kube::Api<DynamicObject>, fits: impl Fn(&Value) -> boo
 
 #[tokio::test]
 async fn w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure() {
-    let stages = Stage::both(&Release::latest(), Store::kubernetes().await);
+    let stages = Stage::both(&Release::without_reports(), Store::kubernetes().await);
     let objects = stages[1].install_crd().await;
     let _operator = stages[1].operator().await;
     let start =
@@ -59,7 +59,7 @@ async fn w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failu
 
 #[tokio::test]
 async fn after_a_rollback_the_released_operator_removes_the_state_and_shows_new_replicas() {
-    let [released, today] = Stage::both(&Release::latest(), Store::kubernetes().await);
+    let [released, today] = Stage::both(&Release::without_reports(), Store::kubernetes().await);
     let objects = today.install_crd().await;
     let object = json!({
         "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",

@@ -17,15 +17,28 @@ impl Release {
         versions.map(|version| Self { version }).collect()
     }
 
-    /// The latest one.
-    pub fn latest() -> Self {
-        Self::all().remove(0)
+    /// The one with this version. Tests name their releases, so that a new release never takes a check away from an older one.
+    pub fn new(version: &str) -> Self {
+        let version = version.to_owned();
+        Self { version }
     }
 
-    /// All but the latest one. A test that runs their programs has `earlier_releases` in its path, so that `make test` need not build
-    /// them.
-    pub fn earlier() -> Vec<Self> {
-        Self::all().split_off(1)
+    /// This version and all later ones, the latest first.
+    pub fn since(version: &str) -> Vec<Self> {
+        let mut all = Self::all();
+        let oldest = all.iter().position(|release| release.version == version);
+        all.truncate(oldest.expect(version) + 1);
+        all
+    }
+
+    /// The last one whose replicas, server and clients know neither outcomes nor a watchdog.
+    pub fn without_reports() -> Self {
+        Self::new("0.1.1")
+    }
+
+    /// Whether its replicas report on their work, and its readers show that.
+    pub fn has_reports(&self) -> bool {
+        !matches!(self.version.as_str(), "0.1.0" | "0.1.1")
     }
 
     /// The folder with its files.
@@ -41,6 +54,11 @@ impl Release {
     /// Its example `follow`, which is built with the program.
     pub fn follower(&self) -> PathBuf {
         script(&["follower", &self.version]).into()
+    }
+
+    /// Its example `mirror`, which stores and replays dead letters.
+    pub fn mirror(&self) -> PathBuf {
+        script(&["mirror", &self.version]).into()
     }
 }
 

@@ -138,8 +138,8 @@ impl Stage {
     }
 }
 
-/// Installs `release` with the widest role, and upgrades to today's chart with the narrowest one. Then it walks through all sets.
-async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, rolls_back: bool) {
+/// Installs `release` with the widest role, and upgrades to today's chart with the narrowest one. Then it walks through `sets`.
+async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, sets: &[Value], rolls_back: bool) {
     let wide = with_worker(json!({}));
     stage
         .upgrade(&release.source().join("charts/leasewarden"), &wide)
@@ -147,7 +147,6 @@ async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, rolls_back: b
     let locks = LeaseLockService::builder(config_of(&stage.plane, WORKER, SHOP)).namespace(SHOP);
     let leader = Replica::of(WORKER, locks.build().unwrap(), "a", 90);
     let leadership = leader.leads().await;
-    let sets = sets();
     for step in walk(sets.len()) {
         stage.upgrade(&chart(), &sets[step]).await;
     }
@@ -163,10 +162,17 @@ async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, rolls_back: b
 /// Helm 3 cannot roll back to a role that it has kept. `docs/install.md` says so.
 #[tokio::test]
 async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades() {
-    a_leader_keeps_its_lock(&Stage::new("helm3").await, &Release::latest(), false).await;
+    a_leader_keeps_its_lock(&Stage::new("helm3").await, &Release::new("0.1.1"), &sets(), false).await;
 }
 
 #[tokio::test]
 async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_and_a_rollback() {
-    a_leader_keeps_its_lock(&Stage::new("helm").await, Release::all().last().unwrap(), true).await;
+    a_leader_keeps_its_lock(&Stage::new("helm").await, &Release::new("0.1.0"), &sets(), true).await;
+}
+
+#[tokio::test]
+async fn a_leader_keeps_its_lock_through_an_upgrade_from_each_later_release_and_a_rollback() {
+    for release in Release::since("0.1.2") {
+        a_leader_keeps_its_lock(&Stage::new("helm").await, &release, &sets()[..1], true).await;
+    }
 }
