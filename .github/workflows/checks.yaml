@@ -44,6 +44,12 @@ jobs:
         env:
           CI: "true"
           CARGO_INCREMENTAL: "0"
+      - uses: actions/upload-artifact@v7.0.1
+        if: failure() || cancelled()
+        with:
+          name: soak-${{ matrix.target }}-${{ github.run_attempt }}
+          path: target/soak
+          if-no-files-found: ignore
 
   # The helpers that start servers need Linux, so this runs the tests that need none.
   macos:

@@ -36,6 +36,12 @@ jobs:
       - run: make test-all LEASEWARDEN_KUBERNETES=${{ matrix.version }}
         env:
           CI: "true"
+      - uses: actions/upload-artifact@v7.0.1
+        if: failure() || cancelled()
+        with:
+          name: soak-${{ matrix.version }}-${{ github.run_attempt }}
+          path: target/soak
+          if-no-files-found: ignore
 
   newest-dependencies:
     runs-on: ubuntu-24.04

@@ -21,7 +21,7 @@ pub(crate) struct Term {
 }
 
 /// The terms of all streams, by token.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Checker {
     streams: BTreeMap<String, BTreeMap<i64, Vec<Term>>>,
     terms: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Checker {
 }
 
 /// A stream was paused: from just after `pause` returned, to just before `resume` was called.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize)]
 pub(crate) struct Pause {
     pub(crate) stream: String,
     pub(crate) from: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Pause {
 }
 
 /// Two terms that must not both exist.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Clash {
     pub(crate) stream: String,
     pub(crate) what: &'static str,
@@ -105,6 +105,32 @@ impl Checker {
             terms.map(move |term| format!("a paused stream was led: {pause:?} and {term:?}"))
         });
         ignored.collect()
+    }
+
+    /// Describes each clash and each ignored pause.
+    pub(crate) fn violations(&self) -> Vec<String> {
+        let clashes = self.clashes().into_iter().map(|clash| clash.to_string());
+        clashes.chain(self.ignored_pauses()).collect()
+    }
+
+    /// The time and the stream of the first clash or ignored pause.
+    pub(crate) fn first_violation(&self) -> Option<(u64, String)> {
+        let clashes = self
+            .clashes()
+            .into_iter()
+            .map(|clash| (clash.next.first, clash.stream));
+        let is_ignored = |pause: &&Pause| !self.around(&pause.stream, pause.from, pause.to).is_empty();
+        let ignored = self.pauses.iter().filter(is_ignored);
+        clashes
+            .chain(ignored.map(|pause| (pause.to, pause.stream.clone())))
+            .min()
+    }
+
+    pub(crate) fn stream_named_in(&self, text: &str) -> Option<&str> {
+        self.streams
+            .keys()
+            .map(String::as_str)
+            .find(|stream| text.contains(stream))
     }
 
     /// How many terms of these streams are `such`.

@@ -65,6 +65,11 @@ impl Cluster {
         })
     }
 
+    /// The folder with the logs of etcd and kube-apiserver.
+    pub(crate) fn logs(&self) -> Option<PathBuf> {
+        self.plane.folder().map(|folder| folder.join("logs"))
+    }
+
     /// The locks without a proxy.
     pub(crate) fn locks(&self) -> Result<LeaseLockService, Error> {
         let builder = LeaseLockService::builder(self.plane.kube_config());
@@ -188,6 +193,8 @@ impl Cluster {
         let stream = led.swap_remove(random.usize(..led.len()));
         let is_conflict =
             |seen: &Seen| seen.path.contains(&stream) && seen.status() == Some(StatusCode::CONFLICT);
+        self.output
+            .log(format_args!("holds the writes of process {me} to {stream}"));
         let before = proxy.count(is_conflict);
         let rule = proxy.rule(Match::put(format!("/leases/{stream}")), Fault::Hold);
         let another_leads = || {
@@ -240,6 +247,7 @@ impl Cluster {
         let Some(stream) = self.turns.take(&Group::ALL, random) else {
             return Ok(false);
         };
+        self.output.log(format_args!("edits {}: {patch}", &*stream));
         let lease = self.lease(&stream);
         let request = http::Request::patch(&lease).header("content-type", "application/merge-patch+json");
         let request = request.body(serde_json::to_vec(patch)?)?;
@@ -281,6 +289,7 @@ impl Cluster {
             return Ok(false);
         }
         let options = json!({"preconditions": {"resourceVersion": version}});
+        self.output.log(format_args!("deletes {lease}: {options}"));
         let delete = http::Request::delete(lease).header("content-type", "application/json");
         let delete = delete.body(serde_json::to_vec(&options)?)?;
         if self.client.request::<Value>(delete).await.is_err() {

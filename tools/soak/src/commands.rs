@@ -48,6 +48,8 @@ impl Commander<'_> {
         let timeout = self
             .ttl
             .mul_f64(if random.u8(..) < 48 { random.f64() } else { 3.0 });
+        self.output
+            .log(format_args!("begins on {stream}: {}", command.name()));
         let begun = now();
         let succeeded = match command {
             Command::Transfer => self.elector.transfer(stream, None, timeout).await.is_ok(),
@@ -73,7 +75,9 @@ impl Commander<'_> {
     }
 
     async fn pause(&self, stream: &str, timeout: Duration, lasts: Duration) -> Result<bool, Error> {
-        let paused = self.elector.pause(stream, "soak", None, timeout).await.is_ok();
+        let paused = self.elector.pause(stream, "soak", None, timeout).await;
+        self.output.log(format_args!("pauses {stream}: {paused:?}"));
+        let paused = paused.is_ok();
         if paused {
             let from = now();
             sleep(lasts).await;
@@ -84,9 +88,10 @@ impl Commander<'_> {
             });
         }
         // Also after a failure: without a reply from the API server, the stream may be paused or not.
-        let mut resumed = Ok(());
+        let mut resumed = Ok(false);
         happens_within(LED_WITHIN, async || {
-            resumed = self.elector.resume(stream).await.map(drop);
+            resumed = self.elector.resume(stream).await;
+            self.output.log(format_args!("resumes {stream}: {resumed:?}"));
             resumed.is_ok()
         })
         .await;

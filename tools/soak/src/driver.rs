@@ -11,7 +11,6 @@ use std::{
 
 use futures_util::future::{try_join, try_join_all};
 use leasewarden::LeaderElector;
-use leasewarden_harness::now;
 use tokio::task::JoinSet;
 
 use crate::{
@@ -19,8 +18,8 @@ use crate::{
     checker::Checker,
     cluster::Cluster,
     commands::{Command, Commander, wait_for_leaders},
-    evidence::write_evidence,
-    faults::{Injected, Kind, Target},
+    evidence::Evidence,
+    faults::{Kind, Target},
     node::{Locks, Options},
     process::{Node, Output, number_of},
     released,
@@ -53,7 +52,6 @@ struct State {
     /// The kinds that are left of this round. Each comes once before any comes again.
     round: Vec<Kind>,
     happened: Happened,
-    injected: Vec<Injected>,
     next_progress: Instant,
 }
 
@@ -97,11 +95,9 @@ impl Faults<'_> {
             let Some(mut node) = free.find(|node| node.can_stall() || !matches!(kind, Kind::Stall(_))) else {
                 continue;
             };
-            let from = now();
+            let id = node.id();
             let happened = self.target.inject(kind, &mut node, &mut random).await?;
-            if happened {
-                self.record(kind.name(), node.name(), from);
-            }
+            self.record(kind.name(), &format!("process {id} ({})", node.name()), happened);
             self.print_progress(&mut self.state.borrow_mut());
         }
         Ok(())
@@ -121,10 +117,8 @@ impl Faults<'_> {
                 .into_iter()
                 .min_by_key(times)
                 .unwrap_or(Command::Pause);
-            let from = now();
-            if commander.give(command, &stream, &mut random).await? {
-                self.record(command.name(), &stream, from);
-            }
+            let happened = commander.give(command, &stream, &mut random).await?;
+            self.record(command.name(), &stream, happened);
             self.count_moves();
         }
         Ok(())
@@ -151,15 +145,12 @@ impl Faults<'_> {
         self.state.borrow_mut().happened.extend(counts);
     }
 
-    fn record(&self, kind: &'static str, on: &str, from: u64) {
-        let mut state = self.state.borrow_mut();
-        *state.happened.entry(kind).or_default() += 1;
-        state.injected.push(Injected {
-            kind,
-            on: on.to_owned(),
-            from,
-            to: now(),
-        });
+    fn record(&self, kind: &'static str, on: &str, happened: bool) {
+        *self.state.borrow_mut().happened.entry(kind).or_default() += u64::from(happened);
+        let effect = if happened { "" } else { ", with no effect seen" };
+        self.target
+            .output
+            .log(format_args!("ends on {on}: {kind}{effect}"));
     }
 
     fn print_progress(&self, state: &mut State) {
@@ -217,21 +208,38 @@ async fn programs(nodes: usize, streams: Streams) -> Result<Vec<Option<PathBuf>>
     Ok(programs)
 }
 
-/// Prints the report, and writes the evidence of a run that failed.
-fn publish(run: &Run, report: &Report, output: &Output, injected: &[Injected]) -> Result<(), Error> {
-    if run.json {
-        println!("{}", serde_json::to_string_pretty(report)?);
-    } else {
-        println!("{report}");
+/// Runs the soak until it ends or is `interrupted`, and keeps the evidence unless it has passed.
+pub(crate) async fn run(run: Run, interrupted: impl Future<Output = ExitCode>) -> Result<ExitCode, Error> {
+    let seed = run.seed.unwrap_or_else(|| fastrand::u64(..));
+    let mut evidence = Evidence::create(&run.keep, seed)?;
+    let output = Output::new(evidence.timeline.clone());
+    tokio::spawn(evidence.timeline.clone().add_loads());
+    let (result, code) = tokio::select! {
+        result = Box::pin(soak(&run, seed, output.clone(), &mut evidence)) => (result, ExitCode::FAILURE),
+        // Dropping the soak stops everything that it started.
+        code = interrupted => (Err("interrupted by a signal".into()), code),
+    };
+    let failures = result.unwrap_or_else(|error| {
+        eprintln!("soak: {error}");
+        // The error may only be the result of an earlier failure.
+        [
+            output.checker(Checker::violations),
+            output.problems(),
+            vec![error.to_string()],
+        ]
+        .concat()
+    });
+    if failures.is_empty() {
+        evidence.discard()?;
+        return Ok(ExitCode::SUCCESS);
     }
-    if let Some(file) = output.checker(|checker| write_evidence(&run.keep, report.seed, checker, injected))? {
-        eprintln!("soak: the evidence is in {}", file.display());
-    }
-    Ok(())
+    let folder = output.checker(|checker| evidence.keep(&failures, checker))?;
+    eprintln!("soak: the evidence is in {}", folder.display());
+    Ok(code)
 }
 
-pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
-    let seed = run.seed.unwrap_or_else(|| fastrand::u64(..));
+/// Prints the report, and returns its failures.
+async fn soak(run: &Run, seed: u64, output: Output, evidence: &mut Evidence) -> Result<Vec<String>, Error> {
     let streams = Streams {
         plain: run.streams,
         spread: run.spread,
@@ -239,7 +247,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     let at_once = run.at_once.max(1);
     let programs = programs(run.nodes.max(at_once + 1), streams).await?;
     eprintln!("soak: seed {seed}");
-    let (output, turns) = (Output::default(), Arc::new(Turns::new(streams)));
+    let turns = Arc::new(Turns::new(streams));
     let ttl = Duration::from_secs(run.ttl);
     let folder = tempfile::tempdir()?;
     let (mut cluster, url) = (None, Locks::At(run.store.clone().unwrap_or_default()));
@@ -247,6 +255,9 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
         url.open().await?
     } else {
         let started = Cluster::start(Arc::clone(&turns), ttl, output.clone(), folder.path()).await?;
+        if let Some(logs) = started.logs() {
+            evidence.include(&logs)?;
+        }
         Arc::new(cluster.insert(started).locks()?)
     };
     let store = Arc::new(Store::default());
@@ -277,7 +288,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
 
     let begun = Instant::now();
     let faults = Faults {
-        run: &run,
+        run,
         streams,
         target: Target {
             cluster: cluster.as_ref(),
@@ -293,8 +304,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
         state: RefCell::new(State {
             random: fastrand::Rng::with_seed(seed),
             round: Vec::new(),
-            happened: needed(&run),
-            injected: Vec::new(),
+            happened: needed(run),
             next_progress: begun,
         }),
     };
@@ -307,9 +317,7 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     let injecting = try_join_all((0..at_once).map(|_| faults.inject()));
     try_join(injecting, Box::pin(faults.command(commander))).await?;
     let (took, damage) = (begun.elapsed(), faults.damage());
-    let State {
-        happened, injected, ..
-    } = faults.state.into_inner();
+    let State { happened, .. } = faults.state.into_inner();
     cluster.iter().for_each(Cluster::end_faults);
     end(&mut nodes, &output, streams).await?;
     drop(background);
@@ -321,12 +329,16 @@ pub(crate) async fn run(run: Run) -> Result<ExitCode, Error> {
     };
     let report =
         output.checker(|checker| Report::new((seed, took), checker, problems, happened, damage, minimum));
-    publish(&run, &report, &output, &injected)?;
-    drop(nodes);
-    cluster.map(Cluster::stop).transpose()?;
-    Ok(if report.failures.is_empty() {
-        ExitCode::SUCCESS
+    if run.json {
+        println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
-        ExitCode::FAILURE
-    })
+        println!("{report}");
+    }
+    drop(nodes);
+    let mut failures = report.failures;
+    if let Some(Err(error)) = cluster.map(Cluster::stop) {
+        eprintln!("soak: {error}");
+        failures.push(error.to_string());
+    }
+    Ok(failures)
 }

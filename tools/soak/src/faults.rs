@@ -7,7 +7,6 @@ use std::{
 
 use leasewarden_harness::{happens_within, is_stopped, now};
 use rustix::process::{Signal, kill_process};
-use serde::Serialize;
 
 use crate::{
     Error,
@@ -95,15 +94,6 @@ impl Kind {
     }
 }
 
-/// A fault that took effect, with times of the boot clock.
-#[derive(Debug, Clone, Serialize)]
-pub(crate) struct Injected {
-    pub(crate) kind: &'static str,
-    pub(crate) on: String,
-    pub(crate) from: u64,
-    pub(crate) to: u64,
-}
-
 /// A process was paused, with times of the boot clock.
 #[derive(Debug, Clone)]
 pub(crate) struct Paused {
@@ -145,6 +135,8 @@ impl Target<'_> {
             Kind::DeleteLease => (Some(self.others.write().await), None),
             _ => (None, Some(self.others.read().await)),
         };
+        self.output
+            .log(format_args!("begins on process {}: {}", node.id(), kind.name()));
         match kind {
             Kind::Pause => self.pause(node, part_of(self.ttl, random, 0.1, 0.9)).await,
             Kind::LongPause => self.pause(node, part_of(self.ttl, random, 1.1, 2.0)).await,

@@ -95,7 +95,7 @@ pub(crate) struct Run {
     /// The pause after a fault, on average
     #[arg(long, value_parser = humantime::parse_duration, default_value = "500ms", value_name = "TIME")]
     quiet: Duration,
-    /// Where to write the evidence if two processes led at once, or a token did not rise
+    /// Where to keep the evidence of a run that does not pass
     #[arg(long, default_value = "target/soak", value_name = "FOLDER")]
     keep: PathBuf,
     /// Print the report as JSON
@@ -132,12 +132,13 @@ fn start(cli: Cli) -> Result<ExitCode, Error> {
             return Ok(ExitCode::SUCCESS);
         }
         let mut terminate = signal(SignalKind::terminate())?;
-        tokio::select! {
-            result = driver::run(cli.run) => result,
-            // Dropping the driver stops everything that it started.
-            _ = tokio::signal::ctrl_c() => Ok(ExitCode::from(130)),
-            _ = terminate.recv() => Ok(ExitCode::from(143)),
-        }
+        let interrupted = async {
+            tokio::select! {
+                _ = tokio::signal::ctrl_c() => ExitCode::from(130),
+                _ = terminate.recv() => ExitCode::from(143),
+            }
+        };
+        driver::run(cli.run, interrupted).await
     });
     runtime.shutdown_background();
     code

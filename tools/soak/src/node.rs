@@ -2,6 +2,7 @@
 
 use std::{
     ffi::CStr,
+    io::Write,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -9,8 +10,8 @@ use std::{
 
 use futures_util::future::try_join_all;
 use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService, LockService, Ttl,
-    election::{DeploymentMode, LeaderElectionCoordinator},
+    LeaderElector, Leadership, LeaseLockService, LockError, LockService, Ttl,
+    election::{DeploymentMode, ElectionEvent, LeaderElectionCoordinator},
     stores::{MongoLockService, RedisLockService, SqliteLockService},
 };
 use leasewarden_harness::now;
@@ -28,6 +29,7 @@ use tokio::{
 
 use crate::{
     Error,
+    evidence::entry,
     faults::part_of,
     process::END_WITHIN,
     released,
@@ -106,10 +108,12 @@ pub(crate) fn end_with_driver(options: &Options) -> Result<(), Error> {
 
 /// Runs until its standard input ends. Each line of that asks for a [`Stall`].
 pub(crate) async fn run(options: Options) -> Result<(), Error> {
+    let name = options.name.clone();
     // With a watchdog of one TTL, work survives the short pauses of its process. After a long one, the stall races with the expiry.
     let elector = LeaderElector::new(options.locks.open().await?)
         .name(&options.name)?
         .ttl(Ttl::from_secs(options.ttl)?)
+        .on_event(move |event| log(&name, event))
         .watchdog(Duration::from_secs(options.ttl))?;
     let wanted = Wanted::default();
     let store = Arc::new(Client::connect(&options.store, &options.name).await?);
@@ -253,6 +257,18 @@ async fn work_until_stopped(mut work: Work, leadership: Leadership) {
         work.run(token, || leadership.is_valid(), after_step).await;
     });
     let _ = working.await;
+}
+
+/// Standard error is the timeline. Requests with an ordinary answer would flood it.
+fn log(name: &str, event: &ElectionEvent) {
+    if let ElectionEvent::Request {
+        error: None | Some(LockError::Held { .. }),
+        ..
+    } = event
+    {
+        return;
+    }
+    let _ = std::io::stderr().write_all(entry(name, format_args!("{event:?}")).as_bytes());
 }
 
 fn print(line: &Line) {

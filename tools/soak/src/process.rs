@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    fmt::Display,
     os::unix::process::ExitStatusExt,
     process::Stdio,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -19,6 +20,7 @@ use tokio::{
 use crate::{
     Error,
     checker::{Checker, Pause},
+    evidence::Timeline,
     node::Options,
     released,
     work::{Line, Stall},
@@ -29,7 +31,10 @@ pub(crate) const END_WITHIN: Duration = Duration::from_secs(120);
 
 /// The output of the processes so far.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Output(Arc<Mutex<Printed>>);
+pub(crate) struct Output {
+    printed: Arc<Mutex<Printed>>,
+    timeline: Option<Timeline>,
+}
 
 #[derive(Debug, Default)]
 struct Printed {
@@ -41,8 +46,22 @@ struct Printed {
 }
 
 impl Output {
+    pub(crate) fn new(timeline: Timeline) -> Self {
+        Self {
+            printed: Arc::default(),
+            timeline: Some(timeline),
+        }
+    }
+
+    /// Adds a line to the timeline.
+    pub(crate) fn log(&self, what: impl Display) {
+        if let Some(timeline) = &self.timeline {
+            timeline.add(what);
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Printed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.printed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks the checker about the output so far.
@@ -135,10 +154,14 @@ impl Node {
         self.starts += 1;
         let mut options = self.options.clone();
         options.seed = options.seed.wrapping_add(u64::try_from(self.id())?);
+        self.output
+            .log(format_args!("starts {} as process {}", self.name(), self.id()));
+        let timeline = self.output.timeline.as_ref().map(Timeline::file).transpose()?;
         let mut child = Command::new(std::env::current_exe()?)
             .args(["node", &serde_json::to_string(&options)?])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(timeline.map_or_else(Stdio::inherit, Stdio::from))
             .kill_on_drop(true)
             .spawn()?;
         let stdout = child.stdout.take().ok_or("the process has no output")?;

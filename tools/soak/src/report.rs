@@ -54,8 +54,7 @@ impl Report {
         (store, damage_after_pauses): (Tally, usize),
         minimum: Minimum,
     ) -> Self {
-        let mut failures: Vec<String> = checker.clashes().iter().map(ToString::to_string).collect();
-        failures.extend(checker.ignored_pauses());
+        let mut failures = checker.violations();
         failures.extend(problems);
         let mut must = |holds: bool, otherwise: String| {
             if !holds {

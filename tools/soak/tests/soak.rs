@@ -1,8 +1,8 @@
-//! A short soak, and one that is killed. `make soak` runs longer ones.
+//! A short soak, and the evidence of those that fail or are killed. `make soak` runs longer ones.
 
 #![allow(clippy::unwrap_used)]
 
-use std::{fs, process::Command, time::Duration};
+use std::{fs, path::Path, process::Command, time::Duration};
 
 use leasewarden_harness::{
     Pid, Process, Signal, blocking::eventually_within, command, is_alive, is_stopped, output_within,
@@ -12,8 +12,35 @@ use rustix::process::kill_process;
 /// A soak first starts a control plane of its own.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-fn soak() -> Command {
-    command(env!("CARGO_BIN_EXE_leasewarden-soak"))
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+/// The soak's default for `--keep`, where CI looks for evidence.
+const KEPT: &str = "target/soak";
+
+fn soak(folder: impl AsRef<Path>) -> Command {
+    let mut soak = command(env!("CARGO_BIN_EXE_leasewarden-soak"));
+    soak.current_dir(folder);
+    soak
+}
+
+/// A file of the only soak that has run in `folder`.
+fn evidence(folder: &Path, file: &str) -> Option<String> {
+    let run = fs::read_dir(folder.join(KEPT)).ok()?.next()?.unwrap();
+    fs::read_to_string(run.path().join(file)).ok()
+}
+
+/// The end of the output of a `.ci/run` that has failed in `folder`.
+fn end_of_ci(folder: &Path) -> String {
+    const SCRIPT: &str = r#"set -euo pipefail
+        eval "$(sed -n '/^finish() {/,/^trap finish/p' "$0/.ci/run")"
+        touch -d yesterday "$work/begun"
+        exit 3"#;
+    let output = command("bash")
+        .args(["-c", SCRIPT, ROOT])
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Runs a soak that must pass, and returns its report.
@@ -21,21 +48,18 @@ async fn passes(args: &[&str]) -> String {
     // Two at once would mostly test how slow the machine is.
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _turn = TURN.lock().await;
-    let kept = tempfile::tempdir().unwrap();
-    let mut soak = soak();
-    let soak = soak
-        .args(args)
-        .args(["--at-most", "10m", "--keep"])
-        .arg(kept.path());
+    let mut soak = soak(ROOT);
+    let soak = soak.args(args).args(["--at-most", "10m"]);
     let output = output_within(Duration::from_secs(20 * 60), soak).await;
     println!("{output}");
-    for file in fs::read_dir(kept.path()).unwrap() {
-        println!("{}", fs::read_to_string(file.unwrap().path()).unwrap());
-    }
-    // The cause comes first, because a summary of CI shows only the beginning.
-    let cause = output.stdout.split_once("FAILED:").map(|(_, failures)| failures);
-    let cause = cause.or_else(|| output.stderr.lines().last());
-    assert!(output.status.success(), "{}", cause.unwrap_or_default().trim());
+    let kept = output.stderr.split_once("the evidence is in ");
+    let failures = kept.map(|(_, folder)| {
+        Path::new(ROOT)
+            .join(folder.lines().next().unwrap())
+            .join("failures.txt")
+    });
+    let failures = failures.map(|file| fs::read_to_string(file).unwrap());
+    assert!(output.status.success(), "{}", failures.unwrap_or(output.stderr));
     output.stdout
 }
 
@@ -75,7 +99,8 @@ fn processes_of(driver: &Process, wanted: &str) -> Vec<Pid> {
 
 #[test]
 fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
-    let mut driver = Process::start(soak().args(["--for", "10m", "--nodes", "3", "--quiet", "10m"]));
+    let folder = tempfile::tempdir().unwrap();
+    let mut driver = Process::start(soak(&folder).args(["--for", "10m", "--nodes", "3", "--quiet", "10m"]));
     let nodes = || {
         ["soak-node", "leasewarden"]
             .map(|name| processes_of(&driver, name))
@@ -93,4 +118,51 @@ fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
     eventually_within(PATIENCE, "all are gone", || {
         nodes.iter().all(|node| !is_alive(node.as_raw_nonzero()))
     });
+    assert!(
+        evidence(folder.path(), "timeline.log")
+            .unwrap()
+            .contains("starts node-3")
+    );
+    assert!(end_of_ci(folder.path()).contains("The soak has left no summary"));
+}
+
+#[tokio::test]
+async fn the_output_of_ci_ends_with_the_seed_and_the_failures_of_a_soak() {
+    let folder = tempfile::tempdir().unwrap();
+    assert!(!end_of_ci(folder.path()).contains("soak"));
+    let too_short = [
+        "--seed=7",
+        "--store=local:locks.db",
+        "--streams=1",
+        "--spread=0",
+        "--at-most=0s",
+    ];
+    output_within(PATIENCE, soak(&folder).args(too_short))
+        .await
+        .assert(1, "the evidence is in");
+    let end = end_of_ci(folder.path());
+    for text in ["seed-7-", "driver load", "FAILED: process killed: only 0 times"] {
+        assert!(end.contains(text), "{text}: {end}");
+    }
+}
+
+#[tokio::test]
+async fn a_soak_that_ends_without_a_report_keeps_its_terms_and_the_logs_of_its_servers() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut driver = Process::start(soak(&folder).args(["--streams=1", "--spread=0", "--quiet=10h"]));
+    let has = |file, text| evidence(folder.path(), file).is_some_and(|all| all.contains(text));
+    eventually_within(PATIENCE, "a leader hands over", || {
+        has("timeline.log", "Released")
+    });
+    driver.signal(Signal::TERM);
+    assert_eq!(driver.ends_within(PATIENCE).await.code(), Some(143));
+    for (file, text) in [
+        ("summary.txt", "FAILED: interrupted"),
+        ("timeline.log", "Elected"),
+        ("terms.json", "stream-00000"),
+        ("kube-apiserver.log", "Serving securely"),
+        ("etcd.log", "etcd"),
+    ] {
+        assert!(has(file, text), "{file}: {text}");
+    }
 }
