@@ -1,5 +1,5 @@
-//! The loop that passes events to a handler, saves the checkpoint, and asks the failure hook. It recovers from every passing fault of
-//! MongoDB in one way: it starts again from the checkpoint.
+//! The loop that passes events to a handler, saves the checkpoint, and asks the failure hook. After a transient error of the
+//! handler's transaction, it tries the event again. After any other transient fault of MongoDB, it starts again from the checkpoint.
 
 use std::{
     marker::PhantomData,
@@ -58,12 +58,17 @@ pub(super) struct Delivery<'a, T, H> {
 /// The faults since the stream last got on.
 #[derive(Default)]
 struct Streak {
-    restarts: u32,
+    retries: u32,
     timeouts: u32,
     has_requested_rebuild: bool,
 }
 
 impl Streak {
+    fn next_backoff(&mut self) -> Duration {
+        self.retries = self.retries.saturating_add(1);
+        backoff(Duration::from_millis(10), Duration::from_secs(2), self.retries)
+    }
+
     fn deadline(&self) -> Duration {
         READ_DEADLINE * (1 << self.timeouts.min(10))
     }
@@ -112,11 +117,8 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
                 return Err(error);
             }
             tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} starts again from its checkpoint");
-            let restarts = this.streak.restarts.saturating_add(1);
-            this.streak.restarts = restarts;
             this.streak.timeouts += u32::from(matches!(error, FollowError::Timeout));
-            let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), restarts);
-            leadership.run(sleep(pause)).await?;
+            leadership.run(sleep(this.streak.next_backoff())).await?;
         }
     }
 
@@ -279,7 +281,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         Ok(result)
     }
 
-    /// Asks the failure hook, and then waits, moves the checkpoint, or fails.
+    /// Asks the failure hook, unless the fault is transient. Then it waits, moves the checkpoint, or fails.
     async fn decide(
         &mut self,
         event: &Event,
@@ -291,8 +293,9 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             .failing
             .take()
             .filter(|(position, _)| *position == event.position);
-        let attempt = earlier.map_or(0, |(_, attempts)| attempts).saturating_add(1);
-        self.failing = Some((event.position.clone(), attempt));
+        let used = earlier.map_or(0, |(_, attempts)| attempts);
+        let (attempt, is_transient) = (used.saturating_add(1), fault.is_transient());
+        self.failing = Some((event.position.clone(), if is_transient { used } else { attempt }));
         leadership.set_problem(Some("fails on its events"));
 
         let (name, error, cause) = (event.name(), summarize(&*fault.error), Arc::new(fault.error));
@@ -305,6 +308,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         let decision = match &self.settings.on_failure {
             // The handler may have failed because of the stop. That must not cost the event.
             _ if leadership.is_stop_requested() => Ok(Decision::Retry(Duration::ZERO)),
+            _ if is_transient => Ok(Decision::Retry(self.streak.next_backoff())),
             Some(hook) => hook.call(failure).await,
             None => Ok({ failure }.retry_or_stop()),
         };

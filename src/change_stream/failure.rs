@@ -2,22 +2,13 @@
 
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 
-use mongodb::{
-    bson::{Document, RawDocument},
-    error::Error,
-};
+use mongodb::bson::{Document, RawDocument};
 
-use super::{
-    error::{HandlerError, code},
-    event::Event,
-};
-use crate::{StreamName, support::backoff::backoff};
+use super::{error::HandlerError, event::Event};
+use crate::StreamName;
 
 /// The default's pauses between attempts. Most faults pass at once, and a pause at each of them would cost most of the rate.
 const PAUSES_MS: [u64; 4] = [0, 100, 500, 2000];
-const WRITE_CONFLICT: i32 = 112;
-/// A busy document can cause many conflicts in a row, although nothing is wrong with the event.
-const CONFLICT_ATTEMPTS: u32 = 20;
 
 /// The answer of a failure hook to a [`Failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +42,7 @@ impl Failure {
         &**self.error
     }
 
-    /// How often this event has failed alone, from 1. A new leader counts again.
+    /// How often this event has failed alone, from 1. Transient transaction errors do not count. A new leader counts again.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
@@ -79,19 +70,7 @@ impl Failure {
 
     /// The default hook.
     pub(super) fn retry_or_stop(&self) -> Decision {
-        let first: &(dyn StdError + 'static) = self.error();
-        let is_conflict = std::iter::successors(Some(first), |&error| error.source())
-            .filter_map(|error| error.downcast_ref::<Error>())
-            .any(|error| code(error) == Some(WRITE_CONFLICT));
-        let pause = if is_conflict {
-            let pause = backoff(Duration::from_millis(10), Duration::from_secs(2), self.attempt);
-            (self.attempt < CONFLICT_ATTEMPTS).then_some(pause)
-        } else {
-            PAUSES_MS
-                .get(self.attempt as usize - 1)
-                .copied()
-                .map(Duration::from_millis)
-        };
-        pause.map_or(Decision::Stop, Decision::Retry)
+        let pause = PAUSES_MS.get(self.attempt as usize - 1);
+        pause.map_or(Decision::Stop, |&ms| Decision::Retry(Duration::from_millis(ms)))
     }
 }

@@ -1,8 +1,11 @@
 //! The ways in which an attempt at an event can fail, and the error with which each ends a follower.
 
-use std::{any::Any, panic::resume_unwind};
+use std::{any::Any, error::Error as StdError, iter::successors, panic::resume_unwind};
 
-use mongodb::{bson, error::Error};
+use mongodb::{
+    bson,
+    error::{Error, TRANSIENT_TRANSACTION_ERROR},
+};
 use serde::de::Error as _;
 
 use super::error::{FollowError, HandlerError, code, summarize};
@@ -65,6 +68,22 @@ impl Fault {
             error: format!("the handler panicked: {text}").into(),
             stage: Stage::Panic(panic),
         }
+    }
+
+    /// Whether the transaction has failed through no fault of the event, by the rule of the drivers' "Convenient API for Transactions".
+    ///
+    /// `NoSuchTransaction` has the label too. But it comes at each attempt if the handler swallows an error, or takes too long.
+    pub(super) fn is_transient(&self) -> bool {
+        let first: &(dyn StdError + 'static) = &*self.error;
+        let causes = || {
+            successors(Some(first), |&error| error.source()).filter_map(|error| {
+                // The driver boxes the cause of a failed bulk write.
+                let boxed = error.downcast_ref::<Box<Error>>().map(Box::as_ref);
+                boxed.or_else(|| error.downcast_ref::<Error>())
+            })
+        };
+        causes().any(|error| error.contains_label(TRANSIENT_TRANSACTION_ERROR))
+            && causes().all(|error| code(error) != Some(NO_SUCH_TRANSACTION))
     }
 
     /// A panic goes on instead, as it would without a failure hook.

@@ -118,7 +118,8 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
 
     /// Sets the hook that decides what happens after a [`Failure`]. If the hook itself fails, the follower stops.
     ///
-    /// The default tries an event five times within three seconds, or 20 times after write conflicts, and then stops. It never skips.
+    /// The default tries an event five times within three seconds, and then stops. It never skips.
+    /// [Transient transaction errors](Self::run_in_transactions) do not reach the hook.
     ///
     /// Each call gets a clone of the closure, so keep state that changes in an `Arc`.
     ///
@@ -211,7 +212,10 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// session take effect **exactly once**.
     ///
     /// Return every error of such a write, and do not commit or abort yourself. MongoDB aborts the transaction after any failed write,
-    /// also after a duplicate key. An aborted transaction goes to the failure hook.
+    /// also after a duplicate key. The resulting `NoSuchTransaction` goes to the failure hook.
+    ///
+    /// Other errors with the label `TransientTransactionError`, such as a write conflict, are retried without a limit and without the
+    /// hook. For that, return the driver's error itself, or as the `source` of your own.
     ///
     /// # Errors
     /// As for [`run_each`](Self::run_each).

@@ -128,7 +128,7 @@ fn with_the_guides_hook(follower: Follower, shop: Database) -> Follower {
     let follower = follower.on_failure(async move |failure| {
         let kind = failure.error().downcast_ref::<mongodb::error::Error>().map(|error| &*error.kind);
         let is_outage = matches!(kind, Some(ErrorKind::Io(_) | ErrorKind::ServerSelection { .. }));
-        // Your own hook replaces the default's retries, which get past a failover or a write conflict.
+        // Your own hook replaces the default's retries, which get past a failover.
         if is_outage || failure.attempt() < 5 {
             return Ok(Decision::Retry(Duration::from_secs(1)));
         }

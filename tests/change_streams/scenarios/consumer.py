@@ -45,6 +45,8 @@ def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> No
     if order == settings.get("duplicate"):
         with suppress(DuplicateKeyError):
             records.handler.insert_one({"_id": inserted.inserted_id}, session=session)
+        if settings.get("writes_again"):
+            records.handler.insert_one({}, session=session)
 
 
 def decide(failure: Failure) -> Retry | Skip | Stop:
@@ -80,7 +82,7 @@ def main() -> str:
     )
     shutdown = Event()
     signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
-    with lead(STREAM, ttl=600, shutdown=shutdown) as leadership:
+    with lead(STREAM, ttl=settings.get("ttl", 600), shutdown=shutdown) as leadership:
         if settings["transactions"]:
             follower.run_in_transactions(leadership, handle)
         else:

@@ -40,6 +40,8 @@ pub(super) struct Settings {
     /// The clients may use only version 1 of the Stable API.
     strict: bool,
     transactions: bool,
+    /// In seconds. By default, no row lasts until a renewal.
+    ttl: Option<u64>,
     /// Follow the database instead of its collection `orders`.
     database: bool,
     pipeline: Vec<Document>,
@@ -54,6 +56,8 @@ pub(super) struct Settings {
     fail_every: Option<u32>,
     /// For this order, it causes a duplicate key, and ignores the error.
     duplicate: Option<i32>,
+    /// It then writes again, so the handler fails instead of the commit.
+    writes_again: bool,
 
     /// The decision of the failure hook at each attempt. Without any, there is no hook.
     hook: Vec<Step>,
@@ -155,7 +159,7 @@ impl Consumer {
     {
         let mut terminate = signal(SignalKind::terminate())?;
         let locks = SqliteLockService::open(&env::var("LEASEWARDEN_STORE")?["local:".len()..])?;
-        let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(600)?);
+        let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(self.settings.ttl.unwrap_or(600))?);
         let leadership = elector.lead(STREAM).await?;
         let clone = leadership.clone();
         let stopper = tokio::spawn(async move {
@@ -232,7 +236,11 @@ impl Consumer {
         if self.settings.duplicate == Some(order) {
             let records = records.clone_with_type::<Document>();
             let again = records.insert_one(doc! { "_id": inserted.inserted_id });
-            again.session(session.unwrap()).await.unwrap_err();
+            let session = session.unwrap();
+            again.session(&mut *session).await.unwrap_err();
+            if self.settings.writes_again {
+                records.insert_one(doc! {}).session(session).await?;
+            }
         }
         Ok(())
     }

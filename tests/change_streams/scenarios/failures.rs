@@ -1,6 +1,7 @@
 //! Rows for the failure hook and for dead letters.
 
 use futures_util::TryStreamExt;
+use leasewarden_harness::eventually_within;
 use mongodb::{
     Collection,
     bson::{DateTime, Document, RawDocument, RawDocumentBuf, doc, rawdoc},
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{
     reading::{handled_whole, split, write_a_large_event},
-    scene::{Scene, with},
+    scene::{LIMIT, Scene, with},
     shop::STREAM,
 };
 
@@ -94,6 +95,79 @@ pub(super) async fn c6_an_aborted_transaction_is_not_repeated_without_end(scene:
 
     let _skipping = scene.start(&json!({"duplicate": 2, "hook": ["skip"]})).await;
     scene.handled([1, 3]).await;
+}
+
+/// An index build that waits for another transaction makes each new one fail with `LockTimeout`.
+pub(super) async fn transient_errors_behind_an_index_build_cost_no_event(scene: Scene<'_>) {
+    let _consumer = scene.start(&json!({"dead_letters": true, "ttl": 20})).await;
+    scene.shop.insert([0]).await;
+    scene.handled([0]).await;
+    let target = scene.records("handler");
+    let (client, name) = (target.client(), target.namespace().db);
+    let mut other = client.start_session().await.unwrap();
+    other.start_transaction().await.unwrap();
+    target.insert_one(rawdoc! {}).session(&mut other).await.unwrap();
+
+    let build = async {
+        let index =
+            doc! { "createIndexes": "handler", "indexes": [{ "key": { "order": 1 }, "name": "order" }] };
+        client.database(&name).run_command(index).await.unwrap();
+    };
+    let orders = async {
+        eventually_within(LIMIT, "the index build waits", async || {
+            let waiting =
+                doc! { "currentOp": 1, "waitingForLock": true, "ns": { "$regex": format!("^{name}") } };
+            let found = client.database("admin").run_command(waiting).await.unwrap();
+            !found.get_array("inprog").unwrap().is_empty()
+        })
+        .await;
+        scene.shop.insert(1..=5).await;
+        eventually_within(LIMIT, "the problem shows", async || {
+            assert_eq!(letters(&scene).distinct("error", doc! {}).await.unwrap(), []);
+            let status = scene.leasewarden(&["status", "-owide"]).await;
+            status.contains("fails on its events").then_some(()).ok_or(status)
+        })
+        .await;
+        let cause =
+            doc! { "lastError.message": { "$regex": "lock" }, "lastError.skipTo": { "$exists": true } };
+        scene.shop.checkpoint(cause).await;
+        other.abort_transaction().await.unwrap();
+    };
+    tokio::join!(build, orders);
+    scene.handled(0..=5).await;
+}
+
+/// The commit of order 2 fails three times with `SnapshotUnavailable`, and from then on by the handler's fault.
+pub(super) async fn transient_errors_of_a_commit_use_up_no_attempts(scene: Scene<'_>) {
+    scene.save_now().await;
+    scene.shop.insert(2..=3).await;
+    // The server has only one such failpoint, so no other row can use it.
+    let fault = doc! {
+        "configureFailPoint": "failCommand",
+        "mode": { "times": 3 },
+        "data": { "failCommands": ["commitTransaction"], "errorCode": 246, "appName": "refused" },
+    };
+    let admin = scene.orders.client().database("admin");
+    admin.run_command(fault).await.unwrap();
+    let url = format!("{}?appName=refused", scene.shop.url);
+    let consumer = scene
+        .start(&json!({"url": url, "duplicate": 2, "hook": ["retry", "skip"]}))
+        .await;
+    let (error, _) = hook_got(&scene, &[1, 2], true).await;
+    assert!(error.contains("Use an upsert"), "{error}");
+    scene.handled([3]).await;
+    let log = consumer.stop().await;
+    assert_eq!(log.matches("failpoint").count(), 3, "{log}");
+}
+
+/// `NoSuchTransaction` has the label of a transient error, but here it comes at each attempt.
+pub(super) async fn transient_errors_after_a_swallowed_one_are_bounded(scene: Scene<'_>) {
+    three_orders(&scene).await;
+    let settings = json!({"duplicate": 2, "writes_again": true, "dead_letters": true});
+    let _consumer = scene.start(&settings).await;
+    scene.handled([1, 3]).await;
+    let letter = the_letter(&scene, 1).await;
+    assert_eq!(letter.get("attempts").unwrap().to_string(), "5");
 }
 
 /// A consumer leads only once, so it would end with its lock.

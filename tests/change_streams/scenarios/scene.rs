@@ -155,8 +155,8 @@ impl<'a> Scene<'a> {
         self.leasewarden(&["release", STREAM, "--force", "--yes"]).await;
     }
 
-    pub(super) async fn leasewarden(&self, arguments: &[&str]) {
-        output(&mut self.store.command(arguments)).await.success();
+    pub(super) async fn leasewarden(&self, arguments: &[&str]) -> String {
+        output(&mut self.store.command(arguments)).await.assert(0, "")
     }
 
     pub(super) fn checkpoints(&self) -> Collection<Document> {

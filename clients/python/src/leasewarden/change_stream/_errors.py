@@ -3,7 +3,7 @@
 import inspect
 from dataclasses import dataclass
 
-from pymongo.errors import ConnectionFailure, OperationFailure, PyMongoError
+from pymongo.errors import ConnectionFailure, NetworkTimeout, OperationFailure, PyMongoError
 
 from ._events import Document, Event
 
@@ -48,10 +48,11 @@ _PASSING_LABELS = (
 )
 # Somebody has ended the cursor or the request. These do not always have a label.
 _PASSING_CODES = (43, 175, 237, 11601)
+_NO_SUCH_TRANSACTION = 251
 # Errors of the server whose own text does not tell their cause.
 _HINTS: dict[int | None, str] = {
-    251: "MongoDB has aborted the transaction. It does that after any failed write, also a duplicate key that the "
-    "handler accepts, and after a minute. Use an upsert for a document that may exist",
+    _NO_SUCH_TRANSACTION: "MongoDB has aborted the transaction. It does that after any failed write, also a duplicate "
+    "key that the handler accepts, and after a minute. Use an upsert for a document that may exist",
     10334: "the event is larger than 16 MB. End the pipeline with the stage {'$changeStreamSplitLargeEvent': {}}",
 }
 
@@ -102,6 +103,21 @@ def code(error: BaseException | None) -> int | None:
 def is_passing(error: PyMongoError) -> bool:
     is_labelled = any(map(error.has_error_label, _PASSING_LABELS))
     return is_labelled or error.timeout or isinstance(error, ConnectionFailure) or code(error) in _PASSING_CODES
+
+
+def is_transient_in_transaction(error: BaseException | None) -> bool:
+    """Whether the event is not at fault, by the rule of the drivers' "Convenient API for Transactions".
+
+    Two errors have the label too, but can come at each attempt: `NoSuchTransaction` if the handler swallows an error,
+    and the handler's own timeout.
+    """
+    causes: list[BaseException] = []
+    while error is not None and error not in causes:
+        if code(error) == _NO_SUCH_TRANSACTION or isinstance(error, NetworkTimeout):
+            return False
+        causes.append(error)
+        error = error.__cause__ if error.__suppress_context__ else error.__context__
+    return any(isinstance(one, PyMongoError) and one.has_error_label("TransientTransactionError") for one in causes)
 
 
 def explained(error: OperationFailure) -> OperationFailure:

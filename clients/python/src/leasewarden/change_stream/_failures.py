@@ -5,12 +5,9 @@ from threading import TIMEOUT_MAX
 
 from bson.raw_bson import RawBSONDocument
 
-from ._errors import code
 from ._events import Document
 
 _PAUSES = (0, 0.1, 0.5, 2)
-_WRITE_CONFLICT = 112
-_CONFLICT_ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -19,7 +16,7 @@ class Failure:
 
     error: Exception
     attempt: int
-    """Counts from 1, for each event and leader."""
+    """Counts from 1, for each event and leader. Transient transaction errors do not count."""
     key: Document | None
     """The event's `documentKey`, if it has one."""
     position: Document
@@ -56,9 +53,6 @@ Decision = Retry | Skip | Stop
 
 
 def by_default(failure: Failure) -> Retry | Stop:
-    # A write conflict is no fault of the event, and ends when the other writer commits.
-    if code(failure.error) == _WRITE_CONFLICT or code(failure.error.__cause__) == _WRITE_CONFLICT:
-        return Retry(backoff(failure.attempt)) if failure.attempt < _CONFLICT_ATTEMPTS else Stop()
     return Retry(_PAUSES[failure.attempt - 1]) if failure.attempt <= len(_PAUSES) else Stop()
 
 

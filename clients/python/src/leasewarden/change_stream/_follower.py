@@ -82,6 +82,8 @@ class Follower:
 
         Writes that use the session take effect exactly once. It belongs to the client of the checkpoint. Do not commit
         or abort yourself, and do not catch the error of a write: MongoDB has then aborted the transaction.
+
+        Transient transaction errors, such as a write conflict, are retried without a limit and without `on_failure`.
         """
         check_function("the handler", handler)
         Run(self._settings, leadership, handler, in_transactions=True).follow()

@@ -1,4 +1,4 @@
-"""Passes events to the handler for one leadership. After any passing fault, it starts again from the checkpoint."""
+"""Passes events to the handler for one leadership. It retries transient faults, and asks the hook about others."""
 
 import logging
 import time
@@ -133,13 +133,18 @@ class Run:
 
     def _deliver(self, event: Event, reader: Reader) -> None:
         self._reports.set_lag(age(event.position))
+        retries = 0
         while failed := self._attempt(event):
-            self._attempts = self._attempts + 1 if self._failed == event.position else 1
-            self._failed = event.position
             self._reports.set_problem("failing-events")
             kind, error = failed
-            # The handler may have failed because of a stop. That must not cost the event.
-            decision = self._decide(event, error) if self._leadership.is_valid() else Retry()
+            if errors.is_transient_in_transaction(error):
+                retries += 1
+                decision: Decision = Retry(backoff(retries))
+            else:
+                self._attempts = self._attempts + 1 if self._failed == event.position else 1
+                self._failed = event.position
+                # The handler may have failed because of a stop. That must not cost the event.
+                decision = self._decide(event, error) if self._leadership.is_valid() else Retry()
             if isinstance(decision, Stop):
                 text = errors.UNDECODABLE if kind == errors.MONGO else None
                 raise Fatal(kind, error, event, event.position, text)
@@ -160,7 +165,7 @@ class Run:
     def _pause(self, seconds: float, event: Event, error: Exception) -> None:
         self._requests.check()
         # Each of these writes also notices if the command line has skipped the event.
-        while self._attempts > 1 or seconds >= _SAVE_INTERVAL:
+        while (self._failed == event.position and self._attempts > 1) or seconds >= _SAVE_INTERVAL:
             self._save()
             self._checkpoint.record(describe(error), event, event.position)
             if seconds <= _IDLE_SAVE_INTERVAL:
@@ -190,7 +195,10 @@ class Run:
             self._unsaved = event.position
             return None
         if refusal := self._checkpoint.commit(event.position):
-            return errors.HANDLER, explained(refusal) if isinstance(refusal, OperationFailure) else refusal
+            # `explained` drops the labels.
+            if isinstance(refusal, OperationFailure) and not errors.is_transient_in_transaction(refusal):
+                refusal = explained(refusal)
+            return errors.HANDLER, refusal
         self._saved_at = time.monotonic()
         return None
 
