@@ -53,13 +53,14 @@ async fn prove(shop: &Shop, in_transactions: bool) {
 
         let stream = share.get_str("stream").unwrap();
         let command = LeaderElector::new(shop.locks.peer());
-        let transfer = async || {
-            command
-                .transfer(stream, Some("first"), Duration::from_secs(60))
-                .await
-                .ok()
-        };
-        eventually_within(PATIENCE, "the stream is transferred", transfer).await;
+        // The library does not list standbys. Until the first replica is one, a transfer is refused without any effect.
+        let moved = eventually_within(PATIENCE, "the first replica stands by", async || {
+            match command.transfer(stream, Some("first"), PATIENCE).await {
+                Err(error) if error.to_string().contains("is no standby") => Err(error),
+                answer => Ok(answer),
+            }
+        });
+        moved.await.unwrap();
         // With two streams at the first replica, one soon moves again. So the token may be that of a later leader.
         handles(doc! { "stream": stream, "token": { "$gt": share.get_i64("token").unwrap() } }).await;
         second

@@ -83,13 +83,10 @@ impl Deployment {
         }
     }
 
-    /// Runs `leasewarden transfer`. It is refused while nobody leads, so this tries until it succeeds.
+    /// Runs `leasewarden transfer`. A replica must lead.
     pub(crate) async fn transfer(&self) {
-        eventually_within(PATIENCE, "the stream is transferred", async || {
-            let output = output_within(PATIENCE, &mut self.namespace.command(&["transfer", STREAM])).await;
-            output.status.success().then_some(()).ok_or(output)
-        })
-        .await;
+        let mut transfer = self.namespace.command(&["transfer", STREAM, "--timeout=4m"]);
+        output_within(PATIENCE, &mut transfer).await.success();
     }
 
     /// Waits until one of the replicas holds the Lease, and takes it from the list.

@@ -113,20 +113,14 @@ async fn without_the_permission_to_watch_it_says_so() {
         .await;
 }
 
-/// Runs a line in bash, and returns its output. On a busy machine, a request of the command may run out of time.
+/// Runs a line in bash, and returns its output.
 async fn paste(line: &str) -> String {
-    eventually_within(PATIENCE, line, async || {
-        let mut bash = command("bash");
-        bash.args(["-c", &format!("PATH=$0; {line}")])
-            .arg(built("leasewarden").parent().unwrap());
-        let output = output_within(PATIENCE, &mut bash).await;
-        if output.status.success() {
-            Ok(output.stdout)
-        } else {
-            Err(output)
-        }
-    })
-    .await
+    let mut bash = command("bash");
+    bash.args(["-c", &format!("PATH=$0; {line}")])
+        .arg(built("leasewarden").parent().unwrap());
+    let output = output_within(PATIENCE, &mut bash).await;
+    assert!(output.status.success(), "{line}: {output}");
+    output.stdout
 }
 
 #[tokio::test]

@@ -46,19 +46,13 @@ impl Streams {
     pub(crate) async fn lead_for(&self, stream: &str, holder: &str, seconds: u64) -> String {
         let (stream, holder) = (StreamName::new(stream).unwrap(), InstanceId::new(holder).unwrap());
         let ttl = Ttl::from_secs(seconds).unwrap();
-        let grant = eventually_within(PATIENCE, "it acquires", async || {
-            self.locks.try_acquire(&stream, &holder, ttl).await
-        })
-        .await;
+        let grant = self.locks.try_acquire(&stream, &holder, ttl).await.unwrap();
         grant.token.unwrap().get().to_string()
     }
 
     pub(crate) async fn release(&self, stream: &str, holder: &str) {
         let (stream, holder) = (StreamName::new(stream).unwrap(), InstanceId::new(holder).unwrap());
-        eventually_within(PATIENCE, "it releases", async || {
-            self.locks.release(&stream, &holder).await
-        })
-        .await;
+        self.locks.release(&stream, &holder).await.unwrap();
     }
 
     /// Changes what the holder of a Lease has reported about its work. This reaches states that take real work minutes.

@@ -75,21 +75,15 @@ async fn w6_a_stall_is_named() {
 
 #[tokio::test]
 async fn w9_a_dead_leader_becomes_overdue_although_its_lease_does_not_change() {
-    let (leading, expired) = (json!({"Leading": 1}), json!({"NoLeader": 1}));
-    // A busy machine may miss the 6 seconds in which the leader is overdue.
-    for _ in 0..3 {
-        let (streams, _proxy) = Streams::in_leases().await;
-        let dashboard = streams.dashboard(&[]).await;
-        dashboard.view("", |view| view["age"].is_number()).await;
-        streams.lead_for("orders", "a", 18).await;
-        dashboard.view("", |view| view["filters"] == leading).await;
-        let view = dashboard.view("", |view| view["filters"] != leading).await;
-        if view["filters"] != expired {
-            assert_eq!(view["filters"], json!({"Overdue": 1}));
-            return;
-        }
-    }
-    panic!("each lock expired without its leader being overdue");
+    let (streams, _proxy) = Streams::in_leases().await;
+    let dashboard = streams.dashboard(&[]).await;
+    dashboard.view("", |view| view["age"].is_number()).await;
+    // The leader is overdue for the last third of the TTL.
+    streams.lead_for("orders", "a", 27).await;
+    let leading = json!({"Leading": 1});
+    dashboard.view("", |view| view["filters"] == leading).await;
+    let view = dashboard.view("", |view| view["filters"] != leading).await;
+    assert_eq!(view["filters"], json!({"Overdue": 1}));
 }
 
 #[tokio::test]

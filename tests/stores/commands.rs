@@ -7,7 +7,7 @@ use leasewarden_harness::{Process, Store, built, leasewarden, output};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::{Redis, answer, instance};
+use crate::{Redis, instance};
 
 const HOUR: u64 = 3600;
 
@@ -45,18 +45,15 @@ impl User {
     /// Returns the token.
     async fn acquire(&self, stream: &str, holder: &str, ttl: u64) -> i64 {
         let (stream, ttl) = (StreamName::new(stream).unwrap(), Ttl::from_secs(ttl).unwrap());
-        let grant = answer(async || self.locks.try_acquire(&stream, &instance(holder), ttl).await).await;
+        let grant = self.locks.try_acquire(&stream, &instance(holder), ttl).await;
         grant.unwrap().token.unwrap().get()
     }
 
     async fn release(&self, stream: &str, holder: &str) {
-        answer(async || {
-            self.locks
-                .release(&stream.parse().unwrap(), &instance(holder))
-                .await
-        })
-        .await
-        .unwrap();
+        self.locks
+            .release(&stream.parse().unwrap(), &instance(holder))
+            .await
+            .unwrap();
     }
 
     fn watch(&self) -> Watch {
@@ -135,12 +132,10 @@ async fn a_watch_shows_each_change(user: &User) {
     user.acquire("orders", "b", HOUR).await;
     assert_eq!(watch.next().await, "orders b");
     // The lock expires.
-    let shorten = answer(async || {
-        user.locks
-            .renew(&crate::orders(), &instance("b"), Ttl::from_secs(1).unwrap())
-            .await
-    })
-    .await;
+    let shorten = user
+        .locks
+        .renew(&crate::orders(), &instance("b"), Ttl::from_secs(1).unwrap())
+        .await;
     assert_eq!(watch.next_after("orders b").await, "orders <none>", "{shorten:?}");
 }
 

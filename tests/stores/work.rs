@@ -115,17 +115,23 @@ async fn w4_a_minimum_hold_shows_how_the_job_ended(user: &User) {
 }
 
 async fn w4_a_minimum_hold_that_runs_out_is_no_crash(user: &User) {
-    user.job("short", &["--no-wait", "--min-hold=8s"], 0).await;
+    user.job("short", &["--no-wait", "--min-hold=12s"], 0).await;
+    user.sees("short", "Idle", "stays held for its minimum hold")
+        .await;
     eventually("the hold has run out", async || {
         user.runs("who short").await.code() == Some(1)
     })
     .await;
-    let shown = user.runs("status short -owide").await;
-    // On a busy machine, the job may outlast its hold. Then it releases the lock.
-    assert!(
-        shown.stdout.is_empty() || shown.stdout.contains("The last run finished"),
-        "{shown}"
-    );
+    let row = user.listed("short").await;
+    if user.0.url().starts_with("redis") {
+        // Redis keeps no record of successful runs.
+        assert_eq!(row, Value::Null);
+    } else {
+        assert_eq!([&row["state"], &row["why"]], ["Idle", "The last run finished."]);
+    }
+    // After a crash, the next leader would inherit a failure.
+    let _next = user.elector("b", 3600).lead("short").await.unwrap();
+    assert_eq!(user.listed("short").await["state"], "Leading");
 }
 
 async fn w6_a_stalled_leader_is_failing_while_it_holds_the_lock(user: &User) {

@@ -7,7 +7,7 @@ use leasewarden_harness::{
     eventually,
 };
 
-use super::{ClientGo, LEASE_DURATION, QUICK, assert_never_two_at_once};
+use super::{ClientGo, LEASE_DURATION, QUICK, assert_never_two_at_once, history::history};
 
 /// Each round has two hand-overs.
 const ROUNDS: usize = 7;
@@ -19,39 +19,38 @@ async fn leasewarden_and_client_go_take_turns_on_one_lease_and_never_lead_at_onc
     let (proxy, log) = (ns.proxy(), Terms::default());
     let ours = Ours::start(ns.locks_behind(&proxy), "ours", LEASE_DURATION, &["orders"], &log);
     let mut client_go_led = Vec::new();
-    let mut crashes = 0;
+    ours.leads("orders").await;
+    let history = history(&ns, "orders").await;
+    // The holders that the Lease must name. Only a release leaves it free between two of them.
+    let mut expected = vec!["ours".to_owned()];
     for round in 0..ROUNDS {
-        ours.leads("orders").await;
         let id = format!("client-go-{round}");
         let mut other = ClientGo::start(&ns, kubeconfig, &id, "orders", QUICK).await;
         other.stands_by("ours").await;
-        if round % 7 == 2 {
+        if round == 2 {
             // It is cut off while it leads. It may act until its lock expires, and not longer.
             proxy.cut_all();
             other.leads().await;
             proxy.restore();
-            crashes += 1;
         } else {
             ours.coordinator.stop("orders").await.unwrap();
             other.leads().await;
             ours.coordinator.start_all().unwrap();
+            expected.push(String::new());
         }
+        expected.push(id);
         ours.stands_by(&other.id).await;
         let before = log.led("ours");
-        match round % 7 {
-            3 => {
-                other.kill();
-                crashes += 1;
-            }
-            5 => {
-                other.pause();
-                crashes += 1;
-            }
+        match round {
+            3 => other.kill(),
+            5 => other.pause(),
             _ => {
                 other.terminate();
                 other.has_ended().await;
+                expected.push(String::new());
             }
         }
+        expected.push("ours".to_owned());
         ours.leads("orders").await;
         // The status changes just before the work runs.
         eventually("a new term begins", async || log.led("ours") > before).await;
@@ -60,17 +59,25 @@ async fn leasewarden_and_client_go_take_turns_on_one_lease_and_never_lead_at_onc
         client_go_led.extend(other.spans());
     }
     ours.shut_down().await;
+    expected.push(String::new());
+    eventually(("the watch brings", &expected), async || {
+        let mut holders = vec!["ours".to_owned()];
+        for (_, lease) in history.lock().unwrap().iter() {
+            let holder = lease.spec.clone().unwrap().holder_identity.unwrap_or_default();
+            holders.extend(holder.split('_').next().map(str::to_owned));
+        }
+        holders.dedup();
+        (holders == expected).then_some(()).ok_or(holders)
+    })
+    .await;
 
     let ours_led = log.spans("orders");
-    assert!(ours_led.len() > ROUNDS, "{ours_led:#?}");
+    assert_eq!(ours_led.len(), ROUNDS + 1, "{ours_led:#?}");
     assert_eq!(client_go_led.len(), ROUNDS, "{client_go_led:#?}");
-    assert_eq!(crashes, 3);
     // Each leader must have worked.
     let worked = |span: &&Span| span.to > span.from;
     assert_eq!(client_go_led.iter().filter(worked).count(), ROUNDS);
     assert_eq!(ours_led.iter().filter(worked).count(), ours_led.len());
     log.assert_tokens_rise("orders");
-    let all = [ours_led, client_go_led].concat();
-    assert_never_two_at_once(&all);
-    println!("{} hand-overs, {crashes} of them by a fault", all.len() - 1);
+    assert_never_two_at_once(&[ours_led, client_go_led].concat());
 }

@@ -3,49 +3,20 @@
 //! This happens if the client-go elector loses its lock while it is paused, and is told to stop when it continues. Its release
 //! reads the Lease, but then relies on what it remembers.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::time::Duration;
 
-use futures_util::{StreamExt, pin_mut};
 use k8s_openapi::api::coordination::v1::Lease;
-use kube::{
-    Api,
-    api::{WatchEvent, WatchParams},
-};
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
 use leasewarden_harness::{
     LIMIT, Namespace,
     electors::{Ours, Terms},
-    eventually, now,
+    eventually,
 };
 
-use super::{ClientGo, LEASE_DURATION, QUICK, assert_never_two_at_once};
-
-/// All new versions of the Lease, and when the watch brought them.
-type History = Arc<Mutex<Vec<(u64, Lease)>>>;
-
-async fn history(ns: &Namespace, name: &str) -> History {
-    let history = History::default();
-    let leases = Api::<Lease>::namespaced(ns.client.clone(), ns.name());
-    let params = WatchParams::default().fields(&format!("metadata.name={name}"));
-    // From version "0", the API server would stream a list first. It refuses that if its etcd is old.
-    let version = leases.get(name).await.unwrap().metadata.resource_version.unwrap();
-    let events = leases.watch(&params, &version).await.unwrap();
-    let all = Arc::clone(&history);
-    tokio::spawn(async move {
-        pin_mut!(events);
-        while let Some(event) = events.next().await {
-            match event.unwrap() {
-                WatchEvent::Modified(lease) => all.lock().unwrap().push((now(), lease)),
-                WatchEvent::Error(status) => panic!("the watch failed: {status}"),
-                _ => {}
-            }
-        }
-    });
-    history
-}
+use super::{
+    ClientGo, LEASE_DURATION, QUICK, assert_never_two_at_once,
+    history::{History, history},
+};
 
 /// Whether the Lease is wiped: the spec has no holder, but by the annotation, the holder did not release the lock.
 fn is_wiped(lease: &Lease, by_whom: &str) -> bool {

@@ -5,6 +5,7 @@
 //! stopped. Our elector leads while its `Leadership` is valid.
 
 mod handovers;
+mod history;
 mod late_release;
 mod slow;
 mod state;

@@ -10,7 +10,7 @@ use mongodb::{
     bson::{DateTime, Document, doc},
 };
 
-use super::support::{long, prints, succeeds};
+use super::support::{long, prints};
 use crate::{Mongo, certificates::certificates, eventually, instance, orders};
 
 const RUN: &str = "run job --no-wait -- echo it-leads";
@@ -148,17 +148,12 @@ async fn each_mistake_is_named(server: &Server) {
 async fn a_user_without_tokens_blocks_nobody(server: &Server) {
     let url = server.url("flowwarden");
     let locks = MongoLockService::new(&url).unwrap();
-    let acquire = async || {
-        let error = locks
-            .try_acquire(&orders(), &instance("a"), long())
-            .await
-            .unwrap_err();
-        match (error, locks.record(&orders()).await) {
-            (error @ LockError::ActionRequired(_), Ok(None)) => Ok(error),
-            other => Err(other),
-        }
-    };
-    let error = eventually("it is refused, and leaves no record", acquire).await;
+    let error = locks
+        .try_acquire(&orders(), &instance("a"), long())
+        .await
+        .unwrap_err();
+    assert!(matches!(error, LockError::ActionRequired(_)), "{error:?}");
+    assert_eq!(locks.record(&orders()).await, Ok(None));
     assert!(
         error
             .to_string()
@@ -183,7 +178,10 @@ async fn a_standby_with_a_wrong_password_gives_up_and_each_missing_right_is_name
     };
     let url = mongo.user("least", &privileges).await;
     let locks = MongoLockService::new(&url).unwrap();
-    succeeds(async || locks.try_acquire(&orders(), &instance("a"), long()).await).await;
+    locks
+        .try_acquire(&orders(), &instance("a"), long())
+        .await
+        .unwrap();
     let (mut refused, _folder) = run(&url.replacen('@', "-wrong@", 1), "job -- true");
 
     for (index, privilege) in privileges.iter().enumerate() {
@@ -234,9 +232,9 @@ async fn old_documents_expire_or_can_be_deleted_and_tokens_still_rise() {
         MongoLockService::new(&url).unwrap(),
         StreamName::new("held").unwrap(),
     );
-    succeeds(async || locks.try_acquire(&held, &a, long()).await).await;
-    let first = succeeds(async || locks.try_acquire(&orders(), &a, long()).await).await;
-    succeeds(async || locks.release(&orders(), &a).await).await;
+    locks.try_acquire(&held, &a, long()).await.unwrap();
+    let first = locks.try_acquire(&orders(), &a, long()).await.unwrap();
+    locks.release(&orders(), &a).await.unwrap();
 
     let week = 7 * 24 * 3600 * 1000_i64;
     let week_passes = vec![doc! { "$set": { "time": { "$subtract": ["$time", week] } } }];
@@ -269,6 +267,6 @@ async fn old_documents_expire_or_can_be_deleted_and_tokens_still_rise() {
             ["held".into()]
         );
     }
-    let next = succeeds(async || locks.try_acquire(&orders(), &a, long()).await).await;
+    let next = locks.try_acquire(&orders(), &a, long()).await.unwrap();
     assert!(next.token > first.token);
 }

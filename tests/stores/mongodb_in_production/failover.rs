@@ -6,8 +6,8 @@ use leasewarden::{
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::support::{long, prints, succeeds};
-use crate::{LIMIT, Mongo, eventually, instance, orders};
+use super::support::{long, prints};
+use crate::{LIMIT, Mongo, answer, eventually, instance, orders};
 
 /// Two replicas that keep their connections through all faults.
 struct Replicas {
@@ -36,13 +36,23 @@ impl Replicas {
         let (holder, token) = (instance(leadership.instance()), leadership.token());
         let abandoned = StreamName::new(leadership.instance()).unwrap();
         let short = Ttl::from_secs(4).unwrap();
-        let before = succeeds(async || leader.try_acquire(&abandoned, &holder, short).await).await;
+        // The driver may still be recovering from the previous fault.
+        let before = answer(async || leader.try_acquire(&abandoned, &holder, short).await)
+            .await
+            .unwrap();
 
         fault.await;
 
-        let renewed = succeeds(async || leader.renew(&orders(), &holder, long()).await).await;
-        assert_eq!(renewed.token, token);
-        let after = succeeds(async || standby.try_acquire(&abandoned, &instance("b"), long()).await).await;
+        // During a failover, the only right error is `Unknown`.
+        let renewed = answer(async || leader.renew(&orders(), &holder, long()).await).await;
+        assert_eq!(renewed.unwrap().token, token);
+        let after = eventually("the abandoned lock expires", async || {
+            match standby.try_acquire(&abandoned, &instance("b"), long()).await {
+                Err(error @ (LockError::Held { .. } | LockError::Unknown(_))) => Err(error),
+                answer => Ok(answer.unwrap()),
+            }
+        })
+        .await;
         assert!(after.token > before.token);
         assert!(leader.clock().now() >= before.valid_until, "two holders");
         assert!(!waiting.is_finished(), "the standby leads too, or has given up");
@@ -64,7 +74,7 @@ async fn any_member_may_die_or_be_silent_and_a_missing_majority_is_named() {
     let named = mongo.members[mongo.primary().await].address();
     let locks = || MongoLockService::new(&format!("mongodb://{named}/shop")).unwrap();
     let (leader, standby) = (locks(), locks());
-    succeeds(async || standby.record(&orders()).await).await;
+    standby.record(&orders()).await.unwrap();
     let leadership = lead(leader.clone()).await;
     let mut replicas = Replicas {
         leader,
@@ -95,7 +105,8 @@ async fn any_member_may_die_or_be_silent_and_a_missing_majority_is_named() {
         eventually("it names the missing majority", async || {
             match locks.try_acquire(&stream, &instance("a"), long()).await {
                 Err(LockError::Unknown(text)) if text.contains("majority") => Ok(()),
-                other => Err(other),
+                Err(LockError::Unknown(text)) => Err(text),
+                other => panic!("without a majority: {other:?}"),
             }
         })
         .await;

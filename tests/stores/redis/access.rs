@@ -148,10 +148,9 @@ async fn doctor_checks_rights_persistence_and_eviction() {
         ),
     ] {
         send(&server, change).await;
-        let (succeeded, output) = finish(&url, &["doctor"]).await;
+        let (succeeded, output) = finish(&url, &["doctor", "--ttl=1h"]).await;
         assert!(output.contains(says), "{change}: {output}");
-        // On a busy machine, the check of the latency may fail too.
-        assert!(is_healthy || !succeeded, "{change}: {output}");
+        assert_eq!(succeeded, is_healthy, "{change}: {output}");
     }
     assert_eq!(server.ask::<usize>(&["DBSIZE"]).await, 0);
 }
@@ -191,14 +190,8 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
             (format!("{url}?ssl_ca_certs={ca}"), "client certificate"),
             (url.replace("rediss", "redis"), "write rediss://"),
         ] {
-            let locks = open(&url);
-            // On a busy machine, a time-out may come first.
-            eventually(cause, async || {
-                let error = locks.record(&orders()).await.unwrap_err().to_string();
-                println!("{error}");
-                error.contains(cause)
-            })
-            .await;
+            let error = open(&url).record(&orders()).await.unwrap_err();
+            assert!(error.to_string().contains(cause), "{url}: {error}");
         }
     }
 }

@@ -58,15 +58,8 @@ async fn a_replica_that_sentinel_names_is_not_asked() {
     let replica = Redis::start(&format!("replicaof 127.0.0.1 {}", master.port)).await;
     let sentinel = sentinel("redis-server", &replica, "").await;
     let locks = open(&format!("redis+sentinel://{}/shop", address(&sentinel)));
-    eventually("it names the cause", async || {
-        locks
-            .record(&orders())
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("it is a replica")
-    })
-    .await;
+    let error = locks.record(&orders()).await.unwrap_err();
+    assert!(error.to_string().contains("it is a replica"), "{error}");
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use super::{
     rights::user_without,
     support::{acquire, address, long, open, release, send, start},
 };
-use crate::{Redis, answer, eventually, instance, orders};
+use crate::{Redis, answer, instance, orders};
 
 const NOTES: &str = "{fw:lock:}:token";
 
@@ -24,19 +24,13 @@ async fn set_slot(server: &Redis, slot: usize, state: &str, other: &Redis) {
 }
 
 async fn pause_names(url: &str, stream: &str, causes: &[&str]) {
-    // On a busy machine, a time-out may come first.
-    eventually(causes, async || {
-        let output = start(url, &["pause", stream, "--reason=test", "--timeout=5s"])
-            .output()
-            .await;
-        assert!(!output.status.success(), "{output}");
-        if causes.iter().all(|cause| output.stderr.contains(cause)) {
-            Ok(())
-        } else {
-            Err(output.stderr)
-        }
-    })
-    .await;
+    let output = start(url, &["pause", stream, "--reason=test", "--timeout=5s"])
+        .output()
+        .await;
+    assert!(!output.status.success(), "{output}");
+    for cause in causes {
+        assert!(output.stderr.contains(cause), "no {cause:?} in {output}");
+    }
 }
 
 #[tokio::test]
@@ -47,15 +41,11 @@ async fn an_open_slot_is_named_and_its_locks_work_when_it_is_closed() {
     let cause = format!("slot {slot} is open");
     let locks = open(&url);
     let names_the_slot = async || {
-        eventually(&cause, async || {
-            match locks.try_acquire(&orders(), &instance("b"), long()).await {
-                Err(LockError::Unknown(why)) if why.contains(&cause) && why.contains("--cluster fix") => {
-                    Ok(())
-                }
-                answer => Err(answer),
-            }
-        })
-        .await;
+        let answer = locks.try_acquire(&orders(), &instance("b"), long()).await;
+        assert!(
+            matches!(&answer, Err(LockError::Unknown(why)) if why.contains(&cause) && why.contains("--cluster fix")),
+            "{answer:?}"
+        );
     };
     // Neither node takes the lock for its own.
     set_slot(from, slot, "MIGRATING", to).await;

@@ -1,7 +1,7 @@
-//! Sentinels, the program, and calls that may time out on a busy machine.
+//! Sentinels, the program, and calls that outlast a failover.
 
 use leasewarden::{LockError, LockService, StreamName, Ttl, lock::Grant, stores::RedisLockService};
-use leasewarden_harness::{Process, eventually, leasewarden};
+use leasewarden_harness::{Process, leasewarden};
 
 use crate::{Redis, answer, instance};
 
@@ -59,14 +59,8 @@ pub(super) fn start(store: &str, arguments: &[&str]) -> Process {
     Process::start(leasewarden(arguments).env("LEASEWARDEN_STORE", store))
 }
 
-/// Runs a subcommand until it gets an answer from Redis. Returns whether it has succeeded, and both its outputs.
+/// Runs a subcommand. Returns whether it has succeeded, and both its outputs.
 pub(super) async fn finish(store: &str, arguments: &[&str]) -> (bool, String) {
-    eventually("Redis answers", async || {
-        let output = start(store, arguments).output().await;
-        match output.stdout + &output.stderr {
-            printed if printed.contains("no usable answer") => Err(printed),
-            printed => Ok((output.status.success(), printed)),
-        }
-    })
-    .await
+    let output = start(store, arguments).output().await;
+    (output.status.success(), output.stdout + &output.stderr)
 }
