@@ -24,12 +24,11 @@ fn checkpoint(shop: &Shop, options: &[&str]) -> Command {
     command
 }
 
-/// Repeats the command if a stalled server, or a save on a quiet stream, has come in its way.
+/// Repeats the command only if the follower has saved in between. The command then changes nothing, and asks for that.
 async fn run(shop: &Shop, options: &[&str]) -> Output {
     eventually(("checkpoint", options), async || {
         let output = output(&mut checkpoint(shop, options)).await;
-        let passing = ["not answer", "has moved since it was shown"];
-        if passing.iter().any(|text| output.stderr.contains(text)) {
+        if output.stderr.contains("has moved since it was shown") {
             Err(output)
         } else {
             Ok(output)
@@ -66,10 +65,7 @@ async fn checkpoint_shows_and_changes_a_position_in_mongodb() {
             it_writes_only_after_a_yes_and_if_the_position_has_not_moved(shop("asked").await).await;
             a_follower_that_retries_for_ever_goes_on_after_a_skip(shop("retries").await).await;
         },
-        async {
-            an_open_transaction_does_not_block_a_change(shop("hangs").await).await;
-            the_released_follower_is_fenced_too(shop("released").await).await;
-        },
+        async { an_open_transaction_does_not_block_a_change(shop("hangs").await).await },
         async {
             a_checkpoint_on_a_single_server_takes_the_position_from_the_source(shop("source").await).await;
             an_unreachable_server_is_named_without_the_password().await;
@@ -283,10 +279,19 @@ async fn an_open_transaction_does_not_block_a_change(shop: Shop) {
     assert!(shop.audited().await.is_empty());
 }
 
-async fn the_released_follower_is_fenced_too(shop: Shop) {
+#[tokio::test]
+async fn a_released_follower_is_fenced_too_in_mongodb() {
+    let mongo = replica_set(&[]).await;
+    for release in Release::since("0.1.1") {
+        let name = format!("released_{}", release.version.replace('.', "_"));
+        is_fenced(&release, Shop::new(&mongo, &name).await).await;
+    }
+}
+
+async fn is_fenced(release: &Release, shop: Shop) {
     let mut ns = Namespace::new("fenced").await;
     ns.put_into_kubeconfig();
-    let mut follower = command(Release::latest().follower());
+    let mut follower = command(release.follower());
     let follower = Process::start(ns.configure(&mut follower).env("MONGODB_URL", &shop.url));
     shop.checkpoint(doc! {}).await;
     shop.insert([0]).await;

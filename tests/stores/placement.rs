@@ -9,7 +9,7 @@ use std::{
 };
 
 use leasewarden_harness::{
-    Output, Process, Release, Signal, Store, command, eventually_within, happens_within, output_within,
+    Output, Process, Signal, Store, command, eventually_within, happens_within, output_within,
 };
 use serde_json::Value;
 
@@ -86,7 +86,7 @@ async fn all_cases(options: &[String]) {
     let sites = [(); 2].map(|()| Site::new(options));
     tokio::join!(
         a_pod_that_joins_gets_its_share(&sites[0]),
-        a_pause_drains_and_holds_back_all_versions(&sites[1])
+        a_pause_drains_and_holds_back_all_replicas(&sites[1])
     );
     for site in sites {
         assert!(
@@ -126,18 +126,8 @@ async fn a_pod_that_joins_gets_its_share(site: &Site) {
     .await;
     site.says(&format!("transfer {stream} --to=three"), 1, "is no standby")
         .await;
-    // On a busy machine, the target may miss its turn.
-    let moved = eventually_within(PATIENCE, "the stream is transferred", async || {
-        let output = site
-            .output(&format!("transfer {stream} --to=two --timeout=5m"))
-            .await;
-        if output.stderr.contains("\"two\"") {
-            Err(output.stderr)
-        } else {
-            Ok(output)
-        }
-    });
-    moved.await.assert(0, "two_");
+    site.says(&format!("transfer {stream} --to=two --timeout=5m"), 0, "two_")
+        .await;
     loads_are(&[1, 2]).await;
     eventually_within(PATIENCE, "the table names the standby", async || {
         let table = site.output(&format!("status {stream} -owide")).await.stdout;
@@ -147,7 +137,7 @@ async fn a_pod_that_joins_gets_its_share(site: &Site) {
     end(processes).await;
 }
 
-async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
+async fn a_pause_drains_and_holds_back_all_replicas(site: &Site) {
     let file = |name| site.folder.path().join(name);
     for line in ["pause typo --reason=x", "resume typo", "transfer typo"] {
         site.says(line, 1, "there is no stream").await;
@@ -196,12 +186,10 @@ async fn a_pause_drains_and_holds_back_all_versions(site: &Site) {
         matches!(about_it[..], [line] if line.starts_with("hint")),
         "{doctor}"
     );
-    for program in [Release::latest().program(), PROGRAM.into()] {
-        let mut once = site.command(program, "run orders --no-wait --ttl=5m");
-        output_within(PATIENCE, once.args(["--", "true"]))
-            .await
-            .assert(75, "");
-    }
+    let mut once = site.command(PROGRAM, "run orders --no-wait --ttl=5m");
+    output_within(PATIENCE, once.args(["--", "true"]))
+        .await
+        .assert(75, "");
     site.says("resume orders", 0, "is resumed").await;
     eventually_within(PATIENCE, "second works again", async || {
         site.worker("orders").is_some()
