@@ -41,6 +41,18 @@ fn explain(source: Error, if_code: i32, hint: &'static str) -> HandlerError {
     }
 }
 
+/// `anyhow`, `#[error(transparent)]` and `to_string` hide the type of the driver's error, and leave only its text.
+fn reads_as_transient(text: &str) -> bool {
+    // The labels follow the server's message, which may quote a document.
+    let Some((kind, rest)) = text.rsplit_once(", labels: {") else {
+        return false;
+    };
+    let labels = rest.split('}').next().unwrap_or_default();
+    kind.starts_with("Kind: ")
+        && labels.contains(&format!("{TRANSIENT_TRANSACTION_ERROR:?}"))
+        && !kind.contains(&format!("Error code {NO_SUCH_TRANSACTION} "))
+}
+
 impl Fault {
     pub(super) fn of_server(error: &Error) -> Self {
         let hint = "the event is larger than 16 MB. End the pipeline with the stage {$changeStreamSplitLargeEvent: {}}";
@@ -75,13 +87,17 @@ impl Fault {
     /// `NoSuchTransaction` has the label too. But it comes at each attempt if the handler swallows an error, or takes too long.
     pub(super) fn is_transient(&self) -> bool {
         let first: &(dyn StdError + 'static) = &*self.error;
+        let chain = || successors(Some(first), |&error| error.source());
         let causes = || {
-            successors(Some(first), |&error| error.source()).filter_map(|error| {
+            chain().filter_map(|error| {
                 // The driver boxes the cause of a failed bulk write.
                 let boxed = error.downcast_ref::<Box<Error>>().map(Box::as_ref);
                 boxed.or_else(|| error.downcast_ref::<Error>())
             })
         };
+        if causes().next().is_none() {
+            return chain().any(|error| reads_as_transient(&error.to_string()));
+        }
         causes().any(|error| error.contains_label(TRANSIENT_TRANSACTION_ERROR))
             && causes().all(|error| code(error) != Some(NO_SUCH_TRANSACTION))
     }

@@ -58,6 +58,8 @@ pub(super) struct Settings {
     duplicate: Option<i32>,
     /// It then writes again, so the handler fails instead of the commit.
     writes_again: bool,
+    /// The Rust handler returns only the text of the driver's errors. `anyhow` leaves no more of them.
+    as_text: bool,
 
     /// The decision of the failure hook at each attempt. Without any, there is no hook.
     hook: Vec<Step>,
@@ -230,16 +232,24 @@ impl Consumer {
         let document = event.full_document;
         let records = self.records.collection::<Record<T>>("handler");
         let insert = records.insert_one(Record { order, document });
+        let wrap = |error: mongodb::error::Error| -> HandlerError {
+            if self.settings.as_text {
+                error.to_string().into()
+            } else {
+                error.into()
+            }
+        };
         let inserted = insert
             .optional(session.as_deref_mut(), |insert, session| insert.session(session))
-            .await?;
+            .await
+            .map_err(wrap)?;
         if self.settings.duplicate == Some(order) {
             let records = records.clone_with_type::<Document>();
             let again = records.insert_one(doc! { "_id": inserted.inserted_id });
             let session = session.unwrap();
             again.session(&mut *session).await.unwrap_err();
             if self.settings.writes_again {
-                records.insert_one(doc! {}).session(session).await?;
+                records.insert_one(doc! {}).session(session).await.map_err(wrap)?;
             }
         }
         Ok(())

@@ -97,9 +97,19 @@ pub(super) async fn c6_an_aborted_transaction_is_not_repeated_without_end(scene:
     scene.handled([1, 3]).await;
 }
 
-/// An index build that waits for another transaction makes each new one fail with `LockTimeout`.
 pub(super) async fn transient_errors_behind_an_index_build_cost_no_event(scene: Scene<'_>) {
-    let _consumer = scene.start(&json!({"dead_letters": true, "ttl": 20})).await;
+    behind_an_index_build(scene, false).await;
+}
+
+pub(super) async fn transient_errors_as_text_cost_no_event(scene: Scene<'_>) {
+    behind_an_index_build(scene, true).await;
+}
+
+/// An index build that waits for another transaction makes each new one fail with `LockTimeout`.
+async fn behind_an_index_build(scene: Scene<'_>, as_text: bool) {
+    let _consumer = scene
+        .start(&json!({"dead_letters": true, "ttl": 20, "as_text": as_text}))
+        .await;
     scene.shop.insert([0]).await;
     scene.handled([0]).await;
     let target = scene.records("handler");
@@ -160,10 +170,18 @@ pub(super) async fn transient_errors_of_a_commit_use_up_no_attempts(scene: Scene
     assert_eq!(log.matches("failpoint").count(), 3, "{log}");
 }
 
-/// `NoSuchTransaction` has the label of a transient error, but here it comes at each attempt.
 pub(super) async fn transient_errors_after_a_swallowed_one_are_bounded(scene: Scene<'_>) {
+    after_a_swallowed_error(scene, false).await;
+}
+
+pub(super) async fn transient_errors_as_text_are_bounded_too(scene: Scene<'_>) {
+    after_a_swallowed_error(scene, true).await;
+}
+
+/// `NoSuchTransaction` has the label of a transient error, but here it comes at each attempt.
+async fn after_a_swallowed_error(scene: Scene<'_>, as_text: bool) {
     three_orders(&scene).await;
-    let settings = json!({"duplicate": 2, "writes_again": true, "dead_letters": true});
+    let settings = json!({"duplicate": 2, "writes_again": true, "as_text": as_text, "dead_letters": true});
     let _consumer = scene.start(&settings).await;
     scene.handled([1, 3]).await;
     let letter = the_letter(&scene, 1).await;

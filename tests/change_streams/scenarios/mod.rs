@@ -51,12 +51,14 @@ const TABLE: &[Row] = table! {
     c2_a_frozen_connection_is_given_up: Plain;
     c8_a_handler_that_fails_now_and_then_keeps_its_lock: Plain, Transactions;
     transient_errors_behind_an_index_build_cost_no_event: Transactions;
+    transient_errors_as_text_cost_no_event: Transactions;
     a_lost_position_is_rebuilt_only_on_request: Plain;
     c9_the_copy_of_a_quiet_database_is_refused: Plain;
     c9_the_copy_of_a_busy_database_is_refused: Transactions;
     c6_an_aborted_transaction_is_not_repeated_without_end: Transactions;
     transient_errors_of_a_commit_use_up_no_attempts: Transactions;
     transient_errors_after_a_swallowed_one_are_bounded: Transactions;
+    transient_errors_as_text_are_bounded_too: Transactions;
     c5_without_the_stage_the_error_names_it: Plain;
     c5_a_split_event_arrives_whole: Plain, Transactions;
     c5_a_checkpoint_inside_a_split_event_repeats_it_whole: Plain;
