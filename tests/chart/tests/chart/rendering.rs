@@ -26,15 +26,30 @@ fn helm_lint_accepts_the_chart() {
     }
 }
 
-/// The checks share their renderings, because Helm takes most of the time.
 #[test]
-fn each_case_renders_the_same_bytes_twice_with_safe_roles_and_valid_arguments() {
-    let (mut options, mut immutable) = (BTreeSet::new(), Immutable::default());
+fn each_case_renders_the_same_bytes_twice() {
     for case in cases("other") {
         let [one, two] = [0, 1].map(|_| template(NAMESPACE, &case.values).unwrap());
         assert_eq!(one, two, "{}", case.name);
-        let objects = objects(&one);
+    }
+}
+
+/// The checks share one rendering of each case, because Helm takes most of the time.
+#[test]
+fn each_case_has_its_labels_safe_roles_and_valid_arguments() {
+    let (mut options, mut immutable) = (BTreeSet::new(), Immutable::default());
+    let defaults = render(&json!({}));
+    assert!(!all(&defaults, "ClusterRole").is_empty());
+    immutable.agrees_with("no common labels", &defaults);
+    for mut case in cases("other") {
+        case.values["commonLabels"] = json!({"team": "a"});
+        case.values["commonAnnotations"] = json!({"owner": "b"});
+        let objects = render(&case.values);
+        every_object_has_the_standard_labels_and_the_users_labels(&case, &objects);
         no_role_can_read_secrets_or_has_wildcards(&case, &objects);
+        if case.values["scope"] == "Namespaced" {
+            only_the_crd_belongs_to_the_cluster(&case, &objects);
+        }
         immutable.agrees_with(case.name, &objects);
         options.extend(accepted_options(&case, &objects));
     }
@@ -89,39 +104,30 @@ fn every_value_is_changed_by_some_case() {
     assert_eq!(missing, BTreeSet::new(), "no case sets these");
 }
 
-#[test]
-fn every_object_has_the_standard_labels_and_the_users_labels() {
-    let common = json!({"commonLabels": {"team": "a"}, "commonAnnotations": {"owner": "b"}});
-    for case in cases("other") {
-        let mut values = case.values.clone();
-        values
-            .as_object_mut()
-            .unwrap()
-            .extend(common.as_object().unwrap().clone());
-        values.as_object_mut().unwrap().remove("extraObjects");
-        for object in render(&values) {
-            let (labels, what) = (
-                &object["metadata"]["labels"],
-                format!("{} {}", kind(&object), name(&object)),
-            );
-            assert_eq!(object["metadata"]["annotations"]["owner"], "b", "{what}");
-            if kind(&object) == "Lease" {
-                // A Lease has the labels by which locks are watched.
-                assert_eq!(labels["app.kubernetes.io/managed-by"], "leasewarden", "{what}");
-                continue;
-            }
-            assert_eq!(labels["team"], "a", "{what}");
-            assert_eq!(labels["app.kubernetes.io/instance"], RELEASE, "{what}");
-            assert_eq!(labels["app.kubernetes.io/managed-by"], "Helm", "{what}");
-            for label in ["name", "component", "version", "part-of"] {
-                assert!(
-                    labels[format!("app.kubernetes.io/{label}")].is_string(),
-                    "{what}: {label}"
-                );
-            }
-            let chart = concat!("leasewarden-", env!("CARGO_PKG_VERSION"));
-            assert_eq!(labels["helm.sh/chart"], chart, "{what}");
+fn every_object_has_the_standard_labels_and_the_users_labels(case: &Case, objects: &[Value]) {
+    let is_extra = |object: &Value| case.values["extraObjects"].is_array() && kind(object) == "ConfigMap";
+    for object in objects.iter().filter(|object| !is_extra(object)) {
+        let (labels, what) = (
+            &object["metadata"]["labels"],
+            format!("{}: {} {}", case.name, kind(object), name(object)),
+        );
+        assert_eq!(object["metadata"]["annotations"]["owner"], "b", "{what}");
+        if kind(object) == "Lease" {
+            // A Lease has the labels by which locks are watched.
+            assert_eq!(labels["app.kubernetes.io/managed-by"], "leasewarden", "{what}");
+            continue;
         }
+        assert_eq!(labels["team"], "a", "{what}");
+        assert_eq!(labels["app.kubernetes.io/instance"], RELEASE, "{what}");
+        assert_eq!(labels["app.kubernetes.io/managed-by"], "Helm", "{what}");
+        for label in ["name", "component", "version", "part-of"] {
+            assert!(
+                labels[format!("app.kubernetes.io/{label}")].is_string(),
+                "{what}: {label}"
+            );
+        }
+        let chart = concat!("leasewarden-", env!("CARGO_PKG_VERSION"));
+        assert_eq!(labels["helm.sh/chart"], chart, "{what}");
     }
 }
 
@@ -154,32 +160,16 @@ fn two_releases_share_only_the_crd() {
     );
 }
 
-#[test]
-fn in_namespaced_mode_only_the_crd_belongs_to_the_cluster() {
-    for case in cases("other")
-        .into_iter()
-        .filter(|case| case.values["scope"] == "Namespaced")
+fn only_the_crd_belongs_to_the_cluster(case: &Case, objects: &[Value]) {
+    // `crds.enabled=false` leaves the CRD out.
+    for object in objects
+        .iter()
+        .filter(|object| kind(object) != "CustomResourceDefinition")
     {
-        for object in render(&case.values) {
-            assert!(
-                !kind(&object).starts_with("Cluster"),
-                "{}: {}",
-                case.name,
-                kind(&object)
-            );
-            // The CRD is the only exception. `crds.enabled=false` leaves it out.
-            if kind(&object) != "CustomResourceDefinition" {
-                assert!(
-                    object["metadata"]["namespace"].is_string(),
-                    "{}: {}",
-                    case.name,
-                    name(&object)
-                );
-            }
-        }
+        let what = format!("{}: {} {}", case.name, kind(object), name(object));
+        assert!(!kind(object).starts_with("Cluster"), "{what}");
+        assert!(object["metadata"]["namespace"].is_string(), "{what}");
     }
-    let (one, two) = (render(&json!({"scope": "Namespaced"})), render(&json!({})));
-    assert!(all(&one, "ClusterRole").is_empty() && !all(&two, "ClusterRole").is_empty());
 }
 
 fn no_role_can_read_secrets_or_has_wildcards(case: &Case, objects: &[Value]) {
