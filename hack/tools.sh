@@ -34,7 +34,6 @@ node            conda  24.9.0    nodejs
 mvn             conda  3.9.16    maven openjdk=21.0.10
 cargo           conda  1.89.0    rust
 cargo-nextest   conda  0.9.132
-cargo-nextest   cargo  0.9.128
 cargo-deny      conda  0.19.0
 cargo-deny      cargo  0.20.2    --no-default-features
 cargo-machete   conda  0.9.1
@@ -73,12 +72,16 @@ installer() { # kind
 # Each of these installs $name in $version into $attempt.
 
 install_conda() { # packages...
-    local package pinned=()
+    local package said pinned=()
     for package in "${@:-$name}"; do
         [[ $package = *=* ]] || package+="=$version"
         pinned+=("$package")
     done
-    "$(installer conda)" create --yes --quiet --prefix "$attempt" --override-channels --channel conda-forge "${pinned[@]}"
+    # It also writes to the home folder, which a container may not allow.
+    [ -w "${HOME:-}" ] || export HOME=$root
+    # With --quiet, micromamba would hide its errors too.
+    said=$("$(installer conda)" create --yes --prefix "$attempt" --override-channels --channel conda-forge "${pinned[@]}" 2>&1) ||
+        { echo "$said" && return 1; }
 }
 
 # Unpacks the first of the packages that exists. Installing it would need root, and would start its service.

@@ -33,8 +33,8 @@ fn leasewarden(file: &Path, line: &str) -> Command {
 /// Leaves this user the permissions that `mode` gives to others. Only root can really change the owner.
 fn give_away(path: &Path, mode: u32) {
     let mode = match chown(path, Some(NOBODY), Some(NOBODY)) {
-        Ok(()) => mode,
-        Err(_) => (mode & 0o7) * 0o111,
+        Ok(()) if geteuid().is_root() => mode,
+        _ => (mode & 0o7) * 0o111,
     };
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }

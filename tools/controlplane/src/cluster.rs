@@ -131,6 +131,8 @@ impl Cluster {
         let mut arguments = vec![
             format!("--etcd-servers=http://127.0.0.1:{}", self.etcd_port),
             "--bind-address=127.0.0.1".to_owned(),
+            // Without this, it does not start on a machine that has no default route.
+            "--advertise-address=127.0.0.1".to_owned(),
             format!("--secure-port={}", self.apiserver_port),
             // The API server cannot publish a loopback address as the endpoint of the Service `kubernetes`.
             "--endpoint-reconciler-type=none".to_owned(),

@@ -129,5 +129,10 @@ pub(crate) fn write(kubeconfig: &Kubeconfig, file: &Path) -> Result<(), Error> {
 
 /// Turns the kubeconfig into kube's configuration.
 pub(crate) async fn config(kubeconfig: Kubeconfig) -> Result<Config, Error> {
-    Ok(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    // Unlike kubectl, kube applies `HTTPS_PROXY` to this machine too.
+    if config.cluster_url.host() == Some("127.0.0.1") {
+        config.proxy_url = None;
+    }
+    Ok(config)
 }

@@ -61,5 +61,6 @@ pub use namespace::TestNamespace;
 pub use pki::Error as CertificateError;
 pub use ports::free as free_port;
 pub use prebuilt::Error as InstallError;
+pub use report::chain;
 pub use supervisor::Error as SupervisorError;
 pub use versions::UnknownVersion;

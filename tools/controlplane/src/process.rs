@@ -34,6 +34,8 @@ impl Process {
             // The caller's environment must not change the control plane. For example, etcd reads its flags from ETCD_*, and Go
             // clients read HTTPS_PROXY.
             .env_clear()
+            // etcd 3.4 refuses to start on Arm without this.
+            .envs(cfg!(target_arch = "aarch64").then_some(("ETCD_UNSUPPORTED_ARCH", "arm64")))
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output);

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::{LIMIT, Process};
 
 /// The beginnings of the variables that change what our programs, kubectl or Helm do.
-const SETTINGS: [&str; 8] = [
+const SETTINGS: [&str; 9] = [
     "LEASEWARDEN_",
     "POD_",
     "KUBERNETES_SERVICE_",
@@ -22,6 +22,7 @@ const SETTINGS: [&str; 8] = [
     "HELM_NAMESPACE",
     "MONGODB_URL",
     "NO_COLOR",
+    "CLICOLOR",
     "XDG_STATE_HOME",
 ];
 
@@ -45,6 +46,8 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
             command.env_remove(name);
         }
     }
+    // `script` runs its command in this shell. The developer's may be fish, or nologin.
+    command.env("SHELL", "/bin/sh");
     command.env("KUBECONFIG", "/dev/null").stdin(Stdio::null());
     command
 }

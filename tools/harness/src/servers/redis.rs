@@ -48,6 +48,8 @@ impl Redis {
                 command("setpriv")
                     .args(["--pdeathsig=KILL", program, "redis.conf"])
                     .args(config.starts_with("sentinel").then_some("--sentinel"))
+                    // Redis exits if the user's locale is not installed.
+                    .env("LC_ALL", "C")
                     .current_dir(folder.path())
                     .stdout(Stdio::null()),
             );
