@@ -1,6 +1,9 @@
 //! A simulated API server. It has one Lease with all its versions, and accepts a write only for the current version.
 
+// These need a real API server, so plain `cargo test` leaves them out, as it does the targets that require this feature.
+#[cfg(feature = "testkit")]
 mod compared;
+#[cfg(feature = "testkit")]
 mod facts;
 
 use std::{
