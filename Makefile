@@ -1,4 +1,4 @@
-# All tasks of this repository. `make demo` and `make test` need Rust, a C compiler, and micromamba or Go. CONTRIBUTING.md says what
+# All tasks of this repository. `make demo` and `make test` need only Rust and a C compiler. CONTRIBUTING.md says what
 # the other targets need. Programs that are installed once per machine are kept in ~/.cache/leasewarden, or in LEASEWARDEN_CACHE.
 
 SHELL := bash
@@ -29,6 +29,15 @@ recording = PATH=$(abspath $(BIN)):$$PATH hack/recording.py
 
 # Chooses tests as in `cargo nextest list`, for example ARGS='--test integration takeover'.
 ARGS ?=
+# Only the command line sets these, because many environments have such names for other purposes.
+STORE :=
+CLUSTER :=
+KEEP :=
+
+# Incremental compilation slows down a first build. It pays off while you edit, and run some tests with ARGS.
+ifeq ($(ARGS),)
+demo test test-rest test-all: export CARGO_INCREMENTAL ?= 0
+endif
 
 ##@ Main
 
@@ -49,16 +58,20 @@ build: ## Compile the program, the tools and the examples
 	cargo build $(WORKSPACE) --bins --examples
 
 .PHONY: test
-test: ## Run the tests that need only Rust and the servers, and install those
-	@FEATURES=$(FEATURES) hack/test.sh $(if $(ARGS),all $(ARGS),core)
+test: ## Run the quick tests, on all servers that this machine can install
+	@FEATURES=$(FEATURES) hack/test.sh $(if $(ARGS),all $(ARGS),first)
 
 .PHONY: test-all
-test-all: ## Run both tiers of tests, also those that need Go, Java, Node.js, Python, a browser or an earlier release
+test-all: ## Run both tiers of tests, also long ones, and those that need Go, Java, Node.js, Python, a browser or an earlier release
 	@FEATURES=$(FEATURES) hack/test.sh all $(ARGS)
 
 .PHONY: test-rest
 test-rest: ## Run only the tests that `test-all` adds to `test`
-	@FEATURES=$(FEATURES) hack/test.sh rest
+	@FEATURES=$(FEATURES) hack/test.sh second
+
+.PHONY: test-bare
+test-bare: ## Run `make demo` and `make test` as on a machine with only Rust, make and a C compiler
+	@hack/bare.sh $(MAKE) demo test
 
 .PHONY: test-loaded
 test-loaded: ## Look for flaky tests: run `make test` five times, beside a busy loop on each processor (RUNS=1)
@@ -71,14 +84,9 @@ test-oldest: ## Test the lock and the operator, each on the oldest Kubernetes th
 	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.18 ARGS='--test integration lease_contract:: lease_expiry::'
 	$(MAKE) test $(OWN) LEASEWARDEN_KUBERNETES=1.32 ARGS='--test integration --test chart --test monitoring operator:: server:: working::'
 
-# Compiles only the programs that the demo runs, but with the features of the whole workspace. So `make test` need not compile
-# them again.
 .PHONY: demo
-demo: ## See takeovers, and a new replica get its share, on a real API server or without Kubernetes (STORE=local)
-	@echo "Compiling the demo. The first time, this takes about 4 minutes on two idle cores."
-	cargo build $(WORKSPACE) --bin leasewarden --bin leasewarden-demo --bin controlplane --example worker
-	@$(if $(filter redis,$(STORE)),PATH=$$PATH:$$(dirname "$$(type -P redis-server || hack/tools.sh redis-server)")) \
-	  $(BIN)/leasewarden-demo $(if $(STORE),--store=$(STORE)) $(if $(filter current,$(CLUSTER)),--current-cluster) $(if $(KEEP),--keep)
+demo: ## See takeovers, and a new replica get its share: on a real API server if this machine can get one, or else on a lock file
+	@FEATURES=$(FEATURES) hack/demo.sh
 
 .PHONY: image
 image: $(TOOLS)/cargo-auditable ## Make the image without a container engine: target/image/leasewarden.tar
@@ -240,7 +248,7 @@ links: $(TOOLS)/lychee ## Check the links between pages, to files of this reposi
 
 .PHONY: shellcheck
 shellcheck: $(TOOLS)/shellcheck ## Lint the shell scripts
-	$(call tool,shellcheck) .ci/run hack/*.sh clients/bash/*.sh tests/clients/programs/*.sh
+	$(call tool,shellcheck) .ci/run hack/*.sh hack/runners/*.sh clients/bash/*.sh tests/clients/programs/*.sh
 
 .PHONY: workflows
 workflows: $(TOOLS)/actionlint $(TOOLS)/shellcheck ## Lint the GitHub workflows

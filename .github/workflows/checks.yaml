@@ -28,6 +28,8 @@ jobs:
             command: make test
           - target: test-rest
             command: make test-rest
+          - target: test-bare
+            command: make test-bare && hack/bare.sh cargo test --locked
           - target: test-oldest
             command: make test-oldest
           - target: oldest-rust (1.89)

@@ -112,6 +112,12 @@ pub(crate) enum Leaders {
 }
 
 impl Leaders {
+    /// How many streams are in the state `Leading`.
+    pub(crate) fn healthy(&self) -> usize {
+        let table = self.to_string();
+        table.split_whitespace().filter(|cell| *cell == "Leading").count()
+    }
+
     pub(crate) fn shows(&self, stream: &str, holder: &str, token: i64) -> bool {
         match self {
             Self::Table(table) => rows(&table["rows"]).any(|row| {

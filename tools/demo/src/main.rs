@@ -1,6 +1,6 @@
 //! `make demo`: three workers share three streams. The demo stops one leader, kills another, and shows how long each takeover took.
-//! Then a fourth worker joins, and gets its share. At last, a leader hangs, and is replaced. The locks are on a real Kubernetes API
-//! server, or outside Kubernetes.
+//! Then a fourth worker joins, and gets its share. At last, a leader hangs and is replaced, and all streams recover. The locks are on a
+//! real Kubernetes API server, or outside Kubernetes.
 
 mod cluster;
 mod dashboard;
@@ -15,6 +15,7 @@ use std::{
 };
 
 use clap::Parser;
+use leasewarden_controlplane::chain;
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::sleep,
@@ -30,6 +31,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const STREAMS: [&str; 3] = ["orders", "payments", "shipments"];
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 const NEWCOMER: &str = "w4";
+const DID_NOT_START: &str = "The API server did not start, so the demo uses a lock file. For Kubernetes, correct the error above, \
+                             or use your own cluster: make demo CLUSTER=current";
 /// How long to wait for a condition. It takes only seconds, unless the machine is so busy that a move fails, and is tried again later.
 const LIMIT: Duration = Duration::from_secs(300);
 
@@ -45,6 +48,9 @@ struct Cli {
     /// Leave everything running at the end, until you press Ctrl-C
     #[arg(long)]
     keep: bool,
+    /// A line for the last screen, which says how to get the demo on Kubernetes
+    #[arg(long, hide = true)]
+    hint: Option<String>,
 }
 
 #[tokio::main]
@@ -52,16 +58,24 @@ async fn main() -> ExitCode {
     match run(Cli::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("demo: {error}");
+            eprintln!("demo: {}", chain(&*error));
             ExitCode::FAILURE
         }
     }
 }
 
-async fn run(cli: Cli) -> Result<()> {
+async fn run(mut cli: Cli) -> Result<()> {
     let cluster = match cli.store {
         Some(_) => None,
-        None => Some(Cluster::start(cli.current_cluster).await?),
+        None if cli.current_cluster => Some(Cluster::start(true).await?),
+        None => match Cluster::start(false).await {
+            Ok(cluster) => Some(cluster),
+            Err(error) => {
+                eprintln!("demo: {}\n{DID_NOT_START}", chain(&*error));
+                cli.hint = Some(DID_NOT_START.to_owned());
+                None
+            }
+        },
     };
     // From here on, there is something to clean up after Ctrl-C.
     let mut terminate = signal(SignalKind::terminate())?;
@@ -82,10 +96,15 @@ async fn run(cli: Cli) -> Result<()> {
             result = demo.tell() => result.inspect_err(|_| demo.programs.print_logs())?,
             () = &mut stop => return Err("stopped".into()),
         }
+        if let Some(hint) = &cli.hint {
+            println!("\n{hint}");
+        }
         if let Some(address) = address {
             println!("\nSee the leaders in your browser: {address}");
             demo.print_what_to_try();
             stop.await;
+        } else {
+            print_next_command()?;
         }
         Ok(())
     };
@@ -94,6 +113,17 @@ async fn run(cli: Cli) -> Result<()> {
         cluster.clean_up().await?;
     }
     result
+}
+
+fn print_next_command() -> Result<()> {
+    let program = std::env::current_exe()?.with_file_name("leasewarden");
+    let program = program.strip_prefix(std::env::current_dir()?).unwrap_or(&program);
+    println!("\nNext, run this in two terminals, and press Ctrl-C in the one that prints the time:\n");
+    println!(
+        "  {} run orders --store local -- sh -c 'while date; do sleep 1; done'",
+        program.display()
+    );
+    Ok(())
 }
 
 struct Demo<'a> {
@@ -167,11 +197,16 @@ impl<'a> Demo<'a> {
             );
         }
 
-        let shown = self.join().await?;
-        println!("\n$ {}\n{shown}", self.place.command());
-
+        self.join().await?;
         self.hang().await?;
-        println!();
+
+        self.say("waiting a minute, until the new leaders have proven that their work runs");
+        let shown = self.until("every stream is healthy", |demo, shown| {
+            shown.healthy() == STREAMS.len() && STREAMS.iter().all(|stream| demo.is_shown(stream, shown))
+        });
+        let shown = shown.await?;
+        self.say("  every stream is healthy");
+        println!("\n$ {}\n{shown}", self.place.command());
 
         let mut all_right = true;
         for stream in STREAMS {
@@ -240,17 +275,17 @@ impl<'a> Demo<'a> {
     }
 
     /// Starts another worker, and waits until it has its share.
-    async fn join(&mut self) -> Result<Leaders> {
+    async fn join(&mut self) -> Result<()> {
         let started = Instant::now();
         self.start_worker(NEWCOMER, 0)?;
         self.say(&format!(
             "started {NEWCOMER}. A new replica waits for two TTLs (10 s), and then claims its share"
         ));
-        let shown = self.until("the new worker has its share", |demo, shown| {
+        self.until("the new worker has its share", |demo, shown| {
             (1..STREAMS.len()).contains(&demo.led_by(NEWCOMER).len())
                 && STREAMS.iter().all(|stream| demo.is_shown(stream, shown))
-        });
-        let shown = shown.await?;
+        })
+        .await?;
         if let Some(first) = self.store.first(|write| write.worker() == NEWCOMER) {
             let took = first.at.saturating_duration_since(started).as_secs_f64();
             self.say(&format!(
@@ -258,7 +293,7 @@ impl<'a> Demo<'a> {
                 first.stream
             ));
         }
-        Ok(shown)
+        Ok(())
     }
 
     /// The last write to each stream that this worker leads.
@@ -296,7 +331,7 @@ impl<'a> Demo<'a> {
             if began.elapsed() > LIMIT {
                 return Err(format!("gave up after waiting {} s until {what}", LIMIT.as_secs()).into());
             }
-            sleep(Duration::from_millis(200)).await;
+            sleep(Duration::from_millis(500)).await;
         }
     }
 

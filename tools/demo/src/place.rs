@@ -48,14 +48,6 @@ impl<'a> Place<'a> {
         let leasewarden = std::env::current_exe()?.with_file_name("leasewarden");
         let folder = programs.folder().display().to_string();
         if let Some(Kind::Redis) = store {
-            if Command::new("redis-server")
-                .arg("--version")
-                .output()
-                .await
-                .is_err()
-            {
-                return Err("redis-server is not installed. On Debian: apt-get install redis-server".into());
-            }
             let socket = format!("{folder}/redis.sock");
             let options = ["--port", "0", "--save", "", "--unixsocket", &socket];
             programs.start("redis", "redis-server", &options)?;

@@ -84,6 +84,8 @@ impl Programs {
         let log = File::create(self.log(name))?;
         let mut command = command(&program);
         command.args(arguments).env("POD_NAME", name).process_group(0);
+        // Redis exits if your locale is not installed.
+        command.env("LC_ALL", "C");
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         if let Some(kubeconfig) = &self.kubeconfig {
             command.env("KUBECONFIG", kubeconfig);

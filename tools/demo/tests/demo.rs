@@ -65,12 +65,12 @@ fn processes(folder: &Path) -> usize {
         .count()
 }
 
-/// Runs the whole demo. `table` begins each list of the leaders.
-fn tells_its_story(arguments: &[&str], table: &str) {
+/// Runs the whole demo. `table` begins each list of the leaders. Returns all that it has printed.
+fn tells_its_story(set_up: impl FnOnce(&mut Command) -> &mut Command, table: &str) -> String {
     let temporary = tempfile::tempdir().unwrap();
     // The demo must ignore the user's own settings.
     let mut demo = demo(DEMO.as_ref(), temporary.path());
-    let (code, text) = finish(demo.args(arguments).env("LEASEWARDEN_STORE", "nonsense"));
+    let (code, text) = finish(set_up(&mut demo).env("LEASEWARDEN_STORE", "nonsense"));
     assert_eq!(code, Some(0), "{text}");
     for claim in [
         "(SIGKILL), which led orders",
@@ -84,25 +84,40 @@ fn tells_its_story(arguments: &[&str], table: &str) {
     let (_, after_the_hang) = text.split_once(" hangs in a write ").unwrap();
     assert!(after_the_hang.contains(" took over "), "{text}");
     assert_eq!(text.matches(table).count(), 3, "{text}");
+    let (_, last_screen) = text.rsplit_once(table).unwrap();
+    assert_eq!(last_screen.matches(" Leading").count(), 3, "{text}");
+    assert!(last_screen.contains("leasewarden run orders"), "{text}");
     assert_eq!(
         (processes(temporary.path()), files(temporary.path())),
         (0, vec![])
     );
+    text
 }
 
 #[test]
 fn it_replaces_leaders_and_leaves_nothing() {
-    tells_its_story(&[], "$ kubectl get csleaders\nNAME        HOLDER");
+    // Nothing listens on that port, and the demo's own servers need no proxy.
+    tells_its_story(
+        |demo| demo.env("HTTPS_PROXY", "http://127.0.0.1:1"),
+        "$ kubectl get csleaders\nNAME        HOLDER",
+    );
 }
 
 #[test]
-fn it_works_with_a_file() {
-    tells_its_story(&["--store=local"], "locks.db\nSTREAM ");
+fn it_works_with_a_file_if_the_api_server_does_not_start() {
+    let text = tells_its_story(
+        |demo| demo.env("TEST_ASSET_KUBE_APISERVER", "/bin/false"),
+        "locks.db\nSTREAM ",
+    );
+    assert!(text.contains("The API server did not start"), "{text}");
 }
 
 #[test]
 fn it_works_with_redis() {
-    tells_its_story(&["--store=redis"], "redis.sock\nSTREAM ");
+    tells_its_story(
+        |demo| demo.arg("--store=redis").env("LC_ALL", "not_INSTALLED"),
+        "redis.sock\nSTREAM ",
+    );
 }
 
 #[test]

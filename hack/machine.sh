@@ -1,0 +1,59 @@
+# shellcheck shell=bash
+# Finds out what this machine has. `make demo` and `make test` ask before they compile, so that nobody waits minutes for an error.
+
+set_up_machine() {
+    require_compilers
+    # Servers create Unix sockets there, whose paths are limited to 107 bytes.
+    [[ ! ${TMPDIR:-} =~ .{50} ]] || export TMPDIR=/tmp
+    # Tests look for the programs beside themselves, so cargo's `build.build-dir` must not move them apart.
+    CARGO_BUILD_BUILD_DIR=$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+    export CARGO_BUILD_BUILD_DIR
+}
+
+# Ends the script unless this machine can compile the workspace.
+require_compilers() {
+    local oldest version
+    oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    if ! type -P cargo >/dev/null || ! version=$("${RUSTC:-rustc}" --version | cut -d ' ' -f 2); then
+        echo "Rust is missing. Install Rust $oldest or later from https://rustup.rs" >&2
+    elif ! printf '%s\n' "$oldest" "$version" | sort -C -t . -k 1,1n -k 2,2n; then
+        echo "Rust $version is too old. Get $oldest or later with \`rustup update\`, or from https://rustup.rs" >&2
+    elif ! echo '#include <stdio.h>' | ${CC:-cc} -E - >/dev/null 2>&1; then
+        echo "The C compiler or its headers are missing. On Debian and Ubuntu: apt-get install build-essential" >&2
+    else
+        return 0
+    fi
+    exit 1
+}
+
+# Prints the path of a tool of hack/tools.sh, and installs it if necessary. If this machine has no installer, it fails without a message.
+install_tool() { # tool
+    hack/tools.sh --path "$1" >/dev/null 2>&1 && hack/tools.sh "$1" </dev/null
+}
+
+# Go takes a quarter of an hour to build an API server, so it does that only for those who choose a version.
+get_api_server() {
+    [ -n "${KUBEBUILDER_ASSETS:-}${TEST_ASSET_KUBE_APISERVER:-}${LEASEWARDEN_KUBERNETES:-}" ] || install_tool kube-apiserver >/dev/null
+}
+
+# Says what to do after `install_tool` has failed.
+how_to_get() { # tool
+    if hack/tools.sh --path "$1" >/dev/null 2>&1; then
+        echo "correct the installer's error above"
+    else
+        echo 'install micromamba (https://mamba.readthedocs.io)'
+    fi
+}
+
+how_to_get_api_server() { # target of make
+    local go=
+    ! type -P go >/dev/null || go=", or let Go 1.26 build one in 15 minutes: make $1 LEASEWARDEN_KUBERNETES=1.37"
+    echo "$(how_to_get kube-apiserver)$go"
+}
+
+# Compiles `leasewarden` and other programs, and prints their folder, which depends on cargo's configuration. With the features of the whole
+# workspace, the demo and the tests share their dependencies.
+build() { # targets...
+    cargo build --locked --workspace --features "${FEATURES:?run it by make}" --message-format json-render-diagnostics "$@" |
+        sed -n 's|.*"executable":"\([^"]*\)/leasewarden".*|\1|p'
+}
