@@ -57,6 +57,7 @@ elif has cargo-nextest; then
 else
     die "this needs cargo-nextest: $(how_to_get cargo-nextest). Or use: cargo test --features cli,testkit $*"
 fi
+# shellcheck source=hack/runners/nextest.sh
 source "hack/runners/$runner.sh"
 choice=("${cargo[@]}" "${packages[@]}" "${targets[@]}" "$@")
 
