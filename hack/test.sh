@@ -48,12 +48,10 @@ for folder in /usr/lib/postgresql/*/bin; do
 done
 
 # cargo-nextest runs all targets at once, which saves minutes if they wait for servers. Compiling it would take longer than that.
-if get cargo-nextest cargo-nextest; then
+if get cargo-nextest cargo-nextest || has cargo-nextest; then
     runner=nextest
 elif [ "$tier" = first ]; then
     runner=libtest
-elif has cargo-nextest; then
-    runner=nextest
 else
     die "this needs cargo-nextest: $(how_to_get cargo-nextest). Or use: cargo test --features cli,testkit $*"
 fi
@@ -114,7 +112,8 @@ if [ "$tier" != first ]; then
         prepare "^clients .*$recipe" hack/clients.sh recipe "$recipe"
     done
 elif ! is_existing_cluster; then
-    # All servers of this tier are on this machine, and kube's own client would ask a proxy for them too.
+    [ -z "${LEASEWARDEN_KUBERNETES:-}" ] || prepare "$ON_KUBERNETES" "$binaries/controlplane" run -- true
+    # All servers of this tier are on this machine by now, and kube's own client would ask a proxy for them too.
     unset {HTTPS,HTTP,ALL,NO}_PROXY {https,http,all,no}_proxy
 fi
 

@@ -1,4 +1,4 @@
-//! Leasewarden beside programs in other languages. These tests need Go, Java or Python, so only `make test-all` runs them.
+//! Leasewarden beside programs in other languages. These tests need Go, Java or Python, so they are in the second tier.
 
 #![cfg(target_os = "linux")]
 #![allow(
