@@ -24,22 +24,7 @@ fn scheduled(client: &Client, url: &str, min_hold_ms: &str) -> Program {
     )
 }
 
-/// On a busy machine, the server may stand still for longer than a single try waits.
-async fn answered(mut attempt: impl AsyncFnMut() -> String) -> String {
-    let mut answer = attempt().await;
-    for _ in 0..3 {
-        if answer.starts_with("refused unknown") {
-            answer = attempt().await;
-        }
-    }
-    answer
-}
-
 async fn tick(replica: &mut Program, line: &str) -> String {
-    answered(async || tick_once(replica, line).await).await
-}
-
-async fn tick_once(replica: &mut Program, line: &str) -> String {
     replica.write(format!("{line}\n"));
     replica.prints("job").await
 }
@@ -120,7 +105,7 @@ pub(crate) async fn h4_a_limited_wait_ends_but_never_stops_the_work(client: Clie
     leader.next_with("token").await;
     let mut patient = limited(&client, &server.url, "3600000");
     for wait_ms in ["0", "1500"] {
-        let refusal = answered(async || limited(&client, &server.url, wait_ms).prints("").await).await;
+        let refusal = limited(&client, &server.url, wait_ms).prints("").await;
         assert!(refusal.starts_with("refused held"), "{refusal}");
     }
     drop(leader);
@@ -146,7 +131,7 @@ pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Clien
             "{answer}"
         );
     };
-    is_outage(tick_once(&mut job, "").await);
+    is_outage(tick(&mut job, "").await);
     is_outage(limited(&client, &server.url, "1500").prints("").await);
 
     // A wait with time left outlasts a restart of the server.

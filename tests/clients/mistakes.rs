@@ -108,24 +108,17 @@ pub(crate) async fn h7_each_wrong_argument_is_named(client: Client) {
         _ => (java(&class_path, "Mistakes"), JAVA),
     };
     let mut program = Program::start(command.env("LEASEWARDEN_URL", &server.url));
-    let mut repeats = 0;
     for row in table.trim().lines() {
         let (call, expected) = row.rsplit_once(" =>").unwrap();
-        let said = loop {
-            program.write(format!("{}\n", call.trim()));
-            let said = program.prints("said").await;
-            // On a busy machine, the server may stand still for longer than a single try waits.
-            let is_named = !expected.is_empty() && said.contains(expected.trim());
-            if is_named || !said.contains("Is `leasewarden serve` running?") {
-                break said;
-            }
-            repeats += 1;
-            assert!(repeats < 5, "{said}");
-        };
-        // On a busy machine, a report may be late.
-        let is_right = said.is_empty() || said.starts_with("warning: cannot report");
+        program.write(format!("{}\n", call.trim()));
+        let said = program.prints("said").await;
+        // The clients give a report 2 s, and rightly warn if that is over. No other warning is allowed.
+        let is_late = said.starts_with("warning: cannot report")
+            && ["timed out", "Timeout", "AbortError"]
+                .iter()
+                .any(|word| said.contains(word));
         let is_named = if expected.is_empty() {
-            is_right
+            said.is_empty() || is_late
         } else {
             said.contains(expected.trim())
         };

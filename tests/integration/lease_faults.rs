@@ -25,7 +25,7 @@ async fn faulty(prefix: &str) -> Faulty {
 async fn an_acquisition_whose_reply_is_lost_is_confirmed_by_the_lease() {
     let Faulty { ns, proxy, locks } = faulty("lost-reply").await;
     let lost = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::DropReply);
-    let grant = granted_at_last(&locks, "orders", "a", secs(60)).await;
+    let grant = granted(&locks, "orders", "a", secs(60)).await;
     assert_eq!(lost.fired(), 1);
     let lease = ns.lease("orders").await;
     assert_eq!(lease["spec"]["leaseTransitions"], 1, "it was acquired once");

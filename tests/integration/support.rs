@@ -65,16 +65,21 @@ pub async fn release(locks: &LeaseLockService, name: &str, id: &str) {
     locks.release(&stream(name), &instance(id)).await.unwrap();
 }
 
-/// Acquires, and asks again if the call ran out of time, which a short TTL makes likely. Any other answer is final.
-async fn answer(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> Result<Grant, LockError> {
-    eventually((id, "gets an answer about", name), || async {
+/// Asks again only if the call has used all the time that this TTL gives it, which is under a second for the shortest. Any other
+/// answer is final.
+pub async fn in_time<T>(ttl: Ttl, call: impl AsyncFn() -> Result<T, LockError>) -> Result<T, LockError> {
+    eventually("an answer comes in time", || async {
         let asked = Instant::now();
-        match acquire(locks, name, id, ttl).await {
-            Err(LockError::Unknown(_)) if asked.elapsed() >= ttl.holder_share() => None,
-            answer => Some(answer),
+        match call().await {
+            Err(LockError::Unknown(why)) if asked.elapsed() >= ttl.holder_share() => Err(why),
+            answer => Ok(answer),
         }
     })
     .await
+}
+
+async fn answer(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> Result<Grant, LockError> {
+    in_time(ttl, async || acquire(locks, name, id, ttl).await).await
 }
 
 pub async fn granted(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> Grant {
@@ -90,10 +95,13 @@ pub async fn refused_by(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl
     }
 }
 
-/// Asks until it gets the lock.
+/// Acquires the lock. Waits while another instance holds it.
 pub async fn granted_at_last(locks: &LeaseLockService, name: &str, id: &str, ttl: Ttl) -> Grant {
     eventually((id, "gets", name), || async {
-        acquire(locks, name, id, ttl).await.ok()
+        match answer(locks, name, id, ttl).await {
+            Err(held @ LockError::Held { .. }) => Err(held),
+            answer => Ok(answer.unwrap_or_else(|error| panic!("{id} should have got {name}: {error}"))),
+        }
     })
     .await
 }

@@ -44,7 +44,7 @@ fn instance(name: &str) -> InstanceId {
     InstanceId::new(name).unwrap()
 }
 
-/// Calls again while there is no usable answer, as the elector does.
+/// Calls again while there is no usable answer, as the elector does. Only for the time after a test has broken a server.
 #[cfg(all(feature = "cli", target_os = "linux"))]
 async fn answer<T>(
     call: impl AsyncFn() -> Result<T, leasewarden::LockError>,

@@ -50,7 +50,9 @@ use leasewarden_faultproxy::FaultProxy;
 use leasewarden_harness::{install_crd, kubectl, leasewarden};
 use serde_json::{Value, json};
 
-use crate::support::{LIMIT, Namespace, Process, Signal, eventually, output, to_nowhere};
+use crate::support::{
+    LIMIT, Namespace, Process, Signal, eventually, granted_at_last, in_time, output, secs, to_nowhere,
+};
 
 /// A namespace with the CRD, and an operator for it.
 struct Stage {
@@ -205,11 +207,7 @@ impl Instance {
 
     /// Acquires the lock. Waits while another instance holds it.
     async fn acquire(&self, stream: &str, ttl: Duration) -> Grant {
-        let (name, ttl) = (StreamName::new(stream).unwrap(), Ttl::new(ttl).unwrap());
-        eventually(("acquire", stream, &self.id), || async {
-            self.locks.try_acquire(&name, &self.id, ttl).await.ok()
-        })
-        .await
+        granted_at_last(&self.locks, stream, self.id.as_str(), Ttl::new(ttl).unwrap()).await
     }
 
     async fn renew(&self, stream: &str, ttl: Duration) {
@@ -229,11 +227,9 @@ impl Instance {
 
     async fn release(&self, stream: &str) {
         let stream = StreamName::new(stream).unwrap();
-        // A call has only as much time as the TTL, which may be short.
-        eventually(("release", &stream, &self.id), || async {
-            self.locks.release(&stream, &self.id).await.ok()
-        })
-        .await;
+        // Some tests release a lock that has the shortest TTL.
+        let answer = in_time(secs(1), async || self.locks.release(&stream, &self.id).await);
+        answer.await.unwrap();
     }
 }
 

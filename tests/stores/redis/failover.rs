@@ -96,7 +96,9 @@ impl Contenders {
     async fn keep_their_roles(&self) {
         let renewed = answer(async || self.holder.renew(&orders(), &instance("a"), long()).await).await;
         assert_eq!(renewed.unwrap().token, self.token);
-        let newcomer = acquire(&open(&self.url_of_all), "orders", "b").await;
+        // Some nodes may not know of the failover yet.
+        let newcomer = open(&self.url_of_all);
+        let newcomer = answer(async || acquire(&newcomer, "orders", "b").await).await;
         assert!(
             matches!(&newcomer, Err(LockError::Held { holder, .. }) if holder == "a"),
             "{newcomer:?}"
@@ -284,6 +286,10 @@ async fn standbys_wait_while_the_master_is_down_for_longer_than_the_ttl() {
     sleep(Duration::from_secs(5)).await; // five TTLs
 
     master.signal(Signal::CONT);
+    eventually("the master is up", async || {
+        !view_of(&sentinel).await["flags"].contains("s_down")
+    })
+    .await;
     release(&holder, "orders", "a").await;
     for program in [&early, &late, &serve] {
         program.logs("this process leads").await;

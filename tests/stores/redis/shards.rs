@@ -8,7 +8,7 @@ use super::{
     rights::user_without,
     support::{acquire, address, long, open, release, send, start},
 };
-use crate::{Redis, answer, instance, orders};
+use crate::{Redis, instance, orders};
 
 const NOTES: &str = "{fw:lock:}:token";
 
@@ -64,7 +64,7 @@ async fn an_open_slot_is_named_and_its_locks_work_when_it_is_closed() {
     send(from, &format!("CLUSTER SETSLOT {slot} STABLE")).await;
     let token = acquire(&locks, "orders", "a").await.unwrap().token;
     set_slot(from, slot, "MIGRATING", to).await;
-    let renewed = answer(async || locks.renew(&orders(), &instance("a"), long()).await).await;
+    let renewed = locks.renew(&orders(), &instance("a"), long()).await;
     assert_eq!(renewed.unwrap().token, token);
     // Only the first key is missing.
     release(&locks, "orders", "a").await;

@@ -1,9 +1,9 @@
-//! Sentinels, the program, and calls that outlast a failover.
+//! Sentinels, the program, and short calls of a lock service.
 
 use leasewarden::{LockError, LockService, StreamName, Ttl, lock::Grant, stores::RedisLockService};
 use leasewarden_harness::{Process, leasewarden};
 
-use crate::{Redis, answer, instance};
+use crate::{Redis, instance};
 
 /// No test lasts until its first renewal.
 pub(super) fn long() -> Ttl {
@@ -20,14 +20,12 @@ pub(super) fn address(server: &Redis) -> String {
 
 pub(super) async fn acquire(locks: &RedisLockService, stream: &str, id: &str) -> Result<Grant, LockError> {
     let stream = StreamName::new(stream).unwrap();
-    answer(async || locks.try_acquire(&stream, &instance(id), long()).await).await
+    locks.try_acquire(&stream, &instance(id), long()).await
 }
 
 pub(super) async fn release(locks: &RedisLockService, stream: &str, id: &str) {
     let stream = StreamName::new(stream).unwrap();
-    answer(async || locks.release(&stream, &instance(id)).await)
-        .await
-        .unwrap();
+    locks.release(&stream, &instance(id)).await.unwrap();
 }
 
 /// The block of code in the docs that begins with `start`.

@@ -162,12 +162,8 @@ async fn helm_waits_until_an_operator_has_written_the_status() {
     };
     install(&stage.namespace, "--timeout=2m").unwrap();
     assert_eq!(stage.get("orders").unwrap()["status"]["observedGeneration"], 1);
-    // On a busy machine, the time may run out before Helm has seen the object.
-    eventually("Helm waits for the object", async || {
-        let said = install(&Namespace::new("chart-no-operator").await, "--timeout=3s").unwrap_err();
-        said.contains("InProgress").then_some(()).ok_or(said)
-    })
-    .await;
+    let said = install(&Namespace::new("chart-no-operator").await, "--timeout=15s").unwrap_err();
+    assert!(said.contains("InProgress"), "{said}");
 }
 
 /// Runs the script of the page.

@@ -123,14 +123,8 @@ impl Stories {
                 scrape.value("transitions_total").is_some(),
                 scrape.value("held") == Some(1),
             );
-            if has_lease && is_held == must_be_held && (state.is_empty() || scrape.is(state)) {
-                return Ok(scrape);
-            }
-            // A busy machine may miss the seconds in which a leader is overdue.
-            if has_lease && !is_held && holding == Holding::Overdue {
-                operator.apply(&lease(stream, lock)).await.unwrap();
-            }
-            Err(scrape)
+            let shows_it = has_lease && is_held == must_be_held && (state.is_empty() || scrape.is(state));
+            if shows_it { Ok(scrape) } else { Err(scrape) }
         })
         .await
     }
@@ -139,7 +133,8 @@ impl Stories {
 fn lease(stream: &str, Lock(holding, work, _): Lock) -> Value {
     let (holder, ttl) = match holding {
         Holding::Held | Holding::Released => ("worker-1", 3600),
-        Holding::Overdue => ("worker-1", 6),
+        // The leader is overdue for the last third of the TTL.
+        Holding::Overdue => ("worker-1", 27),
         Holding::Expired => ("worker-1", 1),
         Holding::Paused => ("paused: repair (kim)", 3600),
     };
