@@ -7,13 +7,13 @@ readonly ON_KUBERNETES="^(integration|chart|clients|compatibility|interop|browse
 |^change_streams.(guide::|lag::|proof::|watchdog::an_error_|command_line::a_released_)"
 readonly FIRST_NEEDS="\
 $ON_KUBERNETES api_server
-^(chart|compatibility|monitoring)\b helm_4
+^(chart|compatibility|monitoring)\b|helm3 helm_4
 redis                   pinned redis-server redis-server
 valkey                  pinned valkey-server valkey-server
 mongodb                 pinned mongod mongod
 redis|valkey|mongodb|sqlite::others::|run::(outlives|transparency|watchdog):: system util-linux setpriv setsid
 ^integration.*::(terminal|tables)::|^change_streams.command_line:: system util-linux script"
-readonly SECOND_NEEDS="\
+readonly ALL_NEEDS="$FIRST_NEEDS
 ^(interop|monitoring)\b any go go
 ^(interop|clients)\b    any mvn mvn javac
 ^interop\b              pinned python python-with-pymongo

@@ -24,10 +24,10 @@ die() {
 tier=${1:?first, second or all}
 shift
 cargo=(--color never --locked --features "${FEATURES:?run it by: make test}")
-packages=(--workspace) targets=() programs=(--bins --examples) needs=$FIRST_NEEDS$'\n'$SECOND_NEEDS doctests=()
+packages=(--workspace) targets=() programs=(--bins --examples) downloads=$ALL_NEEDS doctests=()
 case $tier in
     first)
-        packages=(-p leasewarden -p leasewarden-chart) needs=$FIRST_NEEDS
+        packages=(-p leasewarden -p leasewarden-chart) downloads=$FIRST_NEEDS
         targets=(--lib "${TESTS[@]/#/--test=}" "${EXAMPLES[@]/#/--example=}")
         programs=(--bin={leasewarden,controlplane} --example={follow,mirror})
         ;;
@@ -60,7 +60,7 @@ source "hack/runners/$runner.sh"
 choice=("${cargo[@]}" "${packages[@]}" "${targets[@]}" "$@")
 
 download() {
-    [ $# != 0 ] || while read -ra need; do "${need[@]:1}" >/dev/null || true; done <<<"$needs"
+    [ $# != 0 ] || while read -ra need; do "${need[@]:1}" >/dev/null || true; done <<<"$downloads"
 }
 # The pipe only makes the downloads run beside the compiler.
 download "$@" | { build "${programs[@]}" >"$work/binaries" && list_tests >"$work/all"; }
@@ -82,7 +82,7 @@ leave_out() { # pattern, reason
 }
 while read -ra need; do
     ! grep -qE "${need[0]}" "$chosen" || "${need[@]:1}" </dev/null >"$work/reason" || leave_out "${need[0]}" "$(<"$work/reason")"
-done <<<"$needs"
+done <<<"$ALL_NEEDS"
 ! is_existing_cluster || ! grep -qE "$OWN_CLUSTER" "$chosen" ||
     leave_out "$OWN_CLUSTER" "a cluster of their own. To run them, unset USE_EXISTING_CLUSTER"
 
@@ -94,7 +94,7 @@ export GOGC=${GOGC:-400}
 prepare() { # pattern of the tests, command...
     ! grep -qE "$1" "$chosen" || "${@:2}" >/dev/null
 }
-prepare '^(chart|compatibility|monitoring) ' "$binaries/controlplane" path helm
+prepare '^(chart|compatibility|monitoring) |helm3' "$binaries/controlplane" path helm
 if [ "$tier" != first ]; then
     prepare '^monitoring ' "$binaries/controlplane" path helm-docs
     prepare '^monitoring ' "$binaries/controlplane" path promtool
