@@ -105,7 +105,7 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(crate) signal_group: bool,
 
-    /// Give up if the lock is not available within this time. With 0s, try once. Default: wait forever.
+    /// Give up if the lock is not available within this time. With 0s, do not wait. Default: wait forever.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
 
