@@ -25,6 +25,9 @@ async fn faulty(prefix: &str) -> Faulty {
 async fn an_acquisition_whose_reply_is_lost_is_confirmed_by_the_lease() {
     let Faulty { ns, proxy, locks } = faulty("lost-reply").await;
     let lost = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::DropReply);
+    // It succeeds at once only if another copy of the request was on its way.
+    let first = acquire(&locks, "orders", "a", secs(60)).await;
+    assert!(matches!(first, Err(LockError::Unknown(_)) | Ok(_)), "{first:?}");
     let grant = granted(&locks, "orders", "a", secs(60)).await;
     assert_eq!(lost.fired(), 1);
     let lease = ns.lease("orders").await;

@@ -118,15 +118,17 @@ async fn cluster_of<const MASTERS: usize>(program: &str) -> [Redis; MASTERS] {
         masters.push(master);
     }
     for master in &masters {
-        eventually("the cluster starts", async || {
-            master
-                .ask::<String>(&["CLUSTER", "INFO"])
-                .await
-                .contains("cluster_state:ok")
-        })
-        .await;
+        cluster_starts(master).await;
     }
     masters.try_into().ok().unwrap()
+}
+
+async fn cluster_starts(node: &Redis) {
+    eventually("the cluster starts", async || {
+        let info: String = node.ask(&["CLUSTER", "INFO"]).await;
+        info.contains("cluster_state:ok")
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use leasewarden::{LockError, LockService, stores::RedisLockService};
 use rustix::process::Signal;
 
 use super::{
-    cluster, cluster_node,
+    cluster, cluster_node, cluster_starts,
     support::{acquire, address, open, send, sentinel},
 };
 use crate::{Redis, eventually, orders};
@@ -81,6 +81,7 @@ async fn a_known_address_that_joins_another_cluster_gets_no_locks() {
 
     send(&other, "CLUSTER RESET HARD").await;
     send(&other, "CLUSTER ADDSLOTSRANGE 0 16383").await;
+    cluster_starts(&other).await;
     acquire(
         &open(&format!("redis+cluster://{}", address(&other))),
         "mail",
