@@ -149,10 +149,14 @@ leasewarden_once() {
 
 # Succeeds when we lead. Fails if this connection will not get us there.
 leasewarden_wait() {
+    local lw_granted=''
     while leasewarden_read && ! leasewarden_is_shut_down && [[ $lw_event = waiting || $lw_event = leading ]]; do
         ((lw_now >= lw_until)) || return 0
         # The server sends a line at least every 5 s.
         ((lw_now - lw_heard < 15000)) || lw_event=ended lw_reason='the server does not answer'
+        # If the server has read the request late, all grants of this connection are short by that time.
+        [ "$lw_event" != leading ] || ((lw_now - ${lw_granted:=$lw_now} < 15000)) ||
+            lw_event=ended lw_reason="the server's grants arrive too late"
     done
     return 1
 }

@@ -32,6 +32,7 @@ macro_rules! suite {
                 a_crash_of_the_server_is_a_loss,
                 it_asks_again_after_a_move_and_after_each_fault,
                 it_leads_only_for_the_time_that_counts_from_its_request,
+                it_asks_again_if_all_grants_arrive_too_late,
                 a_shutdown_ends_the_wait,
                 failed_work_and_wrong_settings_are_errors,
                 only_the_server_sees_the_bearer_token,
@@ -187,6 +188,17 @@ async fn it_leads_only_for_the_time_that_counts_from_its_request(client: Client)
     // After this line, the server hangs.
     exchange.grant("leading", 2, 4000).await;
     program.prints("lost").await;
+}
+
+/// A server that was frozen when the request came counts its time from the thaw. It holds the lock until the client hangs up.
+async fn it_asks_again_if_all_grants_arrive_too_late(client: Client) {
+    let server = Scripted::start().await;
+    let mut program = client.start(&server.url, "once");
+    server.reply(200).await.grant_too_late_until_closed().await;
+    program.logs("Trying again").await;
+    let mut next = server.reply(200).await;
+    next.grant("leading", 2, LONG).await;
+    assert_eq!(program.prints("leads").await, "2");
 }
 
 async fn a_shutdown_ends_the_wait(client: Client) {

@@ -81,6 +81,16 @@ impl Exchange {
         read.expect_err("the connection stays open");
     }
 
+    pub(crate) async fn grant_too_late_until_closed(mut self) {
+        within("the client closes the connection", async {
+            let second = Duration::from_secs(1);
+            while timeout(second, self.connection.read_u8()).await.is_err() {
+                self.grant("leading", 1, 900).await;
+            }
+        })
+        .await;
+    }
+
     pub(crate) async fn until_closed(mut self) {
         let read = within("the client closes the connection", self.connection.read_u8());
         read.await.unwrap_err();

@@ -164,7 +164,7 @@ class Campaign:
             self._set(self.decided)
 
     def _lead(self, connection: socket.socket, terms: Iterator[tuple[Json, float]]) -> None:
-        line, until = next(term for term in terms if time.monotonic() < term[1])
+        line, until = _first_valid(terms)
         if line["event"] == "stopping":
             if self.time_left():
                 return
@@ -209,6 +209,17 @@ def _terms(server: Server, connection: HTTPConnection, stream: str, options: Jso
             asked = min(asked, time.monotonic() - sent)
             yield line, asked + sent + line["valid_ms"] / 1000
     raise ConnectionError("the connection has ended")
+
+
+def _first_valid(terms: Iterator[tuple[Json, float]]) -> tuple[Json, float]:
+    line, until = next(terms)
+    # If the server has read the request late, all grants of this connection are short by that time.
+    give_up = time.monotonic() + _SILENCE
+    while time.monotonic() >= until:
+        if time.monotonic() >= give_up:
+            raise TimeoutError("the server's grants arrive too late")
+        line, until = next(terms)
+    return line, until
 
 
 _open: set[Campaign] = set()

@@ -182,7 +182,15 @@ public final class Leasewarden implements AutoCloseable {
         /** Returns false if somebody asks for a stop before the work can begin. */
         private boolean awaitElection() throws IOException, InterruptedException {
             var first = nextGrant(SILENCE);
+            while (first == null) {
+                first = nextGrant(SILENCE);
+            }
+            // If the server has read the request late, all grants of this connection are short by that time.
+            var granted = System.nanoTime();
             while (first == null || !first.isValid()) {
+                if (System.nanoTime() - granted >= SILENCE.toNanos()) {
+                    throw new IOException("the server's grants arrive too late");
+                }
                 first = nextGrant(SILENCE);
             }
             synchronized (this) {
