@@ -32,6 +32,8 @@ async fn python_cancels_work_if_the_server_dies_or_hangs() {
         ("deaf", Signal::STOP),
         ("swallows", Signal::KILL),
         ("listens", Signal::KILL),
+        ("backlog", Signal::KILL),
+        ("ignores", Signal::KILL),
     ];
     join_all(cases.map(async |(work, signal)| {
         let server = Server::on(Store::file());
@@ -39,6 +41,10 @@ async fn python_cancels_work_if_the_server_dies_or_hangs() {
         sidecar.signal(signal);
         if work == "listens" {
             program.prints("stops its scheduler").await;
+        }
+        if work == "ignores" {
+            program.logs("ignores its cancellation").await;
+            program.touch("finish");
         }
         program.prints("has ended").await;
         sidecar.kill();

@@ -17,6 +17,10 @@ def block() -> None:
         time.sleep(0.05)
 
 
+async def next_order() -> None:
+    time.sleep(0.01)
+
+
 async def work(leadership: aio.Leadership) -> None:
     print("leads", leadership.token)
     try:
@@ -25,6 +29,13 @@ async def work(leadership: aio.Leadership) -> None:
         elif kind == "swallows":
             with suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
+        elif kind == "backlog":
+            while True:
+                await asyncio.wait_for(next_order(), 5)
+        elif kind == "ignores":
+            while not Path("finish").exists():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(0.1)
         elif kind == "listens":
             await leadership.stopping.wait()
             print("stops its scheduler")

@@ -16,6 +16,7 @@ from contextlib import (
 )
 
 from ._campaign import Campaign
+from ._cancellation import insistently
 from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
 from ._options import Options, Seconds, check_work, must_enter, warn_once
@@ -28,6 +29,8 @@ __all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "r
 _PATIENCE = 0.25
 # Work can miss a cancellation: before Python 3.12, `asyncio.wait_for` drops one that comes together with its result.
 _CANCEL_AGAIN = 1
+_CANCELS_BEFORE_ERROR = 3
+_IGNORES = "ignores its cancellation, and may run beside the next leader. Check `is_valid()` in its loops"
 _IS_PLAIN = "it blocks the event loop. Define it with `async def`, and call blocking code with `asyncio.to_thread`"
 
 _log = logging.getLogger("leasewarden")
@@ -212,6 +215,8 @@ def _until_lost(leadership: Leadership) -> Iterator[None]:
         await asyncio.sleep(0)
         while task and task.cancel():
             ours += 1
+            if ours == _CANCELS_BEFORE_ERROR:
+                _log.error("the work of %r has lost its lock, but %s", leadership._campaign.stream, _IGNORES)
             await asyncio.sleep(_CANCEL_AGAIN)
 
     watcher = asyncio.create_task(cancel())
@@ -272,7 +277,7 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
             if not inspect.isawaitable(result := work(leadership)):
                 raise TypeError(f"work is not an async function, so {_IS_PLAIN}")
             with _until_lost(leadership):
-                await result
+                await (result if sys.version_info >= (3, 12) else insistently(result, leadership.lost))
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
