@@ -16,8 +16,6 @@ CHART := charts/leasewarden
 RECORDING := docs/images/recording.svg
 RIVALS := --manifest-path tools/rivals/Cargo.toml
 
-CACHE := $(or $(LEASEWARDEN_CACHE),$(HOME)/.cache/leasewarden)
-TOOLS := $(CACHE)/tools
 tool = $(shell hack/tools.sh --path $(1))
 TOOLS_PATH = $(dir $(call tool,cargo-auditable))
 COMMIT = $(or $(shell git rev-parse HEAD 2>/dev/null),unknown)
@@ -89,7 +87,7 @@ demo: ## See takeovers, and a new replica get its share: on a real API server if
 	@FEATURES=$(FEATURES) hack/demo.sh
 
 .PHONY: image
-image: $(TOOLS)/cargo-auditable ## Make the image without a container engine: target/image/leasewarden.tar
+image: tool-cargo-auditable ## Make the image without a container engine: target/image/leasewarden.tar
 	PATH=$(TOOLS_PATH):$$PATH LEASEWARDEN_REVISION=$(COMMIT) hack/static.sh target/image
 	LEASEWARDEN_REVISION=$(COMMIT) hack/image.sh target/image/leasewarden.tar \
 	  ghcr.io/leasewarden/leasewarden:$(VERSION) target/image/leasewarden
@@ -102,13 +100,13 @@ e2e e2e-programs bench-crash: export CARGO_PROFILE_LTO_CODEGEN_UNITS := 16
 endif
 
 .PHONY: e2e
-e2e: $(TOOLS)/cargo-auditable ## The chart and the image on a node with a real kubelet and containerd; needs root (ARGS=NAME)
+e2e: tool-cargo-auditable ## The chart and the image on a node with a real kubelet and containerd; needs root (ARGS=NAME)
 	cargo build $(WORKSPACE) --bins --examples --test e2e
 	WORKSPACE='$(WORKSPACE)' hack/e2e.sh $(ARGS)
 
 # The slow part of `make e2e`, which .ci/run does while other tests wait for their servers.
 .PHONY: e2e-programs
-e2e-programs: $(TOOLS)/cargo-auditable
+e2e-programs: tool-cargo-auditable
 	PATH=$(TOOLS_PATH):$$PATH hack/static.sh $(dir $(BIN))e2e
 
 .PHONY: soak
@@ -135,11 +133,11 @@ bench-spread: bench-programs ## Only measure replicas that spread their streams 
 	@$(dir $(BIN))release/leasewarden-bench --only spread $(ARGS)
 
 .PHONY: bench-change-streams
-bench-change-streams: bench-programs $(TOOLS)/mongod ## Measure a follower of a change stream, beside the driver's bare loop (7 minutes; ARGS=--help)
+bench-change-streams: bench-programs tool-mongod ## Measure a follower of a change stream, beside the driver's bare loop (7 minutes; ARGS=--help)
 	@PATH=$$PATH:$(dir $(call tool,mongod)) $(dir $(BIN))release/leasewarden-bench-change-streams $(ARGS)
 
 .PHONY: bench-crash
-bench-crash: build $(TOOLS)/cargo-auditable ## Measure crash takeover on a real node, beside client-go; needs root (6 minutes; TTLS='15 300' KILLS=15)
+bench-crash: build tool-cargo-auditable ## Measure crash takeover on a real node, beside client-go; needs root (6 minutes; TTLS='15 300' KILLS=15)
 	$(BIN)/controlplane path clientgo-elector > /dev/null
 	WORKSPACE='$(WORKSPACE)' SUITE=bench_crash hack/e2e.sh
 
@@ -205,7 +203,7 @@ features: ## Lint with each feature set that people use
 	hack/features.sh
 
 .PHONY: oldest-rust
-oldest-rust: $(TOOLS)/cargo ## Check that Rust 1.89 compiles the library, the program and the tests. `check` leaves this out
+oldest-rust: tool-cargo ## Check that Rust 1.89 compiles the library, the program and the tests. `check` leaves this out
 	PATH=$(dir $(call tool,cargo)):$$PATH cargo --config "target.'cfg(unix)'.linker='cc'" check $(WORKSPACE) --all-targets
 
 .PHONY: docs
@@ -213,12 +211,12 @@ docs: ## Build the API documentation. Warnings are errors
 	RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps
 
 .PHONY: deny
-deny: $(TOOLS)/cargo-deny ## Check banned crates, licences and sources
+deny: tool-cargo-deny ## Check banned crates, licences and sources
 	$(call tool,cargo-deny) --locked --workspace check --hide-inclusion-graph bans licenses sources
 	$(call tool,cargo-deny) --locked --workspace --all-features check --hide-inclusion-graph licenses sources
 
 .PHONY: unused
-unused: $(TOOLS)/cargo-machete ## Find dependencies that nothing uses
+unused: tool-cargo-machete ## Find dependencies that nothing uses
 	$(call tool,cargo-machete)
 
 .PHONY: graph
@@ -230,14 +228,14 @@ consumer: ## Build and run a program outside the workspace that embeds the libra
 	hack/consumer.sh
 
 .PHONY: spelling
-spelling: $(TOOLS)/typos ## Check the spelling
+spelling: tool-typos ## Check the spelling
 	$(call tool,typos)
 
 lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap '$(REPOSITORY)/(blob|tree)/main/ file://$(CURDIR)/'
 
 # The excluded sources have URLs with placeholders or for tests, which lychee takes for mistakes. The chart's tests have the URLs of the alerts.
 .PHONY: links
-links: $(TOOLS)/lychee ## Check the links between pages, to files of this repository, and those that the releases print
+links: tool-lychee ## Check the links between pages, to files of this repository, and those that the releases print
 	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
 	  --exclude-path src/program/cli/print.rs --exclude-path src/program/run/probe.rs \
 	  --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
@@ -247,19 +245,19 @@ links: $(TOOLS)/lychee ## Check the links between pages, to files of this reposi
 	  $(lychee) -
 
 .PHONY: shellcheck
-shellcheck: $(TOOLS)/shellcheck ## Lint the shell scripts
+shellcheck: tool-shellcheck ## Lint the shell scripts
 	$(call tool,shellcheck) .ci/run hack/*.sh hack/runners/*.sh clients/bash/*.sh tests/clients/programs/*.sh
 
 .PHONY: workflows
-workflows: $(TOOLS)/actionlint $(TOOLS)/shellcheck ## Lint the GitHub workflows
+workflows: tool-actionlint tool-shellcheck ## Lint the GitHub workflows
 	$(call tool,actionlint) -shellcheck $(call tool,shellcheck)
 
 .PHONY: advisories
-advisories: $(TOOLS)/cargo-audit ## Look for known vulnerabilities in dependencies. Reads their list from GitHub, so `check` leaves this out
+advisories: tool-cargo-audit ## Look for known vulnerabilities in dependencies. Reads their list from GitHub, so `check` leaves this out
 	$(call tool,cargo-audit) audit
 
 .PHONY: dockerfile
-dockerfile: $(TOOLS)/hadolint ## Lint the Dockerfile, and compile the program from the files that Docker would get
+dockerfile: tool-hadolint ## Lint the Dockerfile, and compile the program from the files that Docker would get
 	hack/dockerfile.sh
 
 .PHONY: crds-check
@@ -290,12 +288,12 @@ install-check: ## Install the program outside the checkout in each way, and lead
 ##@ Releases
 
 .PHONY: dist
-dist: build $(TOOLS)/cargo-auditable $(TOOLS)/auditable2cdx ## Build a release for this machine's processor: target/dist
+dist: build tool-cargo-auditable tool-auditable2cdx ## Build a release for this machine's processor: target/dist
 	PATH=$(TOOLS_PATH):$(dir $(call tool,auditable2cdx)):$$PATH LEASEWARDEN_REVISION=$(COMMIT) \
 	  HELM="$$($(BIN)/controlplane path helm)" hack/dist.sh target/dist
 
 .PHONY: dist-check
-dist-check: $(TOOLS)/crane $(TOOLS)/krew ## Check target/dist: install the program, the image and the chart as users do
+dist-check: tool-crane tool-krew ## Check target/dist: install the program, the image and the chart as users do
 	HELM="$$($(BIN)/controlplane path helm)" hack/dist-check.sh target/dist
 
 .PHONY: dist-index
@@ -303,7 +301,7 @@ dist-index: ## Write the krew manifest and the checksums again, after you have a
 	hack/dist.sh --index target/dist
 
 .PHONY: publish
-publish: $(TOOLS)/crane ## Push the images and the chart from target/dist (REGISTRY=ghcr.io/leasewarden)
+publish: tool-crane ## Push the images and the chart from target/dist (REGISTRY=ghcr.io/leasewarden)
 	@hack/publish.sh target/dist $(REGISTRY)
 
 .PHONY: version
@@ -338,7 +336,7 @@ recording: build ## Record the takeover that the README shows
 	$(recording) > $(RECORDING).new && mv $(RECORDING).new $(RECORDING)
 
 .PHONY: tools
-tools: $(addprefix $(TOOLS)/,cargo-deny cargo-machete cargo-auditable typos shellcheck hadolint lychee actionlint) ## Install the tools for the checks into the cache
+tools: $(addprefix tool-,cargo-deny cargo-machete cargo-auditable typos shellcheck hadolint lychee actionlint) ## Install the tools for the checks into the cache
 
 .PHONY: clean
 clean: ## Delete cargo's output, but not the cache with the control plane
@@ -346,5 +344,5 @@ clean: ## Delete cargo's output, but not the cache with the control plane
 	rm -rf tests/consumer/target tests/consumer/Cargo.lock
 
 # No file has this name, so the script always runs. It knows the versions, and does nothing if the tool is already installed.
-$(TOOLS)/%:
-	@hack/tools.sh $(@F) > /dev/null
+tool-%:
+	@hack/tools.sh $* > /dev/null

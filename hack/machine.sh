@@ -33,7 +33,15 @@ install_tool() { # tool
 
 # Go takes a quarter of an hour to build an API server, so it does that only for those who choose a version.
 get_api_server() {
-    [ -n "${KUBEBUILDER_ASSETS:-}${TEST_ASSET_KUBE_APISERVER:-}${LEASEWARDEN_KUBERNETES:-}" ] || install_tool kube-apiserver >/dev/null
+    if [ -n "$(given_api_server)" ]; then
+        [ -x "$(given_api_server)" ]
+    elif [ -z "${LEASEWARDEN_KUBERNETES:-}" ]; then
+        install_tool kube-apiserver >/dev/null
+    fi
+}
+
+given_api_server() {
+    echo "${TEST_ASSET_KUBE_APISERVER:-${KUBEBUILDER_ASSETS:+$KUBEBUILDER_ASSETS/kube-apiserver}}"
 }
 
 # Says what to do after `install_tool` has failed.
@@ -48,7 +56,11 @@ how_to_get() { # tool
 how_to_get_api_server() { # target of make
     local go=
     ! type -P go >/dev/null || go=", or let Go 1.26 build one in 15 minutes: make $1 LEASEWARDEN_KUBERNETES=1.37"
-    echo "$(how_to_get kube-apiserver)$go"
+    if [ -n "$(given_api_server)" ]; then
+        echo "correct or unset KUBEBUILDER_ASSETS and TEST_ASSET_KUBE_APISERVER: $(given_api_server) is no program"
+    else
+        echo "$(how_to_get kube-apiserver)$go"
+    fi
 }
 
 # Compiles `leasewarden` and other programs, and prints their folder, which depends on cargo's configuration. With the features of the whole

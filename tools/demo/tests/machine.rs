@@ -9,7 +9,7 @@ use leasewarden_harness::{Output, command, output};
 const CARGO: &str = r#"[ "$1" != build ] || echo "{\"executable\":\"${0%/*}/leasewarden\"}""#;
 
 /// Runs `make demo` on a bare machine that also has these scripts.
-async fn make_demo(scripts: &[(&str, &str)]) -> Output {
+async fn make_demo(scripts: &[(&str, &str)], variables: &str) -> Output {
     let folder = tempfile::tempdir().unwrap();
     let always = [("cargo", CARGO), ("leasewarden-demo", r#"echo "runs with $1""#)];
     for (name, script) in always.iter().chain(scripts) {
@@ -23,7 +23,7 @@ async fn make_demo(scripts: &[(&str, &str)]) -> Output {
             "hack/bare.sh",
             "sh",
             "-c",
-            "unset CC RUSTC; PATH=$0:$PATH make demo",
+            &format!("unset CC RUSTC; {variables} PATH=$0:$PATH make demo"),
         ])
         .arg(folder.path())
         .env("CLUSTER", "production");
@@ -37,7 +37,7 @@ async fn without_an_api_server_it_says_how_to_get_one_and_uses_a_file() {
         (&[("go", "exit 1")], "make demo LEASEWARDEN_KUBERNETES="),
         (&[("micromamba", "echo no network; exit 1")], "installer's error"),
     ] {
-        let demo = make_demo(scripts).await;
+        let demo = make_demo(scripts, "").await;
         assert_eq!(
             demo.stderr.contains("no network"),
             advice.contains("error"),
@@ -50,13 +50,26 @@ async fn without_an_api_server_it_says_how_to_get_one_and_uses_a_file() {
 }
 
 #[tokio::test]
+async fn it_names_a_folder_of_servers_that_is_gone() {
+    let demo = make_demo(&[], "KUBEBUILDER_ASSETS=/gone").await;
+    let said = demo.assert(0, "runs with --store=local");
+    assert!(said.contains("/gone/kube-apiserver is no program"), "{said}");
+}
+
+#[tokio::test]
+async fn the_path_of_the_cache_may_have_a_space() {
+    let demo = make_demo(&[], "LEASEWARDEN_CACHE='/my home/cache'").await;
+    assert_eq!((demo.code(), &*demo.stderr), (Some(0), ""), "{demo}");
+}
+
+#[tokio::test]
 async fn it_does_not_start_to_compile_if_it_cannot_finish() {
     for (script, advice) in [
         (("rustc", "echo rustc 1.9.0"), "too old"),
         (("rustc", "exit 1"), "Rust is missing"),
         (("cc", "exit 1"), "build-essential"),
     ] {
-        let said = make_demo(&[script]).await.assert(2, advice);
+        let said = make_demo(&[script], "").await.assert(2, advice);
         assert!(!said.contains("Compiling"), "{said}");
     }
 }
