@@ -11,5 +11,5 @@ for program in cargo rustc rustdoc make cc ar as ld bash sh awk grep sed \
     cat cp cut date dirname echo env false head id ln mkdir mktemp mv nproc printenv rm sleep sort tee touch true wc; do
     ln -s "$(type -P "$program")" "$machine/bin/"
 done
-unset CI MAKEFLAGS MAMBA_EXE CONDA_EXE KUBEBUILDER_ASSETS LEASEWARDEN_KUBERNETES USE_EXISTING_CLUSTER "${!TEST_ASSET_@}"
+unset CI MAKEFLAGS MAKELEVEL MAMBA_EXE CONDA_EXE KUBEBUILDER_ASSETS LEASEWARDEN_KUBERNETES USE_EXISTING_CLUSTER "${!TEST_ASSET_@}"
 PATH=$machine/bin LEASEWARDEN_CACHE=$machine/cache "$@"

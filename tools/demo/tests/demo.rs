@@ -87,9 +87,14 @@ fn tells_its_story(set_up: impl FnOnce(&mut Command) -> &mut Command, table: &st
     let (_, last_screen) = text.rsplit_once(table).unwrap();
     assert_eq!(last_screen.matches(" Leading").count(), 3, "{text}");
     assert!(last_screen.contains("leasewarden run orders"), "{text}");
+    // A control plane that does not start keeps its logs, and says where.
+    let logs = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("All logs are in "));
+    let kept = logs.map(|logs| Path::new(logs).parent().unwrap().to_owned());
     assert_eq!(
         (processes(temporary.path()), files(temporary.path())),
-        (0, vec![])
+        (0, kept.collect())
     );
     text
 }
