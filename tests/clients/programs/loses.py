@@ -3,6 +3,7 @@
 import asyncio
 import sys
 import time
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,8 +18,14 @@ def block() -> None:
         time.sleep(0.05)
 
 
-async def next_order() -> None:
+async def next_order() -> int:
     time.sleep(0.01)
+    return 1
+
+
+async def orders() -> AsyncIterator[int]:
+    while True:
+        yield await asyncio.wait_for(next_order(), 5)
 
 
 async def work(leadership: aio.Leadership) -> None:
@@ -30,8 +37,8 @@ async def work(leadership: aio.Leadership) -> None:
             with suppress(asyncio.CancelledError):
                 await asyncio.Event().wait()
         elif kind == "backlog":
-            while True:
-                await asyncio.wait_for(next_order(), 5)
+            async for _ in orders():
+                pass
         elif kind == "ignores":
             while not Path("finish").exists():
                 with suppress(asyncio.CancelledError):
