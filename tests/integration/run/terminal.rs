@@ -69,3 +69,12 @@ async fn ctrl_z_suspends_the_job_and_fg_continues_it() {
     terminal.write(b"exit\n");
     terminal.ends().await;
 }
+
+#[tokio::test]
+async fn the_shells_of_these_tests_leave_your_history_alone() {
+    let home = tempfile::tempdir().unwrap();
+    let (file, history) = (home.path().join(".bash_history"), "ls\n".repeat(600));
+    std::fs::write(&file, &history).unwrap();
+    output(command("bash").args(["--norc", "-i"]).env("HOME", home.path())).await;
+    assert_eq!(std::fs::read_to_string(file).unwrap(), history);
+}

@@ -48,6 +48,8 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     }
     // `script` runs its command in this shell. The developer's may be fish, or nologin.
     command.env("SHELL", "/bin/sh");
+    // An interactive bash would cut the developer's history to 500 lines, and add the test's commands.
+    command.env("HISTFILE", "");
     command.env("KUBECONFIG", "/dev/null").stdin(Stdio::null());
     command
 }
