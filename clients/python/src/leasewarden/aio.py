@@ -27,7 +27,7 @@ __all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "r
 
 # How long the outcome may block the event loop. An `await` could be cancelled, and would hide the work's error then.
 _PATIENCE = 0.25
-# Work can miss a cancellation: before Python 3.12, `asyncio.wait_for` drops one that comes together with its result.
+# Work can swallow a cancellation, or hang in its cleanup.
 _CANCEL_AGAIN = 1
 _CANCELS_BEFORE_ERROR = 3
 _IGNORES = "ignores its cancellation, and may run beside the next leader. Check `is_valid()` in its loops"
