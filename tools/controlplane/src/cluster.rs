@@ -10,9 +10,10 @@ use std::time::Duration;
 use kube::config::Kubeconfig;
 use kube::{Client, Config};
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::pki::{self, Authority};
+use crate::probe::{probe, quick_client};
 use crate::process::Process;
 use crate::protocol::{Spec, Started, Target};
 use crate::{kubeconfig, ports};
@@ -45,9 +46,10 @@ pub(crate) enum Error {
         tail: String,
         port_taken: bool,
     },
-    #[error("{name} was not ready after {} s; its log {} ends with\n{tail}", START_LIMIT.as_secs(), log.display())]
+    #[error("{name} was not ready after {} s: {reason}; its log {} ends with\n{tail}", START_LIMIT.as_secs(), log.display())]
     Late {
         name: &'static str,
+        reason: String,
         log: PathBuf,
         tail: String,
     },
@@ -162,7 +164,8 @@ impl Cluster {
         let process = start("kube-apiserver", &self.spec.apiserver, &arguments, &self.logs())?;
         let process = self.apiserver.insert(process);
         until_ready(process, || async {
-            ok(&client, "/readyz").await && ok(&client, "/api/v1/namespaces/default").await
+            probe(&client, "/readyz").await?;
+            probe(&client, "/api/v1/namespaces/default").await
         })
         .await
     }
@@ -257,7 +260,7 @@ impl Cluster {
             // This always parses.
             let Ok(url) = url.parse() else { continue };
             let client = quick_client(Config::new(url))?;
-            match until_ready(process, || ok(&client, "/health")).await {
+            match until_ready(process, || probe(&client, "/health")).await {
                 Err(Error::Ended { port_taken: true, .. }) if attempt < PORT_ATTEMPTS => {}
                 result => return result,
             }
@@ -289,7 +292,7 @@ impl Cluster {
         let process = self.controller_manager.insert(process);
         // One of the controllers creates this service account. So when it exists, they are running.
         until_ready(process, || {
-            ok(&client, "/api/v1/namespaces/default/serviceaccounts/default")
+            probe(&client, "/api/v1/namespaces/default/serviceaccounts/default")
         })
         .await
     }
@@ -303,7 +306,7 @@ impl Cluster {
     async fn admin(&self) -> Result<Client, Error> {
         let file = self.folder.join("kubeconfig");
         let kubeconfig = Kubeconfig::read_from(file).map_err(kubeconfig::Error::from)?;
-        quick_client(kubeconfig::config(kubeconfig).await?)
+        Ok(quick_client(kubeconfig::config(kubeconfig).await?)?)
     }
 
     fn url(&self) -> String {
@@ -332,26 +335,12 @@ fn minor_version(program: &Path) -> Option<u32> {
     version.split_once("v1.")?.1.split('.').next()?.parse().ok()
 }
 
-/// A client that never retries. The callers do that.
-fn quick_client(mut config: Config) -> Result<Client, Error> {
-    config.default_retry = false;
-    Ok(Client::try_from(config)?)
-}
-
-async fn ok(client: &Client, path: &str) -> bool {
-    // This always parses.
-    let Ok(request) = http::Request::get(path).body(Vec::new()) else {
-        return false;
-    };
-    matches!(
-        timeout(Duration::from_secs(5), client.request_text(request)).await,
-        Ok(Ok(_))
-    )
-}
-
-async fn until_ready(process: &mut Process, ready: impl AsyncFn() -> bool) -> Result<(), Error> {
+async fn until_ready(
+    process: &mut Process,
+    ready: impl AsyncFn() -> Result<(), String>,
+) -> Result<(), Error> {
     let deadline = Instant::now() + START_LIMIT;
-    while !ready().await {
+    while let Err(reason) = ready().await {
         let (name, log) = (process.name, process.log.clone());
         if let Some(status) = process.ended() {
             let tail = process.tail();
@@ -367,6 +356,7 @@ async fn until_ready(process: &mut Process, ready: impl AsyncFn() -> bool) -> Re
         if Instant::now() >= deadline {
             return Err(Error::Late {
                 name,
+                reason,
                 log,
                 tail: process.tail(),
             });

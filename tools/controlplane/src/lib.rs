@@ -40,6 +40,7 @@ mod namespace;
 mod pki;
 mod ports;
 mod prebuilt;
+mod probe;
 mod process;
 mod progress;
 mod protocol;

@@ -58,6 +58,7 @@ pub(crate) const FINGERPRINT: u64 = {
     hash = fnv(hash, include_bytes!("supervise.rs"));
     hash = fnv(hash, include_bytes!("cluster.rs"));
     hash = fnv(hash, include_bytes!("process.rs"));
+    hash = fnv(hash, include_bytes!("probe.rs"));
     hash = fnv(hash, include_bytes!("pki.rs"));
     hash = fnv(hash, include_bytes!("kubeconfig.rs"));
     hash = fnv(hash, include_bytes!("ports.rs"));

@@ -132,12 +132,12 @@ fn summary(failures: &[String], checker: &Checker, timeline: impl BufRead) -> io
     let mut lines: Vec<_> = driver.into_iter().chain(events).collect();
     lines.sort();
     lines.extend(errors);
-    lines.extend(
-        failures
-            .iter()
-            .take(LINES)
-            .map(|failure| format!("FAILED: {failure}")),
-    );
+    // A failure may quote the log of a server, which would push out its own first line.
+    let quoted = failures.iter().flat_map(|failure| failure.lines().skip(1));
+    let quoted: Vec<_> = quoted.map(str::to_owned).collect();
+    lines.extend_from_slice(&quoted[quoted.len().saturating_sub(LINES)..]);
+    let first_lines = failures.iter().filter_map(|failure| failure.lines().next());
+    lines.extend(first_lines.take(LINES).map(|line| format!("FAILED: {line}")));
     Ok(lines.join("\n") + "\n")
 }
 
@@ -145,6 +145,15 @@ fn summary(failures: &[String], checker: &Checker, timeline: impl BufRead) -> io
 mod tests {
     use super::*;
     use crate::work::Line;
+
+    #[test]
+    fn the_summary_ends_with_the_failure_and_not_with_the_log_that_it_quotes() {
+        let failures = ["not ready\nfirst line of a log\nsecond line".to_owned()];
+        assert_eq!(
+            summary(&failures, &Checker::default(), io::empty()).unwrap(),
+            "first line of a log\nsecond line\nFAILED: not ready\n"
+        );
+    }
 
     #[test]
     fn the_summary_of_an_overlap_shows_what_led_to_it_and_not_the_end_of_the_run() {
