@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::pki::{self, Authority};
 use crate::probe::{probe, quick_client};
 use crate::process::Process;
-use crate::protocol::{Spec, Started, Target};
+use crate::protocol::{Spec, Started, Target, Until};
 use crate::{kubeconfig, ports};
 
 /// Generous, because a busy machine is slow. On an idle machine, a start takes seconds.
@@ -103,7 +103,7 @@ impl Cluster {
             self.apiserver_port = ports::free().map_err(|e| prepare(&self.folder, e))?;
             let admin = self.kubeconfig(&authority.client("leasewarden-admin", Some("system:masters"))?)?;
             kubeconfig::write(&admin, &self.folder.join("kubeconfig"))?;
-            match self.start_apiserver().await {
+            match self.start_apiserver(Until::Ready).await {
                 Err(Error::Ended { port_taken: true, .. }) if attempt < PORT_ATTEMPTS => {}
                 result => {
                     result?;
@@ -123,8 +123,8 @@ impl Cluster {
         })
     }
 
-    /// Starts kube-apiserver on the port that was chosen before, and waits until it is ready.
-    pub(crate) async fn start_apiserver(&mut self) -> Result<(), Error> {
+    /// Starts kube-apiserver on the port that was chosen before, and waits for it.
+    pub(crate) async fn start_apiserver(&mut self, until: Until) -> Result<(), Error> {
         if self.apiserver.as_mut().is_some_and(|p| p.ended().is_none()) {
             return Err(Error::Running);
         }
@@ -163,8 +163,12 @@ impl Cluster {
         arguments.extend(self.spec.apiserver_arguments.iter().cloned());
         let process = start("kube-apiserver", &self.spec.apiserver, &arguments, &self.logs())?;
         let process = self.apiserver.insert(process);
+        let path = match until {
+            Until::Ready => "/readyz",
+            Until::ServesLeases => "/apis/coordination.k8s.io/v1/leases?resourceVersion=0",
+        };
         until_ready(process, || async {
-            probe(&client, "/readyz").await?;
+            probe(&client, path).await?;
             probe(&client, "/api/v1/namespaces/default").await
         })
         .await

@@ -10,7 +10,7 @@ use kube::{Client, Config};
 
 use crate::assets::{self, Programs};
 use crate::error::Error;
-use crate::protocol::{Request, Spec, Target};
+use crate::protocol::{Request, Spec, Target, Until};
 use crate::report::chain;
 use crate::supervisor::Supervisor;
 use crate::{blocking, existing, kubeconfig};
@@ -182,7 +182,13 @@ impl ControlPlane {
 
     /// Starts kube-apiserver again, on the same port. Returns when it is ready.
     pub async fn start_apiserver(&self) -> Result<(), Error> {
-        self.order(Request::StartApiserver).await
+        self.order(Request::StartApiserver(Until::Ready)).await
+    }
+
+    /// Like [`start_apiserver`](Self::start_apiserver), but returns when it serves Leases to the administrator. A server can do
+    /// that for minutes without being ready, because readiness depends on dozens of other resources.
+    pub async fn start_apiserver_for_leases(&self) -> Result<(), Error> {
+        self.order(Request::StartApiserver(Until::ServesLeases)).await
     }
 
     /// Pauses kube-apiserver (SIGSTOP). Connections stay open, but it answers nothing.

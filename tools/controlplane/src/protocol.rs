@@ -21,6 +21,13 @@ pub(crate) enum Target {
     Apiserver,
 }
 
+/// When a start of kube-apiserver is complete.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Until {
+    Ready,
+    ServesLeases,
+}
+
 /// A message from the test run to the supervisor.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -28,7 +35,7 @@ pub(crate) enum Request {
     Start(Spec),
     StopApiserver,
     KillApiserver,
-    StartApiserver,
+    StartApiserver(Until),
     Pause(Target),
     Resume(Target),
     /// Stop everything. The supervisor replies to this last.

@@ -107,7 +107,7 @@ async fn serve(run: &mut Run, cluster: &mut Cluster) -> bool {
                 Request::Start(_) | Request::Stop => Ok(()),
                 Request::StopApiserver => cluster.end_apiserver(false).await,
                 Request::KillApiserver => cluster.end_apiserver(true).await,
-                Request::StartApiserver => cluster.start_apiserver().await,
+                Request::StartApiserver(until) => cluster.start_apiserver(until).await,
                 Request::Pause(target) => cluster.pause(target).await,
                 Request::Resume(target) => cluster.resume(target),
             }

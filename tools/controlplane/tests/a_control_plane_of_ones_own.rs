@@ -6,6 +6,8 @@ mod common;
 use std::time::Duration;
 
 use common::PATIENCE;
+use data_encoding::BASE64;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{ListParams, PostParams};
 use kube::{Api, Client};
@@ -39,6 +41,29 @@ async fn the_api_server_can_stop_crash_and_start_again() {
             .unwrap();
     }
     control_plane.stop().unwrap();
+}
+
+#[tokio::test]
+async fn a_start_for_leases_does_not_wait_for_other_resources() {
+    let builder = ControlPlane::builder().without_controller_manager();
+    let control_plane = builder.start().await.unwrap();
+    control_plane.kill_apiserver().await.unwrap();
+    // With an object that it cannot decode, the server never becomes ready.
+    let [key, value] = ["/registry/storageclasses/broken", "?"].map(|text| BASE64.encode(text.as_bytes()));
+    let body = serde_json::json!({"key": key, "value": value}).to_string();
+    let put = http::Request::post("/v3/kv/put").body(body.into_bytes()).unwrap();
+    let etcd = kube::Config::new(control_plane.etcd_url().unwrap().parse().unwrap());
+    Client::try_from(etcd).unwrap().request_text(put).await.unwrap();
+
+    control_plane.start_apiserver_for_leases().await.unwrap();
+    let client = control_plane.client().unwrap();
+    let mut lease = Lease::default();
+    lease.metadata.name = Some("orders".to_owned());
+    let leases = Api::<Lease>::namespaced(client.clone(), "default");
+    leases.create(&PostParams::default(), &lease).await.unwrap();
+    let readyz = http::Request::get("/readyz").body(Vec::new()).unwrap();
+    let unready = client.request_text(readyz).await.unwrap_err().to_string();
+    assert!(unready.contains("[-]informer-sync"), "{unready}");
 }
 
 #[tokio::test]

@@ -158,7 +158,7 @@ impl Cluster {
                 self.plane.kill_apiserver().await?;
                 let asked = tokio::time::timeout(Duration::from_secs(2), self.client.apiserver_version());
                 let gone = !matches!(asked.await, Ok(Ok(_)));
-                self.plane.start_apiserver().await?;
+                self.plane.start_apiserver_for_leases().await?;
                 Ok(gone)
             }
             Kind::RemoveLabels => {
