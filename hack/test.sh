@@ -121,6 +121,8 @@ code=0 server=()
 [ $# != 0 ] || cargo test --quiet "${cargo[@]}" "${packages[@]}" --doc --no-fail-fast -- "${doctests[@]}" 2>&1 |
     tee "$work/doctests" || code=$?
 ! grep -qE "$ON_KUBERNETES" "$chosen" || server=("$binaries/controlplane" run --)
+# Linux would write the compiler's gigabytes to the disk during the tests. Meanwhile, a server that needs a page of its program stands still.
+sync -f "$binaries" 2>/dev/null || true
 run_tests "$chosen" "${server[@]}" 2>&1 | tee "$work/tests" || code=$?
 
 count() { # word, file
