@@ -12,10 +12,18 @@ set -euo pipefail
 if [[ ${NEXTEST_BINARY_ID:-} = *::* ]] && [ -r /proc/loadavg ] && type -P flock >/dev/null; then
     {
         flock 9
+        sum=0
         # The load may not be ours, so the wait is limited.
-        for _ in {1..30}; do
+        for ((samples = 1; samples <= 30 || SECONDS < 120; samples++)); do
             read -r _ _ _ threads _ </proc/loadavg
-            [ "${threads%/*}" -gt "$2" ] || break
+            threads=${threads%/*}
+            # One low sample among many is chance. So after the first few, the mean of each second decides, and may be twice as high.
+            ((samples > 3 || threads > $2)) || break
+            sum=$((sum + threads))
+            if ((samples % 10 == 0)); then
+                ((sum / 10 > 2 * $2)) || break
+                sum=0
+            fi
             sleep 0.1
         done
     } 9>"$1"
