@@ -149,11 +149,17 @@ impl Node {
         self.options.name = format!("node-{}.{}", self.number, self.starts);
     }
 
+    /// Each process has a seed of its own, which also names its socket.
+    fn process_options(&self) -> Result<Options, Error> {
+        let mut options = self.options.clone();
+        options.seed = options.seed.wrapping_add(u64::try_from(self.id())?);
+        Ok(options)
+    }
+
     /// Call it on the main thread: the kernel ends the process when the thread that started it ends.
     pub(crate) fn start(&mut self) -> Result<(), Error> {
         self.starts += 1;
-        let mut options = self.options.clone();
-        options.seed = options.seed.wrapping_add(u64::try_from(self.id())?);
+        let options = self.process_options()?;
         self.output
             .log(format_args!("starts {} as process {}", self.name(), self.id()));
         let timeline = self.output.timeline.as_ref().map(Timeline::file).transpose()?;
@@ -216,7 +222,10 @@ impl Node {
         if self.options.released.is_some() {
             self.clients.shutdown().await;
             // If it has just been started, SIGTERM would kill it.
-            happens_within(END_WITHIN, async || released::is_serving(&self.options).await).await;
+            let options = self.process_options()?;
+            if !happens_within(END_WITHIN, async || released::is_serving(&options).await).await {
+                return Err(format!("{} does not listen on its socket", self.name()).into());
+            }
             kill_process(self.pid()?, Signal::TERM)?;
         }
         let Some(mut child) = self.child.take() else {
