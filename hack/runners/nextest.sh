@@ -19,6 +19,6 @@ run_tests() { # file with such lines, command around the runner...
     # The tests may add two runnable threads per processor to those that the machine has now.
     others=$(cut -d ' ' -f 4 /proc/loadavg 2>/dev/null || echo 0)
     gate="['hack/when-idle.sh', '$work/queue', '$((${others%/*} + 2 * $(nproc)))']"
-    "${@:2}" cargo-nextest nextest run --retries 0 --config "target.'cfg(unix)'.runner=$gate" \
+    hack/report-stalls.sh "${@:2}" cargo-nextest nextest run --retries 0 --config "target.'cfg(unix)'.runner=$gate" \
         --tool-config-file "make:$work/filter.toml" --profile tier "${choice[@]}"
 }

@@ -68,7 +68,8 @@ impl ClientGo {
         Self {
             id: id.to_owned(),
             lease: lease.to_owned(),
-            elector: Elector::start(&program, &arguments, false),
+            // Only its log says why a renewal or a release has failed.
+            elector: Elector::start(&program, &arguments, true),
             gone: None,
         }
     }
