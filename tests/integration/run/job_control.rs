@@ -1,8 +1,9 @@
 //! Ctrl-C and Ctrl-Z while `leasewarden run` itself is in the foreground.
 
-use super::{terminal::on_terminal, *};
-
-const SHELL: &str = "env --default-signal bash --norc -i";
+use super::{
+    terminal::{SHELL, on_terminal},
+    *,
+};
 
 #[tokio::test]
 async fn in_a_pipeline_the_keys_reach_the_children_of_the_command() {

@@ -4,6 +4,9 @@ use std::os::unix::process::CommandExt;
 
 use super::*;
 
+/// An interactive shell. Whoever started the tests may ignore some signals, and its jobs would inherit that.
+pub(super) const SHELL: &str = "env --default-signal bash --norc -i";
+
 #[tokio::test]
 async fn its_standard_streams_are_those_of_the_command() {
     let place = Place::new("run-streams").await;
@@ -52,22 +55,31 @@ async fn on_a_terminal_the_command_reads_the_keyboard_and_gets_ctrl_c() {
 
 #[tokio::test]
 async fn ctrl_z_suspends_the_job_and_fg_continues_it() {
-    let place = Place::new("run-suspend").await;
-    let mut terminal = on_terminal(&place, "bash --norc -i");
-    terminal.write(
-        b"$LEASEWARDEN run orders --ttl 60s -- sh -c 'echo $$ > ready; read line; echo $line > read'\n",
-    );
-    let pid = place.written("ready", 1).await.remove(0);
-    terminal.write(b"\x1a");
-    eventually("it is stopped", async || is_stopped(&pid)).await;
-    terminal.write(b"echo > shell-answers\n");
-    place.written("shell-answers", 1).await;
-    terminal.write(b"fg\n");
-    eventually("it goes on", async || is_alive(&pid) && !is_stopped(&pid)).await;
-    terminal.write(b"hello\n");
-    assert_eq!(place.written("read", 1).await, ["hello"]);
-    terminal.write(b"exit\n");
-    terminal.ends().await;
+    // With a redirection, the command gets the terminal only when it reads.
+    for redirection in ["", "> /dev/null"] {
+        let place = Place::new("run-suspend").await;
+        let mut terminal = on_terminal(&place, SHELL);
+        let job = "echo $$ > ready; read line; echo $line > before; read line; echo $line > after";
+        terminal.write(format!(
+            "$LEASEWARDEN run orders --ttl 1h -- sh -c '{job}' {redirection}\n"
+        ));
+        let pid = place.written("ready", 1).await.remove(0);
+        // Until it has the terminal, its first read stops it too. The SIGCONT that ends this would discard a Ctrl-Z.
+        terminal.write(b"one\n");
+        assert_eq!(place.written("before", 1).await, ["one"]);
+        terminal.write(b"\x1a");
+        eventually("it is stopped", async || is_stopped(&pid)).await;
+        place.shows("typescript", "Stopped").await;
+        terminal.write(b"echo > shell-answers\n");
+        place.written("shell-answers", 1).await;
+        terminal.write(b"fg; echo $? > code\n");
+        eventually("it goes on", async || is_alive(&pid) && !is_stopped(&pid)).await;
+        terminal.write(b"two\n");
+        assert_eq!(place.written("after", 1).await, ["two"]);
+        assert_eq!(place.written("code", 1).await, ["0"]);
+        terminal.write(b"exit\n");
+        terminal.ends().await;
+    }
 }
 
 #[tokio::test]
