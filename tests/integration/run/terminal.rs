@@ -4,8 +4,8 @@ use std::os::unix::process::CommandExt;
 
 use super::*;
 
-/// An interactive shell. Whoever started the tests may ignore some signals, and its jobs would inherit that.
-pub(super) const SHELL: &str = "env --default-signal bash --norc -i";
+/// An interactive shell with English messages. Whoever started the tests may ignore some signals, and its jobs would inherit that.
+pub(super) const SHELL: &str = "env --default-signal LC_ALL=C bash --norc -i";
 
 #[tokio::test]
 async fn its_standard_streams_are_those_of_the_command() {
