@@ -40,7 +40,6 @@ const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-#[cfg_attr(test, allow(clippy::struct_excessive_bools, reason = "one is only for tests"))]
 pub struct LeaderElector {
     pub(super) locks: Arc<dyn LockService>,
     pub(crate) name: String,
@@ -58,9 +57,6 @@ pub struct LeaderElector {
     pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.
     pub(super) releases: TaskTracker,
-    /// Whether instances run on the caller's runtime, whose time a test can pause.
-    #[cfg(test)]
-    pub(super) is_simulated: bool,
 }
 
 impl LeaderElector {
@@ -80,8 +76,6 @@ impl LeaderElector {
             listener: Listener::default(),
             replica: None,
             releases: TaskTracker::new(),
-            #[cfg(test)]
-            is_simulated: false,
         }
     }
 
@@ -306,8 +300,6 @@ impl LeaderElector {
             listener: self.listener.clone(),
             replica: self.replica.clone(),
             releases: self.releases.clone(),
-            #[cfg(test)]
-            is_simulated: self.is_simulated,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! One attempt to lead a stream: it waits for the lock, renews it, and releases it at the end.
 //!
-//! All this is one task on our own runtime. So nothing that blocks the program's runtime delays a request, and a standby that
+//! All this is one task on the runtime of the store's clock, which is our own except in tests. So nothing that blocks the program's runtime delays a request, and a standby that
 //! learns of a release writes at once.
 
 use std::{
@@ -34,7 +34,6 @@ use crate::{
         last_logged::{LOG_AGAIN, LastLogged},
         log::{emit, flush},
         mutex::lock,
-        runtime::runtime,
         telemetry::ELECTION,
     },
 };
@@ -53,7 +52,6 @@ struct Elected {
 }
 
 /// One call of `lead`, from its first request until the lock is released. Its id is unique.
-#[cfg_attr(test, allow(clippy::struct_excessive_bools, reason = "one is only for tests"))]
 pub(super) struct Instance {
     pub(super) locks: Arc<dyn LockService>,
     pub(super) stream: StreamName,
@@ -76,8 +74,6 @@ pub(super) struct Instance {
     pub(super) listener: Listener,
     pub(super) replica: Option<Arc<Replica>>,
     pub(super) releases: TaskTracker,
-    #[cfg(test)]
-    pub(super) is_simulated: bool,
 }
 
 impl Instance {
@@ -87,16 +83,7 @@ impl Instance {
         let released = CancellationToken::new();
         let when_released = released.clone();
         let guard = released.clone().drop_guard();
-        #[cfg(test)]
-        if self.is_simulated {
-            // Paused time would jump while `flush` waits for another thread.
-            tokio::spawn(async move {
-                self.run(elected, when_released).await;
-                drop(guard);
-            });
-            return released;
-        }
-        runtime().spawn(async move {
+        self.locks.clock().runtime().spawn(async move {
             // `run` borrows `self`, because the task would keep room for it twice otherwise.
             self.run(elected, when_released).await;
             // The program may exit as soon as it learns of the release. Its last log lines must be out by then.

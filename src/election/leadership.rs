@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     lock::{Clock, FencingToken, Grant, LockService, Message, Moment, NoopLockService, Outcome, StreamName},
-    support::{log::emit, mutex::lock, runtime::runtime, telemetry::ELECTION},
+    support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
 /// A release that waits longer than this for a clone logs a warning.
@@ -334,11 +334,11 @@ impl Leadership {
             return;
         }
         let (released, stream) = (self.0.released.clone(), self.0.stream.clone());
-        let clones = Arc::downgrade(&self.0);
+        let (clones, runtime) = (Arc::downgrade(&self.0), self.0.locks.clock().runtime());
         drop(self);
-        // On our runtime, because the caller may have no timers.
+        // Not on the caller's runtime, because that may have no timers.
         let _warning = (clones.strong_count() > 0)
-            .then(|| AbortOnDropHandle::new(runtime().spawn(warn_of(clones, stream))));
+            .then(|| AbortOnDropHandle::new(runtime.spawn(warn_of(clones, stream))));
         released.cancelled().await;
     }
 }

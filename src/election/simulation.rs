@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     future::pending,
     sync::{Arc, Mutex, MutexGuard},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -12,38 +12,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
-    lock::{Clock, InMemoryLockService, Moment},
+    lock::{Clock, InMemoryLockService, Moment, TokioClock},
     support::mutex::lock,
 };
 
 pub(crate) fn secs(seconds: f64) -> Duration {
     Duration::from_secs_f64(seconds)
-}
-
-pub(crate) fn elector_of(locks: impl LockService + 'static) -> LeaderElector {
-    let mut elector = LeaderElector::new(locks);
-    elector.is_simulated = true;
-    elector
-}
-
-#[derive(Debug, Clone, Copy)]
-struct PausedClock(Instant);
-
-#[async_trait]
-impl Clock for PausedClock {
-    fn now(&self) -> Moment {
-        Moment::from_origin(self.0.elapsed())
-    }
-
-    fn wall(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + self.0.elapsed()
-    }
-
-    async fn sleep_until(&self, at: Moment) {
-        if at > self.now() {
-            sleep(at.since(self.now())).await;
-        }
-    }
 }
 
 /// The fate of a request during an outage.
@@ -61,7 +35,7 @@ impl Outage {
 }
 
 pub(crate) struct Store {
-    clock: PausedClock,
+    clock: TokioClock,
     state: Mutex<State>,
     queue: tokio::sync::Mutex<()>,
 }
@@ -89,14 +63,14 @@ pub(crate) struct State {
 impl Store {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
-            clock: PausedClock(Instant::now()),
+            clock: TokioClock::new(),
             state: Mutex::default(),
             queue: tokio::sync::Mutex::default(),
         })
     }
 
     pub(crate) fn elector(self: &Arc<Self>, ttl: u64) -> LeaderElector {
-        elector_of(Arc::clone(self)).ttl(Ttl::from_secs(ttl).unwrap())
+        LeaderElector::new(Arc::clone(self)).ttl(Ttl::from_secs(ttl).unwrap())
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -104,7 +78,7 @@ impl Store {
     }
 
     pub(crate) fn locks(&self, stream: &StreamName) -> InMemoryLockService {
-        let new = || InMemoryLockService::with_clock(self.clock);
+        let new = || InMemoryLockService::with_clock(self.clock.clone());
         self.state()
             .locks
             .entry(stream.clone())

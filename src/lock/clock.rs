@@ -12,7 +12,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch, time::Instant};
+
+use crate::support::runtime::{paused, runtime};
 
 /// A reading of a [`Clock`]: the time since the clock's origin, which on Linux is the start of the machine. Do not compare readings of
 /// different clocks or machines.
@@ -62,7 +64,7 @@ impl fmt::Debug for Moment {
     }
 }
 
-/// The source of time for locks: [`SystemClock`], or [`ManualClock`] in tests.
+/// The source of time for locks: [`SystemClock`], or [`TokioClock`] or [`ManualClock`] in tests.
 #[async_trait]
 pub trait Clock: Send + Sync + fmt::Debug {
     /// The time on a clock that never goes back and also counts while the machine is suspended.
@@ -70,6 +72,11 @@ pub trait Clock: Send + Sync + fmt::Debug {
 
     /// The wall clock. It may jump. If it is wrong, the takeover of an expired lock may be delayed.
     fn wall(&self) -> SystemTime;
+
+    /// Where the locks with this clock are acquired and renewed. Default: on a thread of this library, which your work cannot block.
+    fn runtime(&self) -> Handle {
+        runtime().handle().clone()
+    }
 
     /// Sleeps until `at`. Cancellation safe.
     async fn sleep_until(&self, at: Moment) {
@@ -124,6 +131,67 @@ fn from_timespec(t: rustix::time::Timespec) -> Moment {
     ))
 }
 
+/// Clocks for tests begin here, so that a test can name earlier moments.
+const START: Moment = Moment(Duration::from_secs(3600));
+
+/// A clock for tests that follows Tokio's time. Its locks are renewed on the runtime of the test. So with
+/// `#[tokio::test(start_paused = true)]`, an hour of leading takes milliseconds.
+///
+/// [`InMemoryLockService::new`](super::InMemoryLockService::new) uses it if time is paused. Return it from the
+/// [`clock`](super::LockService::clock) of your own mock. **Do not use it in production**: work that blocks the runtime would stop
+/// the renewals.
+#[derive(Debug, Clone)]
+pub struct TokioClock {
+    runtime: Handle,
+    start: Instant,
+    wall: SystemTime,
+}
+
+impl TokioClock {
+    /// Creates a clock of the current runtime. Its wall clock starts at the machine's time.
+    ///
+    /// # Panics
+    /// Outside a Tokio runtime.
+    #[allow(clippy::new_without_default, reason = "it depends on where it is called")]
+    pub fn new() -> Self {
+        Self {
+            runtime: Handle::current(),
+            start: Instant::now(),
+            wall: SystemTime::now(),
+        }
+    }
+
+    fn elapsed(&self) -> Duration {
+        // Other threads would read the machine's time.
+        let _inside = self.runtime.enter();
+        self.start.elapsed()
+    }
+}
+
+#[async_trait]
+impl Clock for TokioClock {
+    fn now(&self) -> Moment {
+        START + self.elapsed()
+    }
+
+    fn wall(&self) -> SystemTime {
+        self.wall + self.elapsed()
+    }
+
+    fn runtime(&self) -> Handle {
+        self.runtime.clone()
+    }
+
+    async fn sleep_until(&self, at: Moment) {
+        if at == Moment::NEVER {
+            std::future::pending::<()>().await;
+        }
+        while self.now() < at {
+            tokio::time::sleep(at.since(self.now())).await;
+        }
+    }
+}
+
 /// A clock for tests. It stands still until you [`advance`](Self::advance) it, which also wakes everything that sleeps on it.
 /// Clones show the same time.
 ///
@@ -142,13 +210,12 @@ fn from_timespec(t: rustix::time::Timespec) -> Moment {
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct ManualClock(Arc<watch::Sender<(Moment, SystemTime)>>);
+pub struct ManualClock(Arc<watch::Sender<(Moment, SystemTime)>>, Option<Handle>);
 
 impl ManualClock {
     /// Creates a clock that shows one hour after its origin. Its wall clock starts at the machine's time.
     pub fn new() -> Self {
-        let start = Moment::from_origin(Duration::from_secs(3600));
-        Self(Arc::new(watch::Sender::new((start, SystemTime::now()))))
+        Self(Arc::new(watch::Sender::new((START, SystemTime::now()))), paused())
     }
 
     /// Moves the clock and its wall clock forward.
@@ -179,6 +246,10 @@ impl Clock for ManualClock {
 
     fn wall(&self) -> SystemTime {
         self.0.borrow().1
+    }
+
+    fn runtime(&self) -> Handle {
+        self.1.clone().unwrap_or_else(|| SystemClock.runtime())
     }
 
     async fn sleep_until(&self, at: Moment) {

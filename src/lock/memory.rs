@@ -11,13 +11,13 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::{
-    clock::{Clock, Moment, SystemClock},
+    clock::{Clock, Moment, SystemClock, TokioClock},
     error::{LockError, NotHeld},
     request::{LockRequest, Operation},
     service::{Grant, LockService, LockState, NOTE_LIFE, NoteStore, Notes, StoredNote},
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
-use crate::support::mutex::lock;
+use crate::support::{mutex::lock, runtime::paused};
 
 /// Keeps locks in memory, so that you can test your service without a cluster. Clones and [`peer`](Self::peer)s share their
 /// locks.
@@ -74,9 +74,12 @@ struct Record {
 }
 
 impl InMemoryLockService {
-    /// Creates a service without locks.
+    /// Creates a service without locks. If your test has paused Tokio's time, it has a [`TokioClock`].
     pub fn new() -> Self {
-        Self::with_clock(SystemClock)
+        match paused() {
+            Some(_) => Self::with_clock(TokioClock::new()),
+            None => Self::with_clock(SystemClock),
+        }
     }
 
     /// Creates a service whose locks expire by this clock, such as a [`ManualClock`](super::ManualClock).

@@ -1,6 +1,6 @@
 //! Locks: the trait [`LockService`], its types, and implementations that need no server.
 //!
-//! * [`InMemoryLockService`] is for tests, and [`ManualClock`] lets its locks expire.
+//! * [`InMemoryLockService`] is for tests, also on paused time. [`ManualClock`] lets its locks expire.
 //! * [`NoopLockService`] is for a program that runs as a single instance.
 //! * [`LeaseLockService`](crate::LeaseLockService) keeps locks in Kubernetes.
 //!
@@ -21,7 +21,7 @@ mod types;
 mod work;
 
 pub(crate) use clock::random_below;
-pub use clock::{Clock, ManualClock, Moment, SystemClock};
+pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
 pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
 pub(crate) use holder::{

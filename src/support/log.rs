@@ -33,9 +33,17 @@ pub(crate) fn emit(event: impl FnOnce() + Send + 'static) {
 
 /// Waits until earlier events have been passed on, but for at most a second. If the queue is full, this does not wait.
 pub(crate) async fn flush() {
-    let (done, emitted) = oneshot::channel::<()>();
-    emit(move || drop(done));
-    let _ = timeout(Duration::from_secs(1), emitted).await;
+    const LIMIT: Duration = Duration::from_secs(1);
+    if super::runtime::paused().is_some() {
+        // Paused time would jump while a task waits for another thread.
+        let (done, emitted) = sync_channel::<()>(0);
+        emit(move || drop(done));
+        let _ = emitted.recv_timeout(LIMIT);
+    } else {
+        let (done, emitted) = oneshot::channel::<()>();
+        emit(move || drop(done));
+        let _ = timeout(LIMIT, emitted).await;
+    }
 }
 
 fn emitter() -> Option<&'static Emitter> {

@@ -5,12 +5,8 @@
 
 use std::{
     cell::Cell,
-    sync::{
-        OnceLock,
-        atomic::{AtomicU64, Ordering::Relaxed},
-        mpsc,
-    },
-    time::Duration,
+    sync::{Mutex, OnceLock, mpsc},
+    time::{Duration, Instant},
 };
 
 use tokio::{
@@ -22,7 +18,7 @@ use tracing::{
     subscriber::NoSubscriber,
 };
 
-use crate::lock::{Clock, Moment, SystemClock};
+use super::mutex::lock;
 
 /// The runtime, started at first use. It lives as long as the process.
 pub(crate) fn runtime() -> &'static Runtime {
@@ -42,6 +38,15 @@ pub(crate) fn runtime() -> &'static Runtime {
         runtime.spawn(beat());
         runtime
     })
+}
+
+/// The caller's runtime, if a test has paused its time. Tokio does not tell, so this looks whether its clock follows the machine's.
+pub(crate) fn paused() -> Option<Handle> {
+    let (handle, before) = (Handle::try_current().ok()?, tokio::time::Instant::now());
+    let real = Instant::now();
+    // Bounded, because a tool such as faketime can stop the machine's clock too.
+    let has_passed = (0..100_000).any(|_| Instant::now() > real);
+    (has_passed && tokio::time::Instant::now() == before).then_some(handle)
 }
 
 thread_local! {
@@ -76,26 +81,31 @@ fn silence_dependencies() {
     }
 }
 
-/// When the thread last ran, in seconds on [`SystemClock`].
-static LAST_BEAT: AtomicU64 = AtomicU64::new(0);
+/// When the thread last ran.
+static LAST_BEAT: Mutex<Option<Instant>> = Mutex::new(None);
 
 async fn beat() {
     loop {
-        LAST_BEAT.store(SystemClock.now().since_origin().as_secs(), Relaxed);
+        *lock(&LAST_BEAT) = Some(Instant::now());
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
 /// Whether the thread has run within the last ten seconds. Also true if it was never needed.
 pub(crate) fn is_alive() -> bool {
-    let last = LAST_BEAT.load(Relaxed);
-    let last = Moment::from_origin(Duration::from_secs(last));
-    last == Moment::ORIGIN || SystemClock.now().since(last) < Duration::from_secs(10)
+    lock(&LAST_BEAT).is_none_or(|last| last.elapsed() < Duration::from_secs(10))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_paused_time_counts_as_paused() {
+        assert!((0..100_000).all(|_| paused().is_none()));
+        tokio::time::pause();
+        assert!(paused().is_some());
+    }
 
     #[tokio::test]
     async fn any_thread_can_wait_for_a_task() {

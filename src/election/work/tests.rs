@@ -13,7 +13,7 @@ use crate::{
     Grant, InstanceId, LeaderElector, Leadership, LockError, LockService, LockState, StreamName, Ttl,
     election::{
         StopReason,
-        simulation::{Outage, Store, elector_of, secs},
+        simulation::{Outage, Store, secs},
     },
     lock::{Clock, LockRequest, Operation, Outcome, WorkReport},
     support::mutex::lock,
@@ -35,7 +35,7 @@ impl Reported {
 
     /// It has the default TTL of 15 s.
     fn elector(self: &Arc<Self>) -> LeaderElector {
-        elector_of(Arc::clone(self))
+        LeaderElector::new(Arc::clone(self))
     }
 
     fn watching(self: &Arc<Self>, watchdog: f64) -> LeaderElector {

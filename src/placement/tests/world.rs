@@ -19,7 +19,7 @@ use crate::{
     Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
     election::{
         DeploymentMode, LeaderElectionCoordinator, StopReason,
-        simulation::{Store, elector_of, secs},
+        simulation::{Store, secs},
     },
     lock::{Clock, InMemoryLockService, LockRequest, NoteStore, Notes, Operation, StoredNote},
     support::mutex::lock,
@@ -238,7 +238,7 @@ impl World {
             is_cut: Arc::default(),
         };
         let is_cut = Arc::clone(&connection.is_cut);
-        (elector_of(connection).name(name).unwrap(), is_cut)
+        (LeaderElector::new(connection).name(name).unwrap(), is_cut)
     }
 
     pub(super) fn elector(&self, name: &str, kind: Kind) -> LeaderElector {

@@ -28,7 +28,8 @@ async fn a_client_survives_what_the_docs_say() {
         tokio::spawn(async move { app.lead(&stream, options(ttl), SystemClock.now(), tell).await });
         lines.changed().await.unwrap();
         fault.begin(&store);
-        while store.clock().now().since_origin() < ttl.as_duration() * 2 {
+        let end = store.clock().now() + ttl.as_duration() * 2;
+        while store.clock().now() < end {
             assert!(
                 matches!(*lines.borrow(), Line::Leading(_)),
                 "TTL {ttl}: {fault:?}"
