@@ -19,8 +19,7 @@ use super::{
     wire::{Lease, NOTE},
 };
 use crate::lock::{
-    Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, NoteStore, StoredNote,
-    StreamName,
+    Backend, Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, StoredNote, StreamName,
 };
 
 /// The time limit of a request.
@@ -168,7 +167,7 @@ impl NoteLeases {
 }
 
 #[async_trait]
-impl NoteStore for LeaseLockService {
+impl Backend for LeaseLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         self.notes.read(max_age).await
     }

@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use async_trait::async_trait;
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep},
@@ -35,7 +34,7 @@ use super::{
 use crate::{
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
-        Notes, Operation, StreamName, Ttl, WorkReport, granted, random_below,
+        Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
     },
     support::runtime::runtime,
 };
@@ -148,111 +147,77 @@ impl LeaseLockService {
     }
 }
 
-#[async_trait]
-impl LockService for LeaseLockService {
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        if request.operation != Operation::Acquire {
-            return self.start_call(&request, None).await;
-        }
-        // Wait here, before the call needs memory, because thousands of streams may start at once. The semaphore is never
-        // closed.
-        let _turn = self.acquisitions.acquire().await;
-        let mut container = None;
-        if request.crash_takeover {
-            container = on_our_runtime(async { Ok(mark::of_this_container().await) }).await?;
-        }
-        self.start_call(&request, container).await
-    }
-
-    async fn try_acquire(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        let request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
-        granted(self.lock_request(request).await)
-    }
-
-    async fn try_acquire_with_crash_takeover(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
-        request.crash_takeover = true;
-        granted(self.lock_request(request).await)
-    }
-
-    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        let request = LockRequest::new(Operation::Renew, stream, instance, ttl);
-        granted(self.lock_request(request).await)
-    }
-
-    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
-        self.lock_request(request).await.map(drop)
-    }
-
-    async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
-        let stream = self.stream(stream);
-        let own = stream.instance(instance, self.clock.now());
-        let own = own.lock().await; // a call that was just dropped may not have ended yet
-        let known = stream.known();
-        let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
-        holder == Some(instance.as_str()) || !own.is_forgettable(self.clock.now(), known.version())
-    }
-
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let (service, stream) = (self.clone(), self.stream(stream));
-        on_our_runtime(async move { service.read(&stream).await }).await
-    }
-
-    /// First checks what is already known, so that it misses no earlier change.
-    ///
-    /// After a release, a single standby writes at once. If there are many, a standby that has already lost a race for the lock first
-    /// waits for a random time, and writes nothing if another one was quicker.
-    async fn changed(&self, stream: &StreamName, instance: &InstanceId, held: bool) {
-        let stream = self.stream(stream);
-        let poll = self.clock.now() + POLL;
-        let mut backoff = Duration::ZERO;
-        loop {
-            let changed = stream.changes.notified();
-            let (mut due, is_watched) = {
-                let known = stream.known();
-                (known.may_change(instance, held), known.is_watched())
-            };
-            let by_name = !held && self.is_watch_forbidden.load(Relaxed);
-            let named_watch = by_name.then(|| self.named_watches.ensure(&stream)).flatten();
-            let has_watch = !by_name || named_watch.is_some() && stream.is_watched_by_name.load(Relaxed);
-            if !(held || is_watched && has_watch) {
-                due = due.min(poll);
+lock_service!(
+    impl LockService for LeaseLockService {
+        async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+            if request.operation != Operation::Acquire {
+                return self.start_call(&request, None).await;
             }
-            if due == Moment::NEVER {
-                changed.await; // a leader needs no timer here, and a timer needs memory
-            } else if due > self.clock.now() {
-                backoff = stream.backoff();
-                tokio::select! {
-                    () = changed => {}
-                    () = self.clock.sleep_until(due) => {}
+            // Wait here, before the call needs memory, because thousands of streams may start at once. The semaphore is never
+            // closed.
+            let _turn = self.acquisitions.acquire().await;
+            let mut container = None;
+            if request.crash_takeover {
+                container = on_our_runtime(async { Ok(mark::of_this_container().await) }).await?;
+            }
+            self.start_call(&request, container).await
+        }
+
+        async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+            let stream = self.stream(stream);
+            let own = stream.instance(instance, self.clock.now());
+            let own = own.lock().await; // a call that was just dropped may not have ended yet
+            let known = stream.known();
+            let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
+            holder == Some(instance.as_str()) || !own.is_forgettable(self.clock.now(), known.version())
+        }
+
+        async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+            let (service, stream) = (self.clone(), self.stream(stream));
+            on_our_runtime(async move { service.read(&stream).await }).await
+        }
+
+        /// First checks what is already known, so that it misses no earlier change.
+        ///
+        /// After a release, a single standby writes at once. If there are many, a standby that has already lost a race for the lock first
+        /// waits for a random time, and writes nothing if another one was quicker.
+        async fn changed(&self, stream: &StreamName, instance: &InstanceId, held: bool) {
+            let stream = self.stream(stream);
+            let poll = self.clock.now() + POLL;
+            let mut backoff = Duration::ZERO;
+            loop {
+                let changed = stream.changes.notified();
+                let (mut due, is_watched) = {
+                    let known = stream.known();
+                    (known.may_change(instance, held), known.is_watched())
+                };
+                let by_name = !held && self.is_watch_forbidden.load(Relaxed);
+                let named_watch = by_name.then(|| self.named_watches.ensure(&stream)).flatten();
+                let has_watch = !by_name || named_watch.is_some() && stream.is_watched_by_name.load(Relaxed);
+                if !(held || is_watched && has_watch) {
+                    due = due.min(poll);
                 }
-            } else if !backoff.is_zero() && !held {
-                sleep(random_below(std::mem::take(&mut backoff))).await;
-            } else {
-                return;
+                if due == Moment::NEVER {
+                    changed.await; // a leader needs no timer here, and a timer needs memory
+                } else if due > self.clock.now() {
+                    backoff = stream.backoff();
+                    tokio::select! {
+                        () = changed => {}
+                        () = self.clock.sleep_until(due) => {}
+                    }
+                } else if !backoff.is_zero() && !held {
+                    sleep(random_below(std::mem::take(&mut backoff))).await;
+                } else {
+                    return;
+                }
             }
         }
-    }
 
-    fn clock(&self) -> &dyn Clock {
-        &*self.clock
+        fn clock(&self) -> &dyn Clock {
+            &*self.clock
+        }
     }
-
-    fn notes(&self) -> Option<Notes> {
-        Some(Notes(Arc::new(self.clone())))
-    }
-}
+);
 
 impl LeaseLockService {
     /// Makes one call, as soon as it is admitted.

@@ -11,10 +11,11 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::{
+    backend::{Backend, NOTE_LIFE, Notes, StoredNote},
     clock::{Clock, Moment, SystemClock, TokioClock},
     error::{LockError, NotHeld},
     request::{LockRequest, Operation},
-    service::{Grant, LockService, LockState, NOTE_LIFE, NoteStore, Notes, StoredNote},
+    service::{Grant, LockService, LockState},
     types::{FencingToken, InstanceId, StreamName, Ttl},
 };
 use crate::support::{mutex::lock, runtime::paused};
@@ -310,7 +311,7 @@ impl LockService for InMemoryLockService {
 }
 
 #[async_trait]
-impl NoteStore for InMemoryLockService {
+impl Backend for InMemoryLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let (locks, now) = (self.store.locks(), self.store.clock.now());
         locks.check()?;

@@ -9,6 +9,7 @@
 //! The trait has the methods of `LockService` in FlowWarden, a Java library for change streams. [`flamingock`] adapts it to
 //! `CommunityLockService` in Flamingock, another Java tool.
 
+mod backend;
 mod clock;
 mod error;
 pub mod flamingock;
@@ -20,6 +21,8 @@ mod service;
 mod types;
 mod work;
 
+pub use backend::Notes;
+pub(crate) use backend::{Backend, NOTE_LIFE, NOTE_MEMORY, REPLICAS_MAX, StoredNote, lock_service};
 pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
 pub use error::{InvalidInput, LockError, NotHeld};
@@ -31,7 +34,6 @@ pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use request::granted;
 pub use request::{LockRequest, Operation};
-pub use service::{Grant, LockService, LockState, Notes};
-pub(crate) use service::{NOTE_LIFE, NOTE_MEMORY, NoteStore, REPLICAS_MAX, StoredNote};
+pub use service::{Grant, LockService, LockState};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
 pub(crate) use work::{Message, Outcome, WorkRecord, WorkReport};

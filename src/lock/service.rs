@@ -1,15 +1,14 @@
 //! The [`LockService`] trait and its answers.
 
 use std::{
-    fmt,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use async_trait::async_trait;
-use tokio::sync::watch;
 
 use super::{
+    backend::Notes,
     clock::{Clock, Moment, SystemClock},
     error::LockError,
     request::{LockRequest, Operation},
@@ -301,81 +300,5 @@ impl<S: LockService + ?Sized> LockService for Arc<S> {
 
     fn notes(&self) -> Option<Notes> {
         (**self).notes()
-    }
-}
-
-/// A note counts for this long after it was written. Then anybody may take its slot.
-pub(crate) const NOTE_LIFE: Duration = Duration::from_secs(15);
-
-/// A note can be read for this long, so that a process finds that of one which has crashed in its place.
-pub(crate) const NOTE_MEMORY: Duration = Duration::from_secs(600);
-
-/// The most replicas that may spread in any store.
-pub(crate) const REPLICAS_MAX: u32 = 1000;
-
-/// Where replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
-///
-/// Only the lock services of this crate can create one.
-#[derive(Clone)]
-pub struct Notes(pub(crate) Arc<dyn NoteStore>);
-
-impl fmt::Debug for Notes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Notes").finish_non_exhaustive()
-    }
-}
-
-/// The content of a slot.
-#[derive(Debug, Clone)]
-pub(crate) struct StoredNote {
-    pub(crate) slot: u32,
-    /// By the store's clock.
-    pub(crate) age: Duration,
-    pub(crate) text: Arc<str>,
-}
-
-/// A lock service that has numbered slots for the notes of replicas. Each call returns after a limited time.
-///
-/// A replica takes a slot that is not in use. Slots are never deleted, because workers on Kubernetes have no permission for that.
-#[async_trait]
-pub(crate) trait NoteStore: LockService {
-    /// The notes that are no older than `max_age`. This changes nothing in the store.
-    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError>;
-
-    /// The rest of each note that counts and has `marker`, from there on. With this, a replica finds out whether it needs the notes at
-    /// all. `None` if reading them asks no server.
-    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
-        let _ = marker;
-        Ok(None)
-    }
-
-    /// The most replicas that may spread. Each reads the notes of all others, so their load grows with the square of their number.
-    fn replicas_max(&self) -> u32 {
-        REPLICAS_MAX
-    }
-
-    /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.
-    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError>;
-
-    /// Notifies of changed notes, if the store can do that.
-    fn note_changes(&self) -> Option<watch::Receiver<()>> {
-        None
-    }
-
-    /// Whether it is worth it for `instance` to ask for the lock. It is if the store fails, so that the caller learns why.
-    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
-        let _ = instance;
-        !matches!(self.lock_state(stream).await, Ok(Some(_)))
-    }
-
-    /// Whether the store has a trace of the stream's lock.
-    async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
-        Ok(self.record(stream).await?.is_some())
-    }
-
-    /// The lock's record, if its holder has said that only a minimum hold is left.
-    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let _ = stream;
-        Ok(None)
     }
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::note::{CLAIMS_MARKER, Claim, Note, claims_in};
 use crate::{
-    lock::{LockError, NOTE_LIFE, NOTE_MEMORY, Notes, REPLICAS_MAX, StoredNote},
+    lock::{Backend, LockError, NOTE_LIFE, NOTE_MEMORY, REPLICAS_MAX, StoredNote},
     support::{log::emit, telemetry::ELECTION},
 };
 
@@ -25,7 +25,7 @@ const FULL_PAUSE: Duration = Duration::from_secs(60);
 const TRIES: usize = 16;
 
 pub(super) struct Board {
-    store: Notes,
+    store: Arc<dyn Backend>,
     slots: BTreeMap<u32, Slot>,
     last_read: Option<Instant>,
     /// When the server last said that nobody claims a stream of this replica.
@@ -52,7 +52,7 @@ impl Slot {
 }
 
 impl Board {
-    pub(super) fn new(store: Notes) -> Self {
+    pub(super) fn new(store: Arc<dyn Backend>) -> Self {
         Self {
             store,
             slots: BTreeMap::new(),
@@ -69,7 +69,7 @@ impl Board {
     pub(super) async fn read(&mut self) -> Result<(), LockError> {
         let began = Instant::now();
         let max_age = self.last_read.map_or(NOTE_MEMORY, |last| began - last + OVERLAP);
-        for stored in self.store.0.read_notes(max_age).await? {
+        for stored in self.store.read_notes(max_age).await? {
             let note = match self.slots.remove(&stored.slot) {
                 Some(known) if known.stored.text == stored.text => known.note,
                 _ => self.parse(&stored),
@@ -102,7 +102,7 @@ impl Board {
         if own.stands_by.is_empty() && self.last_unclaimed.is_some_and(|at| began - at < CLAIM_CHECK) {
             return Ok(false);
         }
-        let ends = self.store.0.read_note_ends(CLAIMS_MARKER).await?;
+        let ends = self.store.read_note_ends(CLAIMS_MARKER).await?;
         let may_be = ends.is_none_or(|ends| ends.iter().any(|end| claims_in(end).iter().any(is_ours)));
         self.last_unclaimed = (!may_be).then_some(began);
         Ok(may_be)
@@ -158,7 +158,7 @@ impl Board {
         }
         let is_replica = note.has_streams() || note.reserve;
         let limit = if is_replica {
-            self.store.0.replicas_max()
+            self.store.replicas_max()
         } else {
             COMMAND_SLOTS
         };
@@ -178,7 +178,7 @@ impl Board {
         for &slot in &slots {
             // Before the request, because its reply may be lost.
             self.own_slot = Some(slot);
-            if self.store.0.write_note(slot, &note.id, &text).await? {
+            if self.store.write_note(slot, &note.id, &text).await? {
                 self.own_slot = Some(slot).filter(|_| !is_empty);
                 self.written = Some((note.clone(), began));
                 return Ok(());
@@ -216,7 +216,8 @@ mod tests {
         let store = Store::new()
             .locks(&StreamName::new("notes").unwrap())
             .notes()
-            .unwrap();
+            .unwrap()
+            .0;
         let note = |id: &str| Note {
             id: id.to_owned(),
             ..Note::default()
@@ -224,7 +225,6 @@ mod tests {
         for slot in 0..REPLICAS_MAX {
             assert!(
                 store
-                    .0
                     .write_note(slot, "other", &note("other").text())
                     .await
                     .unwrap()

@@ -16,7 +16,7 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, how_to_resume,
+    Backend, FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, how_to_resume,
     pause_reason, replica_name,
 };
 
@@ -33,7 +33,7 @@ const CLEAN_UP: Duration = Duration::from_secs(5);
 pub(crate) struct Command {
     locks: Arc<dyn LockService>,
     stream: StreamName,
-    store: Notes,
+    store: Arc<dyn Backend>,
     board: Board,
     note: Note,
     /// The last leader that was asked to stop, and since when.
@@ -68,7 +68,7 @@ impl Command {
         stream: StreamName,
         user: &str,
     ) -> Result<Self, LockError> {
-        let store = locks
+        let Notes(store) = locks
             .notes()
             .ok_or_else(|| refusal("this lock service cannot pass messages between replicas".to_owned()))?;
         let note = Note {
@@ -95,7 +95,7 @@ impl Command {
     /// Whether the store has a trace of the stream, or a replica that spreads names it.
     pub(crate) async fn is_known(&mut self) -> Result<bool, LockError> {
         for _ in 0..LOOKS {
-            if persist(|| self.store.0.has_stream(&self.stream)).await? || self.standbys().is_some() {
+            if persist(|| self.store.has_stream(&self.stream)).await? || self.standbys().is_some() {
                 return Ok(true);
             }
             sleep(POLL_INTERVAL).await;
@@ -202,7 +202,7 @@ impl Command {
             let leader = leader
                 .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
             self.refuse_if_paused(&leader.holder)?;
-            if persist(|| self.store.0.minimum_hold(stream)).await?.is_some() {
+            if persist(|| self.store.minimum_hold(stream)).await?.is_some() {
                 return Err(refusal(format!(
                     "the work on {stream} has ended, and only its minimum hold is left, so there is nothing to transfer"
                 )));

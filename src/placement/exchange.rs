@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{board::Board, note::STREAMS_MAX, state::State, view::View};
 use crate::{
-    lock::{LockError, NOTE_LIFE, Notes},
+    lock::{Backend, LockError, NOTE_LIFE},
     support::{backoff::backoff, last_logged::LastLogged, log::emit, mutex::lock, telemetry::ELECTION},
 };
 
@@ -29,7 +29,7 @@ const WARN_AGAIN: Duration = Duration::from_secs(3600);
 
 /// Shared by a replica and its task.
 pub(super) struct Exchange {
-    pub(super) store: Notes,
+    pub(super) store: Arc<dyn Backend>,
     pub(super) state: Mutex<State>,
     /// Notifies of each new view. Never send while `state` is locked.
     pub(super) views: watch::Sender<()>,
@@ -37,7 +37,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) fn new(store: Notes, state: State) -> Self {
+    pub(super) fn new(store: Arc<dyn Backend>, state: State) -> Self {
         Self {
             store,
             state: Mutex::new(state),
@@ -59,7 +59,7 @@ impl Exchange {
     }
 
     async fn exchange(&self, board: &mut Board) {
-        let mut changes = self.store.0.note_changes();
+        let mut changes = self.store.note_changes();
         let (mut next_tick, mut next_move) = (Instant::now(), Instant::now());
         let (mut failures, mut logged) = (0, LastLogged::default());
         // By then, the note of a process that crashed just before this one started has stopped counting.

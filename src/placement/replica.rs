@@ -34,8 +34,8 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(store: Notes, id: &InstanceId, name: &str) -> Self {
-        let started = store.0.clock().wall().duration_since(SystemTime::UNIX_EPOCH);
+    pub(crate) fn new(Notes(store): Notes, id: &InstanceId, name: &str) -> Self {
+        let started = store.clock().wall().duration_since(SystemTime::UNIX_EPOCH);
         let mut state = State::default();
         state.identity = Note {
             id: id.to_string(),
@@ -138,7 +138,7 @@ impl Seat {
         let (exchange, head_start) = (&self.replica.exchange, || {
             self.replica.state().head_start(self.key)
         });
-        let store = &exchange.store.0;
+        let store = &exchange.store;
         while !head_start().is_zero() {
             if store.looks_free(stream, instance).await {
                 let mut views = exchange.views.subscribe();

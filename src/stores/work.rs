@@ -22,7 +22,7 @@ impl StoredLock {
         (!self.is_released).then_some(self.state)
     }
 
-    /// The answer of [`NoteStore::minimum_hold`](crate::lock::NoteStore::minimum_hold).
+    /// The answer of [`Backend::minimum_hold`](crate::lock::Backend::minimum_hold).
     pub(super) fn minimum_hold(self) -> Option<LockState> {
         let is_hold = self.work.as_ref().is_some_and(|work| work.minimum_hold);
         self.record().filter(|_| is_hold)

@@ -98,7 +98,7 @@ impl Command {
         length: Ttl,
     ) -> Result<bool, LockError> {
         let Some(reason) = pause_reason(&other.holder) else {
-            let hold = self.store.0.minimum_hold(&self.stream).await;
+            let hold = self.store.minimum_hold(&self.stream).await;
             return Ok(self
                 .tolerate(hold)?
                 .flatten()

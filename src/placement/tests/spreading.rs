@@ -6,7 +6,7 @@ use super::world::{Kind, World};
 use crate::{
     LockService, StreamName,
     election::simulation::secs,
-    lock::NoteStore,
+    lock::Backend,
     placement::note::{Claim, Note, key},
 };
 

@@ -21,7 +21,7 @@ use crate::{
         DeploymentMode, LeaderElectionCoordinator, StopReason,
         simulation::{Store, secs},
     },
-    lock::{Clock, InMemoryLockService, LockRequest, NoteStore, Notes, Operation, StoredNote},
+    lock::{Backend, Clock, InMemoryLockService, LockRequest, Notes, Operation, StoredNote},
     support::mutex::lock,
 };
 
@@ -130,7 +130,7 @@ impl LockService for Connection {
 }
 
 #[async_trait]
-impl NoteStore for Connection {
+impl Backend for Connection {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         self.check()?;
         let notes = self.world.notes.read_notes(max_age).await;

@@ -9,7 +9,7 @@ use mongodb::bson::{Document, doc};
 
 use super::{connection::update, service::MongoLockService};
 use crate::{
-    lock::{LockError, LockState, NOTE_LIFE, NoteStore, StoredNote, StreamName},
+    lock::{Backend, LockError, LockState, NOTE_LIFE, StoredNote, StreamName},
     stores::{StoredLock, millis},
 };
 
@@ -35,7 +35,7 @@ impl MongoLockService {
 }
 
 #[async_trait]
-impl NoteStore for MongoLockService {
+impl Backend for MongoLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let notes = self.recent_notes(max_age, Vec::new()).await?;
         let note = |note: &Document| {

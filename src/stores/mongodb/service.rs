@@ -2,7 +2,6 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use mongodb::{
     bson::{Document, doc},
@@ -18,7 +17,7 @@ use super::{
 use crate::{
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, NotHeld,
-        Notes, Operation, StreamName, SystemClock, Ttl, WorkReport, granted, pause_reason,
+        Operation, StreamName, SystemClock, Ttl, WorkReport, lock_service, pause_reason,
     },
     stores::{StoredLock, micros, work::Entry},
     support::{runtime::runtime, telemetry::LOCK},
@@ -232,60 +231,33 @@ async fn delete(
     Ok(store.locks.delete_one(lock).await?.deleted_count == 1)
 }
 
-#[async_trait]
-impl LockService for MongoLockService {
-    async fn try_acquire(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        granted(
-            self.lock_request(LockRequest::new(Operation::Acquire, stream, instance, ttl))
-                .await,
-        )
-    }
+lock_service!(
+    impl LockService for MongoLockService {
+        async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+            match request.operation {
+                Operation::Acquire => self.acquire(self.claim(&request)).await.map(Some),
+                Operation::Renew => self.send(&self.claim(&request), true).await.map(Some),
+                Operation::Release => self.free(&request).await.map(|()| None),
+            }
+        }
 
-    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        granted(
-            self.lock_request(LockRequest::new(Operation::Renew, stream, instance, ttl))
-                .await,
-        )
-    }
+        async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+            Ok(self.unreleased(stream).await?.and_then(StoredLock::record))
+        }
 
-    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
-        self.lock_request(request).await.map(drop)
-    }
-
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        match request.operation {
-            Operation::Acquire => self.acquire(self.claim(&request)).await.map(Some),
-            Operation::Renew => self.send(&self.claim(&request), true).await.map(Some),
-            Operation::Release => self.free(&request).await.map(|()| None),
+        async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
+            if held {
+                // The next renewal says whether the lock was lost.
+                std::future::pending::<()>().await;
+            }
+            let mut freed = self.connection.freed.subscribe();
+            self.connection.has_standby.cancel();
+            // An error means that messages were lost. Then this lock may be free too.
+            let told = async { while freed.recv().await.is_ok_and(|freed| freed != stream.as_str()) {} };
+            let _ = timeout(POLL_INTERVAL, told).await;
         }
     }
-
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        Ok(self.unreleased(stream).await?.and_then(StoredLock::record))
-    }
-
-    async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
-        if held {
-            // The next renewal says whether the lock was lost.
-            std::future::pending::<()>().await;
-        }
-        let mut freed = self.connection.freed.subscribe();
-        self.connection.has_standby.cancel();
-        // An error means that messages were lost. Then this lock may be free too.
-        let told = async { while freed.recv().await.is_ok_and(|freed| freed != stream.as_str()) {} };
-        let _ = timeout(POLL_INTERVAL, told).await;
-    }
-
-    fn notes(&self) -> Option<Notes> {
-        Some(Notes(Arc::new(self.clone())))
-    }
-}
+);
 
 impl fmt::Debug for MongoLockService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,14 +6,14 @@ use async_trait::async_trait;
 
 use super::{script::Script, service::RedisLockService};
 use crate::{
-    lock::{LockError, LockState, NOTE_LIFE, NOTE_MEMORY, NoteStore, StoredNote, StreamName},
+    lock::{Backend, LockError, LockState, NOTE_LIFE, NOTE_MEMORY, StoredNote, StreamName},
     stores::{StoredLock, millis},
 };
 
 static SCRIPT: Script = Script::new(include_str!("notes.lua"));
 
 #[async_trait]
-impl NoteStore for RedisLockService {
+impl Backend for RedisLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let notes: Vec<(u32, u64, Vec<u8>)> = self
             .eval(&SCRIPT, &self.prefix, ("read", millis(max_age)))

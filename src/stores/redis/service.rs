@@ -2,7 +2,6 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use redis::{FromRedisValue, ToRedisArgs};
 use tokio::time::timeout;
 
@@ -18,7 +17,7 @@ use crate::{
     cluster::choose_tls_provider,
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
-        NotHeld, Notes, Operation, StreamName, SystemClock, Ttl, granted,
+        NotHeld, Operation, StreamName, SystemClock, Ttl, lock_service,
     },
     stores::{StoredLock, micros, time, work::Entry},
     support::telemetry::LOCK,
@@ -217,64 +216,37 @@ impl RedisLockService {
 /// the lock is free. Only a read gets the field `work`.
 type Answer = (bool, bool, String, i64, i64, i64, Vec<u8>);
 
-#[async_trait]
-impl LockService for RedisLockService {
-    async fn try_acquire(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        granted(
-            self.lock_request(LockRequest::new(Operation::Acquire, stream, instance, ttl))
-                .await,
-        )
-    }
-
-    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        granted(
-            self.lock_request(LockRequest::new(Operation::Renew, stream, instance, ttl))
-                .await,
-        )
-    }
-
-    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
-        self.lock_request(request).await.map(drop)
-    }
-
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        let entry = Entry::of(&request).and_then(|entry| serde_json::to_string(&entry).ok());
-        let entry = entry.unwrap_or_default();
-        if request.operation != Operation::Release {
-            return self.claim(&request, &entry).await.map(Some);
+lock_service!(
+    impl LockService for RedisLockService {
+        async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+            let entry = Entry::of(&request).and_then(|entry| serde_json::to_string(&entry).ok());
+            let entry = entry.unwrap_or_default();
+            if request.operation != Operation::Release {
+                return self.claim(&request, &entry).await.map(Some);
+            }
+            let (stream, instance) = (request.stream, request.instance.as_str());
+            self.run::<()>("release", stream, instance, SystemClock.now(), entry)
+                .await?;
+            Ok(None)
         }
-        let (stream, instance) = (request.stream, request.instance.as_str());
-        self.run::<()>("release", stream, instance, SystemClock.now(), entry)
-            .await?;
-        Ok(None)
-    }
 
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        Ok(self.stored(stream).await?.and_then(StoredLock::record))
-    }
+        async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+            Ok(self.stored(stream).await?.and_then(StoredLock::record))
+        }
 
-    async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
-        let key = self.key(stream);
-        if held {
-            // A new master may lack the lock. A renewal shows that.
-            self.link
-                .master_changed(&key, self.link.master_of(&key).as_ref())
-                .await;
-        } else {
-            let _ = timeout(POLL_INTERVAL, self.link.freed(&key)).await;
+        async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
+            let key = self.key(stream);
+            if held {
+                // A new master may lack the lock. A renewal shows that.
+                self.link
+                    .master_changed(&key, self.link.master_of(&key).as_ref())
+                    .await;
+            } else {
+                let _ = timeout(POLL_INTERVAL, self.link.freed(&key)).await;
+            }
         }
     }
-
-    fn notes(&self) -> Option<Notes> {
-        Some(Notes(Arc::new(self.clone())))
-    }
-}
+);
 
 impl fmt::Debug for RedisLockService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,7 +13,7 @@ use super::{
     service::SqliteLockService,
 };
 use crate::{
-    lock::{LockError, LockState, NOTE_LIFE, NoteStore, StoredNote, StreamName},
+    lock::{Backend, LockError, LockState, NOTE_LIFE, StoredNote, StreamName},
     stores::{StoredLock, millis},
     support::runtime::runtime,
 };
@@ -66,7 +66,7 @@ impl SqliteLockService {
 }
 
 #[async_trait]
-impl NoteStore for SqliteLockService {
+impl Backend for SqliteLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let note = |row: &rusqlite::Row<'_>| {
             Ok(StoredNote {

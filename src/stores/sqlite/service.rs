@@ -2,13 +2,11 @@
 
 use std::{path::Path, sync::Arc};
 
-use async_trait::async_trait;
-
 use super::{file::locate, queue::Queue, table::Request};
 use crate::{
     lock::{
-        Grant, InstanceId, LockError, LockRequest, LockService, LockState, Notes, Operation, StreamName, Ttl,
-        granted,
+        Grant, InstanceId, LockError, LockRequest, LockService, LockState, Operation, StreamName, Ttl,
+        lock_service,
     },
     stores::StoredLock,
 };
@@ -56,78 +54,40 @@ impl SqliteLockService {
     }
 }
 
-#[async_trait]
-impl LockService for SqliteLockService {
-    async fn try_acquire(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        granted(
-            self.lock_request(LockRequest::new(Operation::Acquire, stream, instance, ttl))
-                .await,
-        )
-    }
-
-    async fn try_acquire_with_crash_takeover(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
-        request.crash_takeover = true;
-        granted(self.lock_request(request).await)
-    }
-
-    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        granted(
-            self.lock_request(LockRequest::new(Operation::Renew, stream, instance, ttl))
-                .await,
-        )
-    }
-
-    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
-        self.lock_request(request).await.map(drop)
-    }
-
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        let (operation, crash_takeover) = (request.operation, request.crash_takeover);
-        let request = Request::new(request);
-        let answer = self.queue.call(move |contender, table| {
-            Ok(match operation {
-                Operation::Acquire => contender.acquire(table, &request, crash_takeover)?.map(Some),
-                Operation::Renew => contender.renew(table, &request)?.map(Some),
-                Operation::Release => {
-                    table.release(
-                        &request.stream,
-                        request.instance.as_str(),
-                        request.report.as_ref(),
-                    )?;
-                    Ok(None)
-                }
-            })
-        });
-        answer.await?
-    }
-
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let stream = stream.clone();
-        let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
-        Ok(stored.and_then(StoredLock::record))
-    }
-
-    async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
-        if held {
-            // Nobody can take the lock from its holder, so renewals are enough.
-            std::future::pending::<()>().await;
+lock_service!(
+    impl LockService for SqliteLockService {
+        async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+            let (operation, crash_takeover) = (request.operation, request.crash_takeover);
+            let request = Request::new(request);
+            let answer = self.queue.call(move |contender, table| {
+                Ok(match operation {
+                    Operation::Acquire => contender.acquire(table, &request, crash_takeover)?.map(Some),
+                    Operation::Renew => contender.renew(table, &request)?.map(Some),
+                    Operation::Release => {
+                        table.release(
+                            &request.stream,
+                            request.instance.as_str(),
+                            request.report.as_ref(),
+                        )?;
+                        Ok(None)
+                    }
+                })
+            });
+            answer.await?
         }
-        self.queue.wait_until_free(stream).await;
-    }
 
-    fn notes(&self) -> Option<Notes> {
-        Some(Notes(Arc::new(self.clone())))
+        async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+            let stream = stream.clone();
+            let stored = self.queue.call(move |_, table| table.stored(&stream)).await?;
+            Ok(stored.and_then(StoredLock::record))
+        }
+
+        async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
+            if held {
+                // Nobody can take the lock from its holder, so renewals are enough.
+                std::future::pending::<()>().await;
+            }
+            self.queue.wait_until_free(stream).await;
+        }
     }
-}
+);

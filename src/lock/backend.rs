@@ -1,0 +1,132 @@
+//! What the lock services of this crate have in common: [`Backend`], which placement needs beyond [`LockService`], and [`lock_service!`].
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use tokio::sync::watch;
+
+use super::{
+    error::LockError,
+    service::{LockService, LockState},
+    types::{InstanceId, StreamName},
+};
+
+/// A note counts for this long after it was written. Then anybody may take its slot.
+pub(crate) const NOTE_LIFE: Duration = Duration::from_secs(15);
+
+/// A note can be read for this long, so that a process finds that of one which has crashed in its place.
+pub(crate) const NOTE_MEMORY: Duration = Duration::from_secs(600);
+
+/// The most replicas that may spread in any store.
+pub(crate) const REPLICAS_MAX: u32 = 1000;
+
+/// Where replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
+///
+/// Only the lock services of this crate can create one.
+#[derive(Clone)]
+pub struct Notes(pub(crate) Arc<dyn Backend>);
+
+impl fmt::Debug for Notes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Notes").finish_non_exhaustive()
+    }
+}
+
+/// The content of a slot.
+#[derive(Debug, Clone)]
+pub(crate) struct StoredNote {
+    pub(crate) slot: u32,
+    /// By the store's clock.
+    pub(crate) age: Duration,
+    pub(crate) text: Arc<str>,
+}
+
+/// A lock service of this crate. It has numbered slots for the notes of replicas, and answers the questions of placement about a lock.
+/// Each call returns after a limited time.
+///
+/// A replica takes a slot that is not in use. Slots are never deleted, because workers on Kubernetes have no permission for that.
+#[async_trait]
+pub(crate) trait Backend: LockService {
+    /// The notes that are no older than `max_age`. This changes nothing in the store.
+    async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError>;
+
+    /// The rest of each note that counts and has `marker`, from there on. With this, a replica finds out whether it needs the notes at
+    /// all. `None` if reading them asks no server.
+    async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
+        let _ = marker;
+        Ok(None)
+    }
+
+    /// The most replicas that may spread. Each reads the notes of all others, so their load grows with the square of their number.
+    fn replicas_max(&self) -> u32 {
+        REPLICAS_MAX
+    }
+
+    /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.
+    async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError>;
+
+    /// Notifies of changed notes, if the store can do that.
+    fn note_changes(&self) -> Option<watch::Receiver<()>> {
+        None
+    }
+
+    /// Whether it is worth it for `instance` to ask for the lock. It is if the store fails, so that the caller learns why.
+    async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
+        let _ = instance;
+        !matches!(self.lock_state(stream).await, Ok(Some(_)))
+    }
+
+    /// Whether the store has a trace of the stream's lock.
+    async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
+        Ok(self.record(stream).await?.is_some())
+    }
+
+    /// The lock's record, if its holder has said that only a minimum hold is left.
+    async fn minimum_hold(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        let _ = stream;
+        Ok(None)
+    }
+}
+
+/// Completes the [`LockService`] of a [`Backend`] that makes each change in `lock_request`.
+///
+/// A blanket implementation would do the same, but the public documentation would then no longer show that a store is a `LockService`.
+macro_rules! lock_service {
+    (impl LockService for $backend:ty { $($own:tt)* }) => {
+        #[async_trait::async_trait]
+        impl LockService for $backend {
+            $($own)*
+
+            async fn try_acquire(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+                let request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
+                $crate::lock::granted(self.lock_request(request).await)
+            }
+
+            async fn try_acquire_with_crash_takeover(
+                &self,
+                stream: &StreamName,
+                instance: &InstanceId,
+                ttl: Ttl,
+            ) -> Result<Grant, LockError> {
+                let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
+                request.crash_takeover = true;
+                $crate::lock::granted(self.lock_request(request).await)
+            }
+
+            async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
+                let request = LockRequest::new(Operation::Renew, stream, instance, ttl);
+                $crate::lock::granted(self.lock_request(request).await)
+            }
+
+            async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
+                let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
+                self.lock_request(request).await.map(drop)
+            }
+
+            fn notes(&self) -> Option<$crate::lock::Notes> {
+                Some($crate::lock::Notes(Arc::new(self.clone())))
+            }
+        }
+    };
+}
+pub(crate) use lock_service;
