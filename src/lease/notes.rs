@@ -177,8 +177,8 @@ impl Backend for LeaseLockService {
         on_our_runtime(async move { service.notes.write(&service.api, slot, &writer, &text).await }).await
     }
 
-    fn note_changes(&self) -> Option<watch::Receiver<()>> {
-        Some(self.notes.changes.subscribe())
+    fn note_changes(&self) -> watch::Receiver<()> {
+        self.notes.changes.subscribe()
     }
 
     /// Sends no request, because all standbys ask this at the moment of a hand-over.

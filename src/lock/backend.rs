@@ -65,9 +65,9 @@ pub(crate) trait Backend: LockService {
     /// Writes a note in one step, unless another writer has used the slot within [`NOTE_LIFE`]. Returns whether it did.
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError>;
 
-    /// Notifies of changed notes, if the store can do that.
-    fn note_changes(&self) -> Option<watch::Receiver<()>> {
-        None
+    /// Notifies of changed notes, if the store can do that. Otherwise the channel is closed.
+    fn note_changes(&self) -> watch::Receiver<()> {
+        watch::channel(()).1
     }
 
     /// Whether it is worth it for `instance` to ask for the lock. It is if the store fails, so that the caller learns why.

@@ -1,7 +1,6 @@
 //! The task of a replica: it reads the notes, stops the streams that others claim, and writes its own note.
 
 use std::{
-    future::pending,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -87,16 +86,10 @@ impl Exchange {
                     self.log(error);
                 }
             }
-            let notified = async {
-                match &mut changes {
-                    Some(changes) => changes.changed().await,
-                    None => pending().await,
-                }
-            };
             select! {
                 biased;
                 () = sleep_until(next_tick) => {}
-                Ok(()) = notified => {}
+                Ok(()) = changes.changed() => {}
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, MutexGuard},
     time::{Duration, SystemTime},
 };
 
@@ -10,7 +10,7 @@ use tokio::{
     select,
     time::{Instant, sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::{
     exchange::Exchange,
@@ -29,8 +29,8 @@ const SETTLE: Duration = Duration::from_secs(30);
 /// Obeys claims. After [`spread`](Self::spread), it also writes a note and claims its share. Dropping it withdraws the note.
 pub(crate) struct Replica {
     exchange: Arc<Exchange>,
-    /// Cancelled when the task has ended. `None` until the first seat starts it.
-    task: Mutex<Option<CancellationToken>>,
+    /// Closed once the first seat has started the task.
+    task: TaskTracker,
 }
 
 impl Replica {
@@ -45,7 +45,7 @@ impl Replica {
         };
         Self {
             exchange: Arc::new(Exchange::new(store, state)),
-            task: Mutex::default(),
+            task: TaskTracker::new(),
         }
     }
 
@@ -59,15 +59,10 @@ impl Replica {
 
     /// Begins to stand by. Call it on the runtime of the instances.
     pub(crate) fn seat(self: &Arc<Self>, stream: &StreamName) -> Seat {
-        lock(&self.task).get_or_insert_with(|| {
-            let (exchange, ended) = (Arc::clone(&self.exchange), CancellationToken::new());
-            let guard = ended.clone().drop_guard();
-            tokio::spawn(async move {
-                exchange.run().await;
-                drop(guard);
-            });
-            ended
-        });
+        if self.task.close() {
+            let exchange = Arc::clone(&self.exchange);
+            self.task.spawn(async move { exchange.run().await });
+        }
         let (mut state, key) = (self.state(), key(stream.as_str()));
         let number = state.next_attempt;
         state.next_attempt += 1;
@@ -85,10 +80,9 @@ impl Replica {
     /// Withdraws the note, so that nobody waits for this replica any more. Call it before the streams stop.
     pub(crate) async fn leave(&self, limit: Duration) {
         self.exchange.left.cancel();
-        let task = lock(&self.task).clone();
         let spreads = self.state().settled_at.is_some();
-        if let Some(ended) = task.filter(|_| spreads) {
-            let _ = timeout(limit.min(Duration::from_secs(1)), ended.cancelled()).await;
+        if spreads && !self.task.is_empty() {
+            let _ = timeout(limit.min(Duration::from_secs(1)), self.task.wait()).await;
         }
     }
 

@@ -156,8 +156,11 @@ impl Backend for Connection {
         written
     }
 
-    fn note_changes(&self) -> Option<watch::Receiver<()>> {
-        self.world.lag.is_none().then(|| self.world.changes.subscribe())
+    fn note_changes(&self) -> watch::Receiver<()> {
+        match self.world.lag {
+            None => self.world.changes.subscribe(),
+            Some(_) => self.world.notes.note_changes(),
+        }
     }
 }
 
