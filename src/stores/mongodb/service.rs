@@ -1,13 +1,13 @@
 //! Acquires, renews and releases locks.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use futures_util::TryStreamExt;
 use mongodb::{
     bson::{Document, doc},
     error::Error,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 
 use super::{
     connection::{Connection, Store, update},
@@ -19,12 +19,9 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, NotHeld,
         Operation, StreamName, SystemClock, Ttl, WorkReport, lock_service, pause_reason,
     },
-    stores::{StoredLock, micros, work::Entry},
+    stores::{StoredLock, micros, wait_for_release, work::Entry},
     support::{runtime::runtime, telemetry::LOCK},
 };
-
-/// How long a standby waits for a notification before it asks again.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps locks in MongoDB, version 4.4 or later, in the same records as FlowWarden. Cheap to clone.
 ///
@@ -250,11 +247,9 @@ lock_service!(
                 // The next renewal says whether the lock was lost.
                 std::future::pending::<()>().await;
             }
-            let mut freed = self.connection.freed.subscribe();
+            let freed = self.connection.freed.subscribe();
             self.connection.has_standby.cancel();
-            // An error means that messages were lost. Then this lock may be free too.
-            let told = async { while freed.recv().await.is_ok_and(|freed| freed != stream.as_str()) {} };
-            let _ = timeout(POLL_INTERVAL, told).await;
+            wait_for_release(freed, stream.as_str()).await;
         }
     }
 );

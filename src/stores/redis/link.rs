@@ -48,7 +48,7 @@ pub(crate) struct Link {
     /// Whether `topology` was discovered after the last error.
     discovered: Cached<()>,
     /// The keys of locks that may be free now.
-    freed: broadcast::Sender<String>,
+    pub(super) freed: broadcast::Sender<String>,
 }
 
 struct Peers {
@@ -229,13 +229,6 @@ impl Link {
         let mut topology = self.topology.subscribe();
         // This cannot fail, because `self` has the sender.
         let _ = topology.wait_for(|now| now.master_of(key) != master).await;
-    }
-
-    /// Completes when this lock may be free.
-    pub(super) async fn freed(&self, key: &str) {
-        let mut freed = self.freed.subscribe();
-        // An error means that messages were lost. Then this lock may be free too.
-        while freed.recv().await.is_ok_and(|freed| freed != key) {}
     }
 }
 

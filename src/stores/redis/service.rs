@@ -1,9 +1,8 @@
 //! The lock service: each call is one run of `lock.lua`.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use redis::{FromRedisValue, ToRedisArgs};
-use tokio::time::timeout;
 
 use super::{
     connection::Request,
@@ -19,12 +18,9 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
         NotHeld, Operation, StreamName, SystemClock, Ttl, lock_service,
     },
-    stores::{StoredLock, micros, time, work::Entry},
+    stores::{StoredLock, micros, time, wait_for_release, work::Entry},
     support::telemetry::LOCK,
 };
-
-/// How long a standby waits for a notification before it asks again.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The default of FlowWarden.
 const KEY_PREFIX: &str = "fw:";
@@ -242,7 +238,7 @@ lock_service!(
                     .master_changed(&key, self.link.master_of(&key).as_ref())
                     .await;
             } else {
-                let _ = timeout(POLL_INTERVAL, self.link.freed(&key)).await;
+                wait_for_release(self.link.freed.subscribe(), &key).await;
             }
         }
     }
