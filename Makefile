@@ -237,7 +237,7 @@ lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap
 .PHONY: links
 links: tool-lychee ## Check the links between pages, to files of this repository, and those that the releases print
 	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
-	  --exclude-path src/program/cli/print.rs --exclude-path src/program/run/probe.rs \
+	  --exclude-path src/program/print.rs --exclude-path src/program/run/probe.rs \
 	  --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
 	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' \

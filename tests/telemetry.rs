@@ -226,3 +226,54 @@ fn only_the_root_of_the_library_knows_of_the_program() {
         }
     }
 }
+
+/// The first word of each path that follows `prefix`, also inside braces.
+fn named_after<'a>(source: &'a str, prefix: &str) -> Vec<&'a str> {
+    let word = |path: &'a str| {
+        path.trim_start()
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .next()
+    };
+    let mut names = Vec::new();
+    for path in source.split(prefix).skip(1) {
+        names.extend(word(path));
+        let mut depth = 0;
+        for (at, c) in path.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, '{' | ',') => names.extend(word(&path[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+#[test]
+fn the_modules_of_the_program_import_each_other_in_no_cycle() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/program");
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for (path, source) in sources(&root) {
+        let path = path.strip_prefix(&root).unwrap().with_extension("");
+        let parts: Vec<_> = path.iter().map(|part| part.to_str().unwrap()).collect();
+        let up = "super::".repeat(parts.len() - usize::from(parts[1..].ends_with(&["mod"])));
+        let names = [named_after(&source, "program::"), named_after(&source, &up)].concat();
+        let others = names.into_iter().filter(|name| *name != parts[0]);
+        imports
+            .entry(parts[0].to_owned())
+            .or_default()
+            .extend(others.map(str::to_owned));
+    }
+    assert!(imports["run"].contains("cli") && imports["process"].contains("log"));
+    // Removing each module that imports none of the rest leaves the cycles, and what imports them.
+    for _ in 0..imports.len() {
+        let left: BTreeSet<_> = imports.keys().cloned().collect();
+        imports.retain(|_, names| {
+            names.retain(|name| left.contains(name));
+            !names.is_empty()
+        });
+    }
+    assert!(imports.is_empty(), "{imports:#?}");
+}

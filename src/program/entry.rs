@@ -18,12 +18,11 @@ use super::{
     cli::{
         checkpoint, completion, control, crd, history, inherit,
         parser::{Cli, Command, definition},
-        print, reference, release, selftest, status,
-        usage::{is_usage, missing_dashes},
-        values, verify, wait, who,
+        reference, release, selftest, status, values, verify, wait, who,
     },
-    dashboard, doctor, operator,
+    dashboard, doctor, operator, print,
     process::block_on,
+    usage::{is_usage, missing_dashes},
 };
 use crate::lock::chain;
 

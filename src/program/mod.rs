@@ -9,8 +9,10 @@ mod dashboard;
 mod doctor;
 mod entry;
 mod http;
+mod log;
 mod observe;
 mod operator;
+mod print;
 mod process;
 mod release;
 #[cfg(target_os = "linux")]
@@ -18,6 +20,7 @@ mod run;
 #[cfg(unix)]
 mod serve;
 mod targets;
+mod usage;
 
 pub use entry::main;
 

@@ -15,13 +15,11 @@ use tracing_subscriber::{
 };
 
 use super::{
-    cli::{
-        log::{Log, LogFormat},
-        print::note,
-        usage::usage,
-    },
+    log::{Log, LogFormat},
+    print::note,
     targets,
     text::{printable, printable_lines},
+    usage::usage,
 };
 
 /// Runs a subcommand on this thread alone. Each further thread would cost memory, because the allocator keeps a pool for it.

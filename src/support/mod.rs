@@ -6,5 +6,6 @@ pub(crate) mod log;
 pub(crate) mod mutex;
 pub(crate) mod retry_after;
 pub(crate) mod runtime;
+pub(crate) mod shell;
 pub(crate) mod telemetry;
 pub(crate) mod text;

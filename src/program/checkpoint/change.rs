@@ -3,7 +3,7 @@
 use mongodb::bson::{Bson, Document, doc};
 
 use super::{Checkpoint, time_of};
-use crate::program::cli::print::between;
+use crate::program::print::between;
 
 /// A change that is not written yet.
 pub(crate) struct Change {

@@ -8,14 +8,14 @@ use std::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{
-    print::{NONE, between, is_confirmed, note, step, without_secrets},
-    store::read_url,
-    usage::usage,
-};
+use super::store::read_url;
 use crate::{
     StreamName,
-    program::checkpoint::{Change, Checkpoint, Checkpoints, time_of},
+    program::{
+        checkpoint::{Change, Checkpoint, Checkpoints, time_of},
+        print::{NONE, between, is_confirmed, note, step, without_secrets},
+        usage::usage,
+    },
 };
 
 /// Show the checkpoint of a change stream, or help the stream past an error.

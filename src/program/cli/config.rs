@@ -5,11 +5,10 @@ use std::{error::Error, path::PathBuf, time::Duration};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use jiff::{Span, SpanRelativeTo};
 
-use super::{print::without_secrets, usage::usage};
 use crate::{
     LeaseLockService, Ttl,
     cluster::{ClusterError, find, log_in},
-    program::targets,
+    program::{print::without_secrets, targets, usage::usage},
 };
 
 /// The options of every subcommand that talks to a cluster.

@@ -8,12 +8,12 @@ use std::{
 
 use tokio::{select, time::sleep};
 
-use super::{config::duration, print::short, store::Store};
+use super::{config::duration, store::Store};
 use crate::{
     InstanceId, StreamName, Ttl,
     lock::{InvalidInput, pause_holder},
     placement::commands::Command,
-    program::{process::stop_signal, text::printable},
+    program::{print::short, process::stop_signal, text::printable},
 };
 
 /// Move a stream to another replica.

@@ -2,12 +2,14 @@
 
 use std::error::Error;
 
-use super::{
-    print::{NONE, between, note},
-    store::Store,
-    table::Table,
+use super::{store::Store, table::Table};
+use crate::{
+    StreamName,
+    program::{
+        observe::observation::Term,
+        print::{NONE, between, note},
+    },
 };
-use crate::{StreamName, program::observe::observation::Term};
 
 /// Show who led a stream, and how each leadership ended.
 ///

@@ -18,11 +18,9 @@ pub(crate) mod doctor;
 mod help;
 pub(crate) mod history;
 pub(crate) mod inherit;
-pub(crate) mod log;
 pub(crate) mod operator;
 mod output;
 pub(crate) mod parser;
-pub(crate) mod print;
 pub(crate) mod reference;
 pub(crate) mod release;
 #[cfg(target_os = "linux")]
@@ -30,11 +28,9 @@ pub(crate) mod run;
 pub(crate) mod selftest;
 #[cfg(unix)]
 pub(crate) mod serve;
-pub(crate) mod shell;
 pub(crate) mod status;
 pub(crate) mod store;
 mod table;
-pub(crate) mod usage;
 pub(crate) mod values;
 pub(crate) mod verify;
 pub(crate) mod wait;

@@ -7,7 +7,7 @@ use crate::{
     Ttl,
     crd::StatusPolicy,
     lease::{ConnectError, is_namespace},
-    program::http::Address,
+    program::{http::Address, log::Log},
 };
 
 /// Run the operator, which lets `kubectl get csleaders` show who leads.
@@ -218,7 +218,7 @@ pub(crate) struct Args {
     pub(crate) cluster: super::config::Cluster,
 
     #[command(flatten)]
-    pub(crate) log: super::log::Log,
+    pub(crate) log: Log,
 }
 
 /// The values of `spec.statusPolicy`.

@@ -10,15 +10,13 @@ use std::{
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{
-    print::{NONE, between, note, short},
-    table::Table,
-};
+use super::table::Table;
 use crate::{
     Ttl,
     crd::StatusPolicy,
     program::{
         observe::{Nodes, ObservedStream, Reader, resource, work::State},
+        print::{NONE, between, note, short},
         text::{printable, printable_lines},
     },
 };

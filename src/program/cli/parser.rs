@@ -2,14 +2,14 @@
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+#[cfg(target_os = "linux")]
+use super::run;
 #[cfg(unix)]
 use super::serve;
 use super::{
     checkpoint, completion, control, crd, dashboard, doctor, help, history, operator, release, selftest,
     status, verify, wait, who,
 };
-#[cfg(target_os = "linux")]
-use {super::run, crate::program::run::supervisor};
 
 /// Leader election and locks for services on Kubernetes.
 #[derive(Debug, Parser)]
@@ -25,7 +25,7 @@ pub(crate) enum Command {
     Run(Box<run::Args>),
     #[cfg(target_os = "linux")]
     #[command(hide = true)]
-    Supervise(supervisor::Args),
+    Supervise(run::Supervise),
     #[cfg(unix)]
     Serve(serve::Args),
     Status(Box<status::Args>),

@@ -7,13 +7,14 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    print::{is_confirmed, note, short},
-    store::Store,
-};
+use super::store::Store;
 use crate::{
     StreamName,
-    program::{release::Release, text::printable},
+    program::{
+        print::{is_confirmed, note, short},
+        release::Release,
+        text::printable,
+    },
 };
 
 /// A longer check is refused, because nobody would wait for it.

@@ -1,6 +1,6 @@
-//! The arguments of `leasewarden run`.
+//! The arguments of `leasewarden run`, and of its supervisor.
 
-use std::{ffi::OsString, time::Duration};
+use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use super::{
     config::{duration, ttl},
@@ -9,7 +9,7 @@ use super::{
 use crate::{
     StreamName, Ttl,
     election::check_watchdog,
-    program::{http::Address, run::exit::NOT_AVAILABLE},
+    program::{http::Address, log::Log},
 };
 
 /// Run a command only while this replica is the leader.
@@ -114,7 +114,7 @@ pub(crate) struct Args {
     pub(crate) no_wait: bool,
 
     /// The exit code if --wait or --no-wait gives up because another replica holds the lock.
-    #[arg(long, short = 'E', value_name = "CODE", default_value_t = NOT_AVAILABLE)]
+    #[arg(long, short = 'E', value_name = "CODE", default_value_t = 75)]
     pub(crate) conflict_exit_code: u8,
 
     /// Do not exit after the command has ended or leadership was lost. Wait for the lock again, and run the command again. Also
@@ -146,7 +146,39 @@ pub(crate) struct Args {
     pub(crate) store: Store,
 
     #[command(flatten)]
-    pub(crate) log: super::log::Log,
+    pub(crate) log: Log,
+}
+
+/// `leasewarden run` calls this. Do not call it yourself.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Supervise {
+    /// The file descriptor of the pipe that says until when the lock is valid.
+    #[arg(long)]
+    pub(crate) lock: i32,
+
+    /// The file descriptor of the file that gets the cause of a failure, if the exit code does not show it.
+    #[arg(long)]
+    pub(crate) failure: Option<i32>,
+
+    /// The folder of the progress file. `leasewarden run` cannot remove it if it is killed.
+    #[arg(long)]
+    pub(crate) remove: Option<PathBuf>,
+
+    #[arg(long, value_parser = duration)]
+    pub(crate) grace_period: Duration,
+
+    #[arg(long)]
+    pub(crate) signal_group: bool,
+
+    /// A standby may lead as soon as `leasewarden run` has died.
+    #[arg(long)]
+    pub(crate) crash_takeover: bool,
+
+    #[command(flatten)]
+    pub(crate) log: Log,
+
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
 }
 
 fn watchdog(text: &str) -> Result<Duration, String> {

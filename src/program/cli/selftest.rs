@@ -4,10 +4,9 @@ use std::{error::Error, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{print::step, usage::usage};
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, LockState, StreamName, Ttl,
-    program::process::block_on,
+    program::{print::step, process::block_on, usage::usage},
 };
 
 const STREAM: &str = "leasewarden-selftest";

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::store::Store;
-use crate::program::http::listen::Listen;
+use crate::program::{http::listen::Listen, log::Log};
 
 /// Serve leader election and locks over HTTP, for programs in any language.
 ///
@@ -78,5 +78,5 @@ pub(crate) struct Args {
     pub(crate) store: Store,
 
     #[command(flatten)]
-    pub(crate) log: super::log::Log,
+    pub(crate) log: Log,
 }

@@ -4,12 +4,14 @@ use std::error::Error;
 
 use super::{
     output::{Output, Printer},
-    print::note,
     store::Store,
 };
 use crate::{
     LockError, StreamName,
-    program::observe::{ObservedStream, Reader, Selection},
+    program::{
+        observe::{ObservedStream, Reader, Selection},
+        print::note,
+    },
 };
 
 const NO_LEADER: &str = "found no leader. If your program leads, check that it uses the same --store";

@@ -7,14 +7,16 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{config::Locks, print::without_secrets, usage::usage, values::warn_of_typo};
+use super::{config::Locks, values::warn_of_typo};
 use crate::{
     LockService,
     program::{
         admin::{Admin, LockFile, RedisAdmin},
         observe::{LeaseReader, Reader, Selection},
+        print::without_secrets,
         process::warn,
         targets,
+        usage::usage,
     },
     stores::{MongoLockService, RedisLockService, sqlite::file::folder},
 };

@@ -5,8 +5,11 @@ use std::{
     io::{self, Write},
 };
 
-use super::{print::note, store::Store};
-use crate::{StreamName, program::text::printable};
+use super::store::Store;
+use crate::{
+    StreamName,
+    program::{print::note, text::printable},
+};
 
 /// Check whether a fencing token belongs to the current leader.
 ///

@@ -9,11 +9,12 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::{config::duration, print::note, store::Store};
+use super::{config::duration, store::Store};
 use crate::{
     StreamName,
     program::{
         observe::{ObservedStream, Reader, work::State},
+        print::note,
         text::printable,
     },
 };

@@ -4,10 +4,8 @@ use serde::Serialize;
 
 use crate::{
     lease::lease_name,
-    program::{
-        cli::shell::{option, quote},
-        observe::ObservedStream,
-    },
+    program::observe::ObservedStream,
+    support::shell::{option, quote},
 };
 
 /// The parts that all commands share.

@@ -10,8 +10,8 @@ use super::{board::Board, declared};
 use crate::{
     LockError,
     program::{
-        cli::print::note,
         observe::{ObservedStream, Reader, Selection, explain},
+        print::note,
     },
     support::backoff::backoff,
 };

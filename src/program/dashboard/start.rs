@@ -8,17 +8,16 @@ use std::{
 use tokio::sync::watch;
 
 use super::{board::Board, commands::Commands, follow::follow, routes::routes};
-use crate::program::{
-    cli::{
-        dashboard::Args,
+use crate::{
+    program::{
+        cli::{dashboard::Args, store::Store},
+        http,
+        observe::Selection,
         print::{note, without_secrets},
-        shell::option,
-        store::Store,
+        process::block_on_threads,
         usage::usage,
     },
-    http,
-    observe::Selection,
-    process::block_on_threads,
+    support::shell::option,
 };
 
 /// Stands for a store whose URL has a secret. With an empty `--store`, the command would use Kubernetes, so the shell must refuse that.

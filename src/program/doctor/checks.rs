@@ -27,8 +27,10 @@ use crate::{
             Finding::{self, Fine, Fix, Hint},
             HIDDEN,
         },
-        cli::{doctor::Args, print::step, usage::usage},
+        cli::doctor::Args,
         observe::{LeaseReader, explain, lease::ObservedLease},
+        print::step,
+        usage::usage,
     },
 };
 

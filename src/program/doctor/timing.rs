@@ -8,7 +8,7 @@ use crate::{
     Ttl,
     program::{
         admin::Finding::{self, Fine, Fix, Hint},
-        cli::print::short,
+        print::short,
     },
 };
 

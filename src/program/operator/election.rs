@@ -10,7 +10,7 @@ use super::{context::Operator, reconcile::Stopping};
 use crate::{
     LeaderElector, LeaseLockService, StreamName,
     election::StopReason,
-    program::{admin::create_hidden, cli::usage::usage, targets},
+    program::{admin::create_hidden, targets, usage::usage},
 };
 
 /// How long a stop waits until the lock of the election is released. Kubernetes kills a Pod after 30 s.

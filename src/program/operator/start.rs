@@ -23,11 +23,12 @@ use super::{
     scope::Scope,
 };
 use crate::program::{
-    cli::{operator::Args, usage::usage},
+    cli::operator::Args,
     http,
     observe::{connection::Connection, lease::ObservedLease},
     process::{block_on, start_log, stop_signal},
     targets,
+    usage::usage,
 };
 
 /// Runs the operator until SIGTERM or SIGINT, and a little longer to finish what it is doing.

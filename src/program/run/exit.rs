@@ -5,7 +5,6 @@ use nix::libc::{SIGHUP, SIGINT, SIGQUIT};
 pub(crate) const USAGE: u8 = 64;
 pub(super) const UNREACHABLE: u8 = 69;
 pub(crate) const OTHER_FAILURE: u8 = 71;
-pub(crate) const NOT_AVAILABLE: u8 = 75;
 pub(super) const LOST: u8 = 76;
 /// As in timeout(1).
 pub(super) const STALLED: u8 = 124;

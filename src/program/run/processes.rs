@@ -20,7 +20,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{program::cli::print::note, support::log::emit};
+use crate::{program::print::note, support::log::emit};
 
 /// Prepares this process to look after a command.
 ///

@@ -17,7 +17,7 @@ use nix::{
 };
 
 use super::exit::{CANNOT_RUN, NOT_FOUND};
-use crate::program::cli::print::note;
+use crate::program::print::note;
 
 const CRLF: &str = "it has Windows line endings (CRLF). Convert it with dos2unix";
 

@@ -14,7 +14,7 @@ use crate::{
     LeaderElector, Leadership, LockError, LockService, StreamName,
     election::ElectionEvent,
     lock::{Operation, Outcome},
-    program::{cli::print::note, targets, text::printable},
+    program::{print::note, targets, text::printable},
     support::{
         backoff::backoff,
         log::{emit, flush},

@@ -22,15 +22,12 @@ use crate::{
     election::StopReason,
     lock::chain,
     program::{
-        cli::{
-            print::note,
-            run::Args,
-            usage::{is_usage, usage},
-            values::warn_of_typo,
-        },
+        cli::{run::Args, values::warn_of_typo},
         http::StandbysMetric,
+        print::note,
         process::{block_on, start_log},
         targets,
+        usage::{is_usage, usage},
     },
     support::{
         backoff::backoff,

@@ -3,10 +3,8 @@
 use std::{
     collections::HashSet,
     error::Error,
-    ffi::OsString,
     fs::{self, File},
     io::{self, Write},
-    path::PathBuf,
     process::ExitCode,
     time::Duration,
 };
@@ -40,46 +38,15 @@ use super::{
 use crate::{
     lock::{Clock, Moment, SystemClock},
     program::{
-        cli::{config::duration, log::Log, print::note},
+        cli::run::Supervise,
+        print::note,
         process::{block_on, start_log},
         targets,
     },
     support::log::{emit, flush},
 };
 
-/// `leasewarden run` calls this. Do not call it yourself.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Args {
-    /// The file descriptor of the pipe that says until when the lock is valid.
-    #[arg(long)]
-    lock: i32,
-
-    /// The file descriptor of the file that gets the cause of a failure, if the exit code does not show it.
-    #[arg(long)]
-    failure: Option<i32>,
-
-    /// The folder of the progress file. `leasewarden run` cannot remove it if it is killed.
-    #[arg(long)]
-    remove: Option<PathBuf>,
-
-    #[arg(long, value_parser = duration)]
-    grace_period: Duration,
-
-    #[arg(long)]
-    signal_group: bool,
-
-    /// A standby may lead as soon as `leasewarden run` has died.
-    #[arg(long)]
-    crash_takeover: bool,
-
-    #[command(flatten)]
-    log: Log,
-
-    #[arg(last = true, required = true)]
-    command: Vec<OsString>,
-}
-
-pub(crate) fn run(args: &Args) -> Result<ExitCode, Box<dyn Error>> {
+pub(crate) fn run(args: &Supervise) -> Result<ExitCode, Box<dyn Error>> {
     // So that `killall leasewarden` does not kill both processes.
     prctl::set_name(c"supervisor")?;
     let signals = Signals::listen()?;
@@ -120,7 +87,7 @@ fn reopen(descriptor: i32, to_write: bool) -> io::Result<File> {
     Ok(file)
 }
 
-async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
+async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn Error>> {
     let mut lock = pipe::Receiver::from_file(reopen(args.lock, false)?)?;
     let failure = args.failure.map(|failure| reopen(failure, true)).transpose()?;
     let report = |cause: &str| {
@@ -208,7 +175,7 @@ async fn supervise(args: &Args, mut signals: Signals) -> Result<u8, Box<dyn Erro
 
 /// The command and the processes that it has started.
 struct Supervised<'a> {
-    args: &'a Args,
+    args: &'a Supervise,
     pid: Pid,
     terminal: Option<Terminal>,
     ended: Option<Moment>,
@@ -220,7 +187,7 @@ struct Supervised<'a> {
 }
 
 impl<'a> Supervised<'a> {
-    fn new(pid: Pid, args: &'a Args) -> Self {
+    fn new(pid: Pid, args: &'a Supervise) -> Self {
         let terminal = Terminal::open(pid);
         if let Some(terminal) = &terminal {
             terminal.give();

@@ -18,10 +18,7 @@ use super::held::Held;
 use crate::{
     lease::lease_name,
     lock::chain,
-    program::{
-        cli::{config::Cluster, usage::usage},
-        targets,
-    },
+    program::{cli::config::Cluster, targets, usage::usage},
     support::last_logged::{LOG_AGAIN, LastLogged},
 };
 

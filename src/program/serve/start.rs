@@ -8,9 +8,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{app::App, guard::Guard, label::Pod, routes::routes};
 use crate::program::{
-    cli::{serve::Args, usage::usage},
+    cli::serve::Args,
     process::{block_on_threads, start_log, stop_signal},
     targets,
+    usage::usage,
 };
 
 /// How long a stop waits until the callers have finished their work. Kubernetes kills a Pod after 30 s.

@@ -2,11 +2,11 @@
 
 use std::{error::Error, ffi::OsString, fmt::Display};
 
-use super::{
-    print::without_secrets,
-    shell::{option, quote},
+use super::print::without_secrets;
+use crate::{
+    lease::ConnectError,
+    support::shell::{option, quote},
 };
-use crate::lease::ConnectError;
 
 /// An option, or its variable, has a value that cannot work. The text says what to write.
 #[derive(Debug, thiserror::Error)]

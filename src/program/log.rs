@@ -1,5 +1,8 @@
 //! The options of the log.
 
+// --help prints these comments, and backticks would make its text harder to read.
+#![allow(clippy::doc_markdown)]
+
 /// The options of every subcommand that logs.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Log {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::program::text::needs_escape;
+use super::text::needs_escape;
 
 /// An option for a shell. With the `=`, its value may begin with a dash.
 pub(crate) fn option(name: &str, value: &str) -> String {
