@@ -19,7 +19,8 @@ use super::{
     wire::{Lease, NOTE},
 };
 use crate::lock::{
-    Backend, Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, StoredNote, StreamName,
+    Backend, Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, Phase, StoredNote,
+    StreamName,
 };
 
 /// The time limit of a request.
@@ -200,6 +201,6 @@ impl Backend for LeaseLockService {
         let known = stream.known();
         let work = known.lease.as_ref().and_then(Lease::work);
         let state = known.state(self.clock.now(), self.clock.wall(), None);
-        Ok(state.filter(|_| work.is_some_and(|work| work.minimum_hold)))
+        Ok(state.filter(|state| Phase::of(&state.holder, work, None).is_flagged_hold()))
     }
 }

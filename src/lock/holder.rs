@@ -30,22 +30,18 @@ pub(crate) const DECLARED: &str = "spec.paused";
 
 /// Whether this holder is a pause that the operator holds for a `ChangeStreamLeader`.
 pub(crate) fn is_declared_pause(holder: &str) -> bool {
-    pause_reason(holder).is_some_and(has_declared_user)
+    let user = pause_reason(holder).and_then(|reason| reason.strip_suffix(')')?.rsplit_once(" ("));
+    user.is_some_and(|(_, user)| user == DECLARED)
 }
 
-/// How a person ends the pause with this holder, or with this [reason](pause_reason).
-pub(crate) fn how_to_resume(pause: &str) -> &'static str {
-    if has_declared_user(pause) {
+/// If this holder is a pause, says why `stream` is paused, and how a person ends that.
+pub(crate) fn explain_pause(stream: &str, holder: &str) -> Option<String> {
+    let advice = if is_declared_pause(holder) {
         "To end the pause, remove spec.paused from its ChangeStreamLeader"
     } else {
         "`leasewarden resume` ends the pause"
-    }
-}
-
-fn has_declared_user(pause: &str) -> bool {
-    pause
-        .rsplit_once(" (")
-        .is_some_and(|(_, user)| user.strip_suffix(')') == Some(DECLARED))
+    };
+    Some(format!("{stream} is paused: {}. {advice}", pause_reason(holder)?))
 }
 
 /// The Pod or host in the id of an instance. The id is that name, an underscore and a random part, as with client-go. The name may have

@@ -16,6 +16,7 @@ pub mod flamingock;
 mod holder;
 mod memory;
 mod noop;
+mod phase;
 mod request;
 mod service;
 mod types;
@@ -28,10 +29,11 @@ pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
 pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
 pub(crate) use holder::{
-    DECLARED, how_to_resume, is_declared_pause, pause_holder, pause_reason, replica_name,
+    DECLARED, explain_pause, is_declared_pause, pause_holder, pause_reason, replica_name,
 };
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
+pub(crate) use phase::{Phase, Vacancy};
 pub(crate) use request::granted;
 pub use request::{LockRequest, Operation};
 pub use service::{Grant, LockService, LockState};

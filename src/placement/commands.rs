@@ -16,8 +16,8 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    Backend, FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, how_to_resume,
-    pause_reason, replica_name,
+    Backend, FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, explain_pause,
+    replica_name,
 };
 
 /// How often to look at the lock.
@@ -295,13 +295,7 @@ impl Command {
     }
 
     fn refuse_if_paused(&self, holder: &str) -> Result<(), LockError> {
-        pause_reason(holder).map_or(Ok(()), |reason| {
-            Err(refusal(format!(
-                "{} is paused: {reason}. {}",
-                self.stream,
-                how_to_resume(reason)
-            )))
-        })
+        explain_pause(self.stream.as_str(), holder).map_or(Ok(()), |text| Err(refusal(text)))
     }
 
     fn gave_up(&self, result: &str) -> LockError {

@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-use crate::lock::{LockRequest, LockState, Message, Operation, WorkRecord, WorkReport};
+use crate::lock::{LockRequest, LockState, Message, Operation, Phase, WorkRecord, WorkReport};
 
 /// A lock with what is known about its work.
 #[derive(Debug, Clone)]
@@ -24,8 +24,8 @@ impl StoredLock {
 
     /// The answer of [`Backend::minimum_hold`](crate::lock::Backend::minimum_hold).
     pub(super) fn minimum_hold(self) -> Option<LockState> {
-        let is_hold = self.work.as_ref().is_some_and(|work| work.minimum_hold);
-        self.record().filter(|_| is_hold)
+        let phase = Phase::of(&self.state.holder, self.work.as_ref(), None);
+        self.record().filter(|_| phase.is_flagged_hold())
     }
 
     /// Whether its last work has failed, or the work before that.

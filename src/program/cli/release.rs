@@ -10,6 +10,7 @@ use std::{
 use super::store::Store;
 use crate::{
     StreamName,
+    lock::explain_pause,
     program::{
         print::{is_confirmed, note, short},
         release::Release,
@@ -67,12 +68,12 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     }
     let streams = args.store.streams().await?;
     streams.unused().into_iter().for_each(note);
-    if let Some(reason) = streams.get(&args.stream).await?.pause() {
-        return Err(format!(
-            "the stream is paused: {reason}. {}",
-            crate::lock::how_to_resume(reason)
-        )
-        .into());
+    let stream = streams.get(&args.stream).await?;
+    if let Some(text) = stream
+        .holder()
+        .and_then(|holder| explain_pause("the stream", holder))
+    {
+        return Err(text.into());
     }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::program::observe::{ObservedStream, work::Vacancy};
+use crate::{lock::Vacancy, program::observe::ObservedStream};
 
 #[derive(Default)]
 pub(super) struct Entry {
@@ -35,11 +35,8 @@ impl Entry {
 
     /// The stream's record has gone during an outage.
     pub(super) fn vanish(&mut self, now: Timestamp) {
-        let stream = &mut self.stream;
         if self.gone_at.is_none() {
-            stream.timeline.lose_track();
-            (stream.expires_at, stream.overdue_at, stream.work) = (None, None, None);
-            stream.vacancy = Vacancy::NoRecord;
+            self.stream.lose_track(Vacancy::NoRecord);
             self.gone_at = Some(now);
         }
     }

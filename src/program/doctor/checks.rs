@@ -22,6 +22,7 @@ use crate::{
     Ttl, cluster,
     crd::ChangeStreamLeader,
     lease::wire::LABEL_SELECTOR,
+    lock::{Phase, explain_pause},
     program::{
         admin::{
             Finding::{self, Fine, Fix, Hint},
@@ -175,8 +176,8 @@ async fn locks(streams: &LeaseReader, names: &[String], is_named: bool) -> Vec<F
 
 fn stuck(lease: &ObservedLease, now: Timestamp) -> Option<Finding> {
     let holder = &lease.lock.term.as_ref()?.holder;
-    if lease.lock.is_pause() && lease.lock.end(now).is_none() {
-        return timing::pause(lease.stream(), holder);
+    if let Phase::Paused { .. } = lease.lock.phase(now) {
+        return explain_pause(lease.stream(), holder).map(Hint);
     }
     let left = lease.blocked_until?.duration_since(now).unsigned_abs();
     let (name, namespace) = (lease.name_any(), lease.namespace()?);

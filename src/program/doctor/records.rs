@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::{
-    timing::{clock_difference, latency, long_hold, pause},
+    timing::{clock_difference, latency, long_hold},
     work,
 };
 use crate::{
     LockError, StreamName, Ttl,
+    lock::explain_pause,
     program::{
         admin::{
             Admin,
@@ -48,7 +49,8 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
             let left = record.expires_at?.duration_since(now).ok()?;
             let remedy = "free it with `leasewarden release --force`";
             let blocks = || long_hold(&record.holder, &format!("the lock of {stream}"), left, remedy);
-            pause(stream.as_str(), &record.holder).or_else(|| (left > LONGEST_TTL).then(blocks))
+            let pause = explain_pause(stream.as_str(), &record.holder).map(Hint);
+            pause.or_else(|| (left > LONGEST_TTL).then(blocks))
         })),
         Err(error) => findings.push(Hint(format!("cannot check the locks: {error}"))),
     }

@@ -67,12 +67,3 @@ pub(super) fn long_hold(holder: &str, lock: &str, left: Duration, remedy: &str) 
         short(left)
     ))
 }
-
-/// Says that nobody can lead, if this holder is a pause.
-pub(super) fn pause(stream: &str, holder: &str) -> Option<Finding> {
-    let reason = crate::lock::pause_reason(holder)?;
-    Some(Finding::Hint(format!(
-        "{stream} is paused: {reason}. {}",
-        crate::lock::how_to_resume(reason)
-    )))
-}

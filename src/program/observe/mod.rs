@@ -3,7 +3,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `observation` | what one read of a store says about a lock |
+//! | `observation` | what one read of a store says about a lock, and its [`Phase`](crate::lock::Phase) |
 //! | `timeline` | **decides who leads, who led, and how each leadership ended** |
 //! | `state` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
 //! | `work` | **decides whether the work gets done**: the one state of a stream, and why |

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use crate::{
     FencingToken,
     crd::Ended,
-    lock::{Message, Outcome, WorkRecord, pause_reason, replica_name},
+    lock::{Message, Outcome, Phase, Vacancy, WorkRecord, pause_reason, replica_name},
     program::text::{printable, shorten},
     stores::StoredLock,
 };
@@ -114,23 +114,30 @@ impl Observation {
         }
     }
 
-    /// Whether the last holder is a pause, even if that has ended.
-    pub(crate) fn is_pause(&self) -> bool {
-        self.term.as_ref().and_then(Term::pause).is_some()
+    /// The phase in which the last holder has left the record, even if the lock is no longer held.
+    pub(super) fn last_phase(&self) -> Phase {
+        match &self.term {
+            Some(term) => Phase::of(&term.holder, self.work.as_deref(), self.ttl),
+            None => Phase::Free(Vacancy::Unused),
+        }
+    }
+
+    /// The phase at the store's time `now`.
+    pub(crate) fn phase(&self, now: Timestamp) -> Phase {
+        match self.holding {
+            Holding::Held if self.has_expired(now) => self.last_phase().expired(),
+            Holding::Held => self.last_phase(),
+            Holding::Wiped => Phase::Free(Vacancy::Wiped),
+            Holding::Free if self.crash_reason.is_some() => Phase::Free(Vacancy::Crashed),
+            Holding::Free if self.term.is_some() => Phase::Free(Vacancy::Released),
+            Holding::Free => Phase::Free(Vacancy::Unused),
+        }
     }
 
     /// How the holder's work has ended. A pause does no work: its record only passes that of the last leader on.
     pub(crate) fn outcome(&self) -> Option<Outcome> {
-        self.work.as_ref()?.outcome.filter(|_| !self.is_pause())
-    }
-
-    /// Whether the work has ended, and its holder has left the lock to run out on purpose.
-    pub(crate) fn is_minimum_hold(&self) -> bool {
-        let has_ended = matches!(
-            self.outcome(),
-            Some(Outcome::Finished | Outcome::Stopped | Outcome::Failed)
-        );
-        has_ended && self.holding == Holding::Held
+        let is_pause = matches!(self.last_phase(), Phase::Paused { .. });
+        self.work.as_ref()?.outcome.filter(|_| !is_pause)
     }
 
     /// Whether the lock was not renewed in time.

@@ -22,7 +22,7 @@ use crate::{
         ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
         StatusPolicy, WORKING, WorkStatus,
     },
-    lock::{Message, Outcome, WorkRecord},
+    lock::{Message, Outcome, Phase, WorkRecord},
 };
 
 /// The label of objects that the operator created.
@@ -90,6 +90,9 @@ pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
     });
     ObservedStream {
         name: object.spec.stream_name.clone(),
+        phase: leader
+            .as_ref()
+            .map_or_else(Phase::default, |leader| Phase::of(&leader.holder, None, None)),
         timeline: Timeline {
             leader,
             past: status.history.iter().map(term).collect(),

@@ -5,13 +5,9 @@ use std::{borrow::Cow, fmt, time::Duration};
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use super::{
-    lease::ObservedLease,
-    observation::{Holding, whole_seconds},
-    work::State,
-};
+use super::{lease::ObservedLease, observation::whole_seconds, work::State};
 use crate::{
-    lock::{Outcome, is_declared_pause},
+    lock::{Phase, Vacancy},
     program::text::shorten,
 };
 
@@ -185,72 +181,61 @@ fn ready(lease: &ObservedLease, lease_name: &str, now: Timestamp) -> Verdict {
 
 // The messages have nothing that changes while the reason stays the same. Otherwise, the status would be written again and again.
 fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason, &'static str) {
-    let expired = lease.lock.has_expired(now);
-    match lease.lock.holding {
-        Holding::Held
-            if !expired
-                && lease
-                    .lock
-                    .term
-                    .as_ref()
-                    .is_some_and(|term| is_declared_pause(&term.holder)) =>
-        {
-            (
-                Reason::Paused,
-                "The stream is paused, so nobody leads. The holder says why. To end the pause, remove spec.paused.",
-            )
-        }
-        Holding::Held if !expired && lease.lock.is_pause() => (
+    let lock = &lease.lock;
+    match lock.phase(now) {
+        Phase::Paused { is_declared: true } => (
+            Reason::Paused,
+            "The stream is paused, so nobody leads. The holder says why. To end the pause, remove spec.paused.",
+        ),
+        Phase::Paused { is_declared: false } => (
             Reason::Paused,
             "The stream is paused, so nobody leads. The holder says why. `leasewarden resume` ends the pause.",
         ),
-        Holding::Held if lease.lock.is_pause() => {
-            (Reason::LeaseReleased, "Nobody leads. The pause has ended.")
-        }
-        Holding::Held if !expired && lease.lock.is_minimum_hold() => (
+        Phase::Hold { .. } => (
             Reason::LeaseHeld,
             "The work has ended. The lock stays held until its minimum hold is over.",
         ),
-        Holding::Held if lease.lock.is_minimum_hold() && !lease.is_blocked(now) => (
-            Reason::LeaseReleased,
-            "Nobody leads. The minimum hold of the last leader is over.",
-        ),
-        Holding::Held if !expired && lease.lock.outcome() == Some(Outcome::Stalled) => (
+        Phase::Stalled { .. } => (
             Reason::LeaseHeld,
             "The work has stalled, and may still run. The lock stays held until it expires.",
         ),
-        Holding::Held if !expired && lease.lock.overdue_at().is_some_and(|at| at <= overdue_by) => (
+        Phase::Working { .. } if lock.overdue_at().is_some_and(|at| at <= overdue_by) => (
             Reason::LeaseHeld,
             "An instance holds the lock, but has missed its renewals.",
         ),
-        Holding::Held if !expired && lease.lock.ttl > Some(LONG_TTL) => (
+        Phase::Working { .. } if lock.ttl > Some(LONG_TTL) => (
             Reason::LeaseHeld,
             "An instance holds the lock. Its TTL is so long that the Lease does not tell whether the instance still runs.",
         ),
-        Holding::Held if expired && lease.is_blocked(now) => (
-            Reason::LeaseExpired,
-            "Nobody leads. The last leader did not renew the lock in time, but others wait until leaseDurationSeconds has passed.",
-        ),
-        Holding::Held if !expired => (
+        Phase::Working { .. } => (
             Reason::LeaseHeld,
             "An instance leads, and renews the lock in time.",
         ),
-        Holding::Held => (
+        Phase::Free(Vacancy::PauseOver) => (Reason::LeaseReleased, "Nobody leads. The pause has ended."),
+        Phase::Free(Vacancy::HoldOver | Vacancy::Expired) if lease.is_blocked(now) => (
+            Reason::LeaseExpired,
+            "Nobody leads. The last leader did not renew the lock in time, but others wait until leaseDurationSeconds has passed.",
+        ),
+        Phase::Free(Vacancy::HoldOver) => (
+            Reason::LeaseReleased,
+            "Nobody leads. The minimum hold of the last leader is over.",
+        ),
+        Phase::Free(Vacancy::Expired) => (
             Reason::LeaseExpired,
             "Nobody leads. The last leader did not renew the lock in time. Any instance can take over.",
         ),
-        Holding::Wiped if !expired => (
+        Phase::Free(Vacancy::Wiped) if !lock.has_expired(now) => (
             Reason::HolderWiped,
             "Somebody removed the leader from the Lease. The leader may not know that, so others wait until the TTL has passed.",
         ),
-        Holding::Free if lease.lock.crash_reason.is_some() => (
+        Phase::Free(Vacancy::Crashed) => (
             Reason::LeaderCrashed,
             "Nobody leads. The last leader crashed, and the operator released the lock.",
         ),
-        Holding::Free if lease.lock.term.is_some() => (
+        Phase::Free(Vacancy::Released) => (
             Reason::LeaseReleased,
             "Nobody leads. The last leader released the lock.",
         ),
-        Holding::Wiped | Holding::Free => (Reason::LeaseFree, "Nobody leads."),
+        Phase::Free(_) => (Reason::LeaseFree, "Nobody leads."),
     }
 }

@@ -7,12 +7,15 @@ use kube::Resource as _;
 
 use super::{
     lease::ObservedLease,
-    observation::{Holding, Observation, Term, whole_seconds},
+    observation::{Observation, Term, whole_seconds},
     state::{Condition, Reason, conditions},
     timeline::Timeline,
-    work::Vacancy,
 };
-use crate::{StreamName, crd::Ended, lock::WorkRecord};
+use crate::{
+    StreamName,
+    crd::Ended,
+    lock::{Phase, Vacancy, WorkRecord},
+};
 
 /// How far the time of another replica of the operator may be ahead of ours. The clocks of API servers differ too.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
@@ -40,8 +43,8 @@ pub(crate) struct ObservedStream {
     pub(crate) overdue_at: Option<Timestamp>,
     /// The report of the present or the last holder. `None` for older replicas and other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
-    /// It only counts while there is no leader.
-    pub(crate) vacancy: Vacancy,
+    /// What the present leader does, or why there is none.
+    pub(crate) phase: Phase,
     /// Whether a person has written a `ChangeStreamLeader` for it, so that it should have a leader.
     pub(crate) is_declared: bool,
     /// Their names. `None` if no replica of the stream spreads, and until [`Reader::standbys`](super::Reader::standbys) was called.
@@ -117,11 +120,11 @@ impl ObservedStream {
         self.observe(None, seen, now);
         if seen.term.is_none() {
             // The record has gone with its holder, so only a watch can know why.
-            self.vacancy = match self.timeline.past.first().and_then(Term::ended) {
+            self.phase = Phase::Free(match self.timeline.past.first().and_then(Term::ended) {
                 Some(Ended::Released) => Vacancy::Released,
                 Some(Ended::Expired) => Vacancy::Expired,
                 _ => Vacancy::NoRecord,
-            };
+            });
         }
     }
 
@@ -146,14 +149,17 @@ impl ObservedStream {
         if let Some(work) = self.work.as_mut().filter(|_| !is_held) {
             (work.problem, work.lag_s) = (None, None);
         }
-        self.vacancy = match seen.holding {
-            Holding::Wiped => Vacancy::Wiped,
-            Holding::Held if !seen.is_pause() && !seen.is_minimum_hold() => Vacancy::Expired,
-            _ if seen.crash_reason.is_some() => Vacancy::Crashed,
-            _ if seen.term.is_some() => Vacancy::Released,
-            _ if record.is_some() => Vacancy::Unused,
-            _ => Vacancy::NoRecord,
+        self.phase = match seen.phase(now) {
+            Phase::Free(Vacancy::Unused) if record.is_none() => Phase::Free(Vacancy::NoRecord),
+            phase => phase,
         };
+    }
+
+    /// The lock can no longer be observed.
+    pub(crate) fn lose_track(&mut self, why: Vacancy) {
+        self.timeline.lose_track();
+        (self.expires_at, self.overdue_at, self.work) = (None, None, None);
+        self.phase = Phase::Free(why);
     }
 
     /// Takes the Lease as it is now, or `None` if there is none.
@@ -176,11 +182,7 @@ impl ObservedStream {
             Some(lease) if lease.may_lock(&self.name) => {
                 self.observe(lease.meta().uid.as_deref(), &lease.lock, judged_at);
             }
-            Some(_) => {
-                self.timeline.lose_track();
-                (self.expires_at, self.overdue_at, self.work) = (None, None, None);
-                self.vacancy = Vacancy::Conflict;
-            }
+            Some(_) => self.lose_track(Vacancy::Conflict),
         }
         // An end is the same time whether it was seen here, or was read back from a status.
         for end in self.timeline.past.iter_mut().filter_map(|term| term.end.as_mut()) {

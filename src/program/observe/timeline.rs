@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use super::observation::{End, Holding, Observation, Term};
 use crate::{
     crd::{Ended, HISTORY_MAX},
-    lock::{Outcome, WorkRecord},
+    lock::{Outcome, Phase, Vacancy, WorkRecord},
 };
 
 /// A poll that comes later than this after an expiry cannot tell whether the holder has renewed and released the lock in between.
@@ -30,13 +30,14 @@ pub(crate) enum Gap {
 impl Observation {
     /// How and when the [`term`](Self::term) ended. `None` if it still lasts at `now`.
     pub(crate) fn end(&self, now: Timestamp) -> Option<End> {
-        let (how, at) = match self.holding {
-            Holding::Held if !self.has_expired(now) => return None,
-            // Nothing has gone wrong if a pause or a minimum hold ends by itself.
-            Holding::Held if self.is_pause() || self.is_minimum_hold() => (Ended::Released, self.expiry),
-            Holding::Held => (Ended::Expired, self.expiry),
-            Holding::Wiped => (Ended::Wiped, self.written),
-            Holding::Free => (Ended::Released, self.written),
+        let Phase::Free(vacancy) = self.phase(now) else {
+            return None;
+        };
+        let (how, at) = match vacancy {
+            Vacancy::HoldOver | Vacancy::PauseOver => (Ended::Released, self.expiry),
+            Vacancy::Expired => (Ended::Expired, self.expiry),
+            Vacancy::Wiped => (Ended::Wiped, self.written),
+            _ => (Ended::Released, self.written),
         };
         Some(self.end_as(how, at))
     }
@@ -84,11 +85,12 @@ impl Observation {
             .and_then(|at| at.checked_add(Duration::from_secs(1)).ok());
         let own_end = || written_by.and_then(|time| earlier.end(time));
         let cut_short = |how| own_end().or_else(|| Some(earlier.end_as(how, self.written)));
+        let is_replaced = matches!(
+            (earlier.last_phase(), self.last_phase()),
+            (Phase::Hold { .. } | Phase::Paused { .. }, Phase::Paused { .. })
+        );
         let end = match gap {
-            Gap::None if self.is_pause() && (earlier.is_pause() || earlier.is_minimum_hold()) => {
-                cut_short(Ended::Released)
-            }
-            Gap::None if self.holding == Holding::Held => cut_short(Ended::TakenOver),
+            Gap::None if self.holding == Holding::Held && !is_replaced => cut_short(Ended::TakenOver),
             // Other tools release a lock by removing the holder.
             Gap::None => cut_short(Ended::Released),
             Gap::Poll(now) => Some(earlier.polled_end(now, self.term.as_ref().and_then(|next| next.from))),

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    observation::{Holding, Observation, escaped_holder},
+    observation::{Observation, escaped_holder},
     stream::{LeaseDetails, ObservedStream},
 };
-use crate::lock::{Outcome, WorkRecord};
+use crate::lock::{Outcome, Phase, Vacancy, WorkRecord};
 
 /// A shorter silence never makes a leader overdue, because observers know the store's time only to a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
@@ -47,32 +47,11 @@ impl fmt::Display for State {
     }
 }
 
-/// Why nobody holds a lock.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Vacancy {
-    /// The store has no record, so nothing is known.
-    #[default]
-    NoRecord,
-    /// The record names no last holder. Other tools release a lock like that.
-    Unused,
-    Released,
-    Expired,
-    Crashed,
-    Wiped,
-    /// The Lease belongs to another stream.
-    Conflict,
-}
-
 impl Observation {
     /// From when on the holder has missed its renewals: after two thirds of the TTL. `None` if no renewal is expected.
     pub(crate) fn overdue_at(&self) -> Option<Timestamp> {
         let ttl = self.ttl?;
-        let renews = match &self.work {
-            Some(work) => work.outcome.is_none() && !work.never_renews,
-            // Older replicas do not mark a minimum hold. Its TTL is the time that was left, which is hardly ever whole seconds.
-            None => ttl.subsec_nanos() == 0,
-        };
-        if !renews || self.holding != Holding::Held || self.is_pause() {
+        if self.phase(Timestamp::MIN) != (Phase::Working { renews: true }) {
             return None;
         }
         let left = (ttl / 3).min(ttl.saturating_sub(SILENCE_MIN));
@@ -87,52 +66,42 @@ impl ObservedStream {
         let work = self.work.as_deref();
         let trouble = work.and_then(trouble);
         let outcome = work.and_then(|work| work.outcome);
-        if let Some(reason) = self.pause() {
-            let why = format!("The stream is paused: {}.", escaped_holder(reason));
-            return (State::Paused, why);
-        }
-        if self.leader().is_none() {
-            return match trouble {
-                Some(trouble) => (State::Failing, format!("{trouble} Nobody leads now.")),
-                None => {
-                    let (state, why) = vacant(self.vacancy, outcome, self.is_declared);
-                    (state, why.to_owned())
-                }
-            };
-        }
         // The store's time is only known to a second, so `now` may be before the time at which the leader was found overdue.
-        let was_overdue = self.details.as_deref().is_some_and(LeaseDetails::is_overdue);
-        if was_overdue || self.overdue_at.is_some_and(|at| at <= now) {
-            let why = "The leader has missed its renewals. A standby can take over when the lock expires.";
-            let why = trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why} {trouble}"));
-            return (State::Overdue, why);
+        let is_overdue = self.details.as_deref().is_some_and(LeaseDetails::is_overdue)
+            || self.overdue_at.is_some_and(|at| at <= now);
+        let sequel = match self.phase {
+            Phase::Paused { .. } => {
+                let reason = escaped_holder(self.pause().unwrap_or_default());
+                return (State::Paused, format!("The stream is paused: {reason}."));
+            }
+            Phase::Free(_) => " Nobody leads now.",
+            _ if is_overdue => {
+                let why =
+                    "The leader has missed its renewals. A standby can take over when the lock expires.";
+                let why = trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why} {trouble}"));
+                return (State::Overdue, why);
+            }
+            Phase::Stalled { .. } => " The work may still run, so a standby waits until the lock expires.",
+            _ if outcome.is_some() => " The work has ended, but the lock is still held.",
+            _ if work.is_some_and(|work| work.problem.is_some()) => "",
+            _ => " The work has started again. A finished run or a minute of work ends this state.",
+        };
+        if let Some(trouble) = trouble {
+            return (State::Failing, trouble + sequel);
         }
-        match (trouble, outcome) {
-            (Some(trouble), Some(Outcome::Stalled)) => (
-                State::Failing,
-                format!("{trouble} The work may still run, so a standby waits until the lock expires."),
-            ),
-            (Some(trouble), None) if work.is_some_and(|work| work.problem.is_none()) => (
-                State::Failing,
-                format!(
-                    "{trouble} The work has started again. A finished run or a minute of work ends this state."
-                ),
-            ),
-            (Some(trouble), Some(_)) => (
-                State::Failing,
-                format!("{trouble} The work has ended, but the lock is still held."),
-            ),
-            (Some(trouble), None) => (State::Failing, trouble),
-            (None, Some(Outcome::Finished)) => (
+        let (state, why) = match (self.phase, outcome) {
+            (Phase::Free(vacancy), _) => vacant(vacancy, outcome, self.is_declared),
+            (_, None) => return (State::Leading, leading(work)),
+            (_, Some(Outcome::Finished)) => (
                 State::Idle,
-                "The last run finished. The lock stays held for its minimum hold.".to_owned(),
+                "The last run finished. The lock stays held for its minimum hold.",
             ),
-            (None, Some(_)) => (
+            (_, Some(_)) => (
                 State::Idle,
-                "The work has ended. The lock stays held for its minimum hold.".to_owned(),
+                "The work has ended. The lock stays held for its minimum hold.",
             ),
-            (None, None) => (State::Leading, leading(work)),
-        }
+        };
+        (state, why.to_owned())
     }
 }
 
@@ -167,14 +136,14 @@ fn leading(work: Option<&WorkRecord>) -> String {
 /// The state of a stream that has neither a leader nor a failure.
 fn vacant(vacancy: Vacancy, outcome: Option<Outcome>, is_declared: bool) -> (State, &'static str) {
     let why = match vacancy {
-        Vacancy::Released if outcome == Some(Outcome::Finished) => {
-            return (State::Idle, "The last run finished.");
-        }
-        Vacancy::Released if !is_declared => {
-            return (State::Idle, "The last leader stopped, and no other has started.");
-        }
+        Vacancy::Released | Vacancy::HoldOver | Vacancy::PauseOver => match outcome {
+            Some(Outcome::Finished) => return (State::Idle, "The last run finished."),
+            _ if is_declared => {
+                "The stream is declared, but its last leader stopped, and no other has started."
+            }
+            _ => return (State::Idle, "The last leader stopped, and no other has started."),
+        },
         Vacancy::Unused if !is_declared => return (State::Idle, "The lock is free."),
-        Vacancy::Released => "The stream is declared, but its last leader stopped, and no other has started.",
         Vacancy::Unused => "The stream is declared, but no instance leads it.",
         Vacancy::NoRecord if is_declared => "The stream is declared, but no instance has asked for its lock.",
         Vacancy::NoRecord => "Nobody leads, and the store has no record of the stream.",

@@ -23,12 +23,11 @@ use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, READY},
     lease::{lease_name, prefix_of},
-    lock::{DECLARED, chain, is_declared_pause, pause_holder},
+    lock::{DECLARED, Phase, chain, is_declared_pause, pause_holder},
     placement::commands::Command,
     program::{
         observe::{
             lease::ObservedLease,
-            observation::Holding,
             resource::{self, lease_name_of},
             state::{Condition, Reason},
         },
@@ -83,7 +82,7 @@ fn is_enabled(scope: &Scope, key: &Key) -> bool {
 /// The holder of the Lease, if that is a pause.
 fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
     let lock = &lease.lock;
-    let is_paused = lock.is_pause() && lock.holding == Holding::Held && !lock.has_expired(now);
+    let is_paused = matches!(lock.phase(now), Phase::Paused { .. });
     Some(lock.term.as_ref().filter(|_| is_paused)?.holder.as_str())
 }
 
