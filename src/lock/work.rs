@@ -66,6 +66,17 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    /// Its name in a status and in tables. Operators read that back, so it never changes.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Finished => "Finished",
+            Self::Stopped => "Stopped",
+            Self::Failed => "Failed",
+            Self::Stalled => "Stalled",
+            Self::Unknown => "Unknown",
+        }
+    }
+
     pub(crate) fn is_failure(self) -> bool {
         matches!(self, Self::Failed | Self::Stalled)
     }

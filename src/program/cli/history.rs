@@ -88,5 +88,5 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
 fn outcome(term: &Term) -> Option<String> {
     let end = term.end.as_ref()?;
     let cause = end.failure.as_ref().map(|failure| format!(" ({failure})"));
-    Some(format!("{:?}{}", end.outcome?, cause.unwrap_or_default()))
+    Some(format!("{}{}", end.outcome?.name(), cause.unwrap_or_default()))
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
+use serde::Serialize;
 
 use crate::{
     FencingToken,
@@ -205,7 +206,7 @@ impl fmt::Display for End {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.crash_reason {
             Some(reason) => write!(f, "Crashed({reason})"),
-            None => write!(f, "{:?}", self.how),
+            None => self.how.serialize(f),
         }
     }
 }

@@ -286,7 +286,7 @@ fn past_leader(term: &Term) -> PastLeader {
         crash_reason: end.and_then(|end| end.crash_reason.clone()),
         outcome: end
             .and_then(|end| end.outcome)
-            .map(|outcome| format!("{outcome:?}")),
+            .map(|outcome| outcome.name().to_owned()),
         failure: end.and_then(|end| end.failure.clone()).map(Into::into),
     }
 }

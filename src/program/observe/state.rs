@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt, time::Duration};
 
 use jiff::Timestamp;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::{lease::ObservedLease, observation::whole_seconds, work::State};
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 const LONG_TTL: Duration = Duration::from_secs(300);
 
 /// The reason of a condition. Users read these names in a status, so they never change. `docs/status.md` explains them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reason {
     // Of `Ready`.
     UpToDate,
@@ -52,7 +52,7 @@ pub(crate) enum Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
+        self.serialize(f)
     }
 }
 
