@@ -14,7 +14,7 @@ use super::{
     event::Event,
     position::Position,
 };
-use crate::{Leadership, support::telemetry::CHANGE_STREAM};
+use crate::{Leadership, lock::WorkProblem, support::telemetry::CHANGE_STREAM};
 
 pub(crate) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 
@@ -81,7 +81,7 @@ impl Checkpoint {
                 },
                 Err(error) => return Err(error),
             }
-            leadership.set_problem(Some("cannot claim the checkpoint"));
+            leadership.set_problem(Some(WorkProblem::Cause("cannot claim the checkpoint")));
         };
         let checkpoint = Self {
             collection,

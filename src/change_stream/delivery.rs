@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     Leadership,
+    lock::WorkProblem,
     support::{backoff::backoff, telemetry::CHANGE_STREAM},
 };
 
@@ -109,7 +110,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
                 Ok(false) => return Ok(()),
                 Err(error) => error,
             };
-            leadership.set_problem(error.kind());
+            leadership.set_problem(error.kind().map(WorkProblem::Cause));
             if !error.is_transient() || leadership.is_stop_requested() {
                 if let Some(kind) = error.kind().filter(|_| !error.is_transient()) {
                     leadership.suspect_failure(kind);
@@ -296,7 +297,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         let used = earlier.map_or(0, |(_, attempts)| attempts);
         let (attempt, is_transient) = (used.saturating_add(1), fault.is_transient());
         self.failing = Some((event.position.clone(), if is_transient { used } else { attempt }));
-        leadership.set_problem(Some("fails on its events"));
+        leadership.set_problem(Some(WorkProblem::FailingEvents));
 
         let (name, error, cause) = (event.name(), summarize(&*fault.error), Arc::new(fault.error));
         let failure = Failure {
@@ -362,7 +363,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
     fn got_on(&mut self) {
         self.leadership.progress();
         self.leadership
-            .set_problem((self.skips >= SKIPS_AS_PROBLEM).then_some("skips all its events"));
+            .set_problem((self.skips >= SKIPS_AS_PROBLEM).then_some(WorkProblem::SkippingEvents));
         self.streak = Streak::default();
     }
 }

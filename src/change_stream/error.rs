@@ -9,6 +9,7 @@ use mongodb::{
 
 use crate::{
     election::LeadershipLost,
+    lock::WorkProblem,
     support::text::{printable, shorten},
 };
 
@@ -143,7 +144,7 @@ impl FollowError {
             Self::Timeout => "MongoDB does not answer",
             Self::HistoryLost(_) => "the checkpoint has left the oplog",
             Self::Invalidated { .. } => "the followed collection or database was dropped or renamed",
-            Self::Mongo(_) => "cannot follow the change stream",
+            Self::Mongo(_) => WorkProblem::CannotFollow.text(),
         })
     }
 

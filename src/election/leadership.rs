@@ -17,7 +17,10 @@ use super::{
     work::Work,
 };
 use crate::{
-    lock::{Clock, FencingToken, Grant, LockService, Message, Moment, NoopLockService, Outcome, StreamName},
+    lock::{
+        Clock, FencingToken, Grant, LockService, Message, Moment, NoopLockService, Outcome, StreamName,
+        WorkProblem,
+    },
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
@@ -193,7 +196,8 @@ impl Leadership {
     }
 
     /// Says what keeps work that still runs from getting on, or that nothing does. A problem that lasts shows the stream as `Failing`.
-    pub(crate) fn set_problem(&self, problem: Option<&'static str>) {
+    pub(crate) fn set_problem(&self, problem: Option<WorkProblem>) {
+        let problem = problem.map(WorkProblem::text);
         self.0.work.set_problem(|| self.0.locks.clock().now(), problem);
     }
 

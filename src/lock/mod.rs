@@ -38,4 +38,4 @@ pub(crate) use request::granted;
 pub use request::{LockRequest, Operation};
 pub use service::{Grant, LockService, LockState};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
-pub(crate) use work::{Message, Outcome, WorkRecord, WorkReport};
+pub(crate) use work::{Message, Outcome, WorkProblem, WorkRecord, WorkReport};

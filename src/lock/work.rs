@@ -82,6 +82,33 @@ impl Outcome {
     }
 }
 
+/// Why work that follows a change stream does not get on.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "crd", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum WorkProblem {
+    /// It cannot read the stream, or save its position.
+    CannotFollow,
+    /// It tries an event again and again.
+    FailingEvents,
+    /// It skips one event after another.
+    SkippingEvents,
+    /// Only the library's follower names a cause. A client of `serve` cannot.
+    #[serde(skip)]
+    Cause(#[serde(skip)] &'static str),
+}
+
+impl WorkProblem {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Self::CannotFollow => "cannot follow the change stream",
+            Self::FailingEvents => "fails on its events",
+            Self::SkippingEvents => "skips all its events",
+            Self::Cause(text) => text,
+        }
+    }
+}
+
 /// A leader's account of its own work. With a report, it announces that it will tell how the work ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WorkReport {

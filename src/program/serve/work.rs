@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     Leadership, StreamName,
-    lock::{Clock, Message, Moment, Outcome, SystemClock, WorkReport, replica_name},
+    lock::{Clock, Message, Moment, Outcome, SystemClock, WorkProblem, WorkReport, replica_name},
 };
 
 /// The announcement in a caller's header.
@@ -196,29 +196,6 @@ pub(super) struct Progress {
     problem: Option<WorkProblem>,
 }
 
-/// Why work that follows a change stream does not get on.
-#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum WorkProblem {
-    /// It cannot read the stream, or save its position.
-    CannotFollow,
-    /// It tries an event again and again.
-    FailingEvents,
-    /// It skips one event after another.
-    SkippingEvents,
-}
-
-impl WorkProblem {
-    /// The words of the library's follower.
-    fn text(self) -> &'static str {
-        match self {
-            Self::CannotFollow => "cannot follow the change stream",
-            Self::FailingEvents => "fails on its events",
-            Self::SkippingEvents => "skips all its events",
-        }
-    }
-}
-
 /// The end of your work.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -271,8 +248,7 @@ pub(super) async fn progress(
     app.update_work(stream, progress.instance, |work| {
         work.has_begun = true;
         work.leadership.progress_at(at);
-        work.leadership
-            .set_problem(progress.problem.map(WorkProblem::text));
+        work.leadership.set_problem(progress.problem);
         if let Some(lag) = progress.lag_ms {
             work.leadership.set_lag(Duration::from_millis(lag));
         }
