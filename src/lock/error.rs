@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use super::holder::is_endless_pause;
+
 /// A name, id or TTL that cannot be used. The text says why, and what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -33,7 +35,7 @@ pub struct InvalidInput(pub(crate) String);
 #[non_exhaustive]
 pub enum LockError {
     /// Another instance holds the lock.
-    #[error("held by {holder}{}{}", time(" since ", *acquired_at), time(" until ", *expires_at))]
+    #[error("held by {holder}{}{}", time(" since ", *acquired_at), until(holder, *expires_at))]
     Held {
         /// Its instance id.
         holder: String,
@@ -93,6 +95,14 @@ impl From<InvalidInput> for LockError {
     }
 }
 
+fn until(holder: &str, end: Option<SystemTime>) -> String {
+    let left = end.and_then(|end| end.duration_since(SystemTime::now()).ok());
+    time(
+        " until ",
+        end.filter(|_| !is_endless_pause(holder, left.unwrap_or_default())),
+    )
+}
+
 fn time(before: &str, at: Option<SystemTime>) -> String {
     let at = at.and_then(|at| jiff::Timestamp::try_from(at).ok());
     at.map_or_else(String::new, |at| format!("{before}{at:.0}"))
@@ -144,6 +154,23 @@ mod tests {
             "held by orders-7d4f since 1970-01-01T00:00:00Z until 1970-01-01T00:00:15Z"
         );
         assert_eq!(held(None, None), "held by orders-7d4f");
+    }
+
+    #[test]
+    fn e7_only_an_endless_pause_has_no_date() {
+        let (pause, longest) = ("paused: migration (kim)", crate::Ttl::MAX.as_duration());
+        for (holder, length, has_date) in [
+            (pause, longest, false),
+            (pause, longest / 68, true),
+            ("a", longest, true),
+        ] {
+            let error = LockError::Held {
+                holder: holder.to_owned(),
+                acquired_at: None,
+                expires_at: Some(SystemTime::now() + length),
+            };
+            assert_eq!(error.to_string().contains(" until 2"), has_date, "{error}");
+        }
     }
 
     #[test]

@@ -2,7 +2,12 @@
 //!
 //! A pause is an ordinary lock, so that every version and every tool obeys it. Only the name of its holder tells it from a leader.
 
-use super::{error::InvalidInput, types::InstanceId};
+use std::time::Duration;
+
+use super::{
+    error::InvalidInput,
+    types::{InstanceId, Ttl},
+};
 
 const PREFIX: &str = "paused: ";
 
@@ -23,6 +28,11 @@ pub(crate) fn pause_holder(reason: &str, user: &str) -> Result<InstanceId, Inval
 /// `REASON (USER)`, if this holder is a pause.
 pub(crate) fn pause_reason(holder: &str) -> Option<&str> {
     holder.strip_prefix(PREFIX).filter(|rest| rest.ends_with(')'))
+}
+
+/// Whether this holder is a pause without an end, if its lock lasts for `length`. Such a pause begins with the longest TTL.
+pub(crate) fn is_endless_pause(holder: &str, length: Duration) -> bool {
+    pause_reason(holder).is_some() && length > Ttl::MAX.as_duration() / 2
 }
 
 /// The operator pauses in the name of this user.

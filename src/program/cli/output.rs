@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::table::Table;
 use crate::{
-    Ttl,
     crd::StatusPolicy,
+    lock::is_endless_pause,
     program::{
         observe::{Nodes, ObservedStream, Reader, resource, work::State},
         print::{NONE, between, note, short},
@@ -193,9 +193,8 @@ impl<'a> Printer<'a> {
             .timeline
             .since()
             .filter(|_| row.leader().is_some() || row.details.is_some());
-        let expires = row.expires_at.map(|expires| match row.pause() {
-            // A pause without an end has the longest TTL.
-            Some(_) if expires.duration_since(now).unsigned_abs() > Ttl::MAX.as_duration() / 2 => {
+        let expires = row.expires_at.map(|expires| match row.holder() {
+            Some(holder) if is_endless_pause(holder, expires.duration_since(now).unsigned_abs()) => {
                 "never".to_owned()
             }
             _ => between(now, expires),

@@ -17,12 +17,11 @@ use super::{
     work::State,
 };
 use crate::{
-    Ttl,
     crd::{
         ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
         StatusPolicy, WORKING, WorkStatus,
     },
-    lock::{Message, Outcome, Phase, WorkRecord},
+    lock::{Message, Outcome, Phase, WorkRecord, is_endless_pause},
 };
 
 /// The label of objects that the operator created.
@@ -204,8 +203,9 @@ pub(crate) fn status(
     let (leader, lease) = (stream.leader(), stream.lease());
     let own_lease = lease.filter(|lease| lease.may_lock(&stream.name));
     let ttl = lease.and_then(|lease| lease.lock.ttl);
-    // A pause without an end has the longest TTL.
-    let is_endless = stream.pause().is_some() && ttl > Some(Ttl::MAX.as_duration() / 2);
+    let is_endless = leader
+        .zip(ttl)
+        .is_some_and(|(leader, ttl)| is_endless_pause(&leader.holder, ttl));
     let shows_expiry = policy == StatusPolicy::Full
         && ttl >= Some(SHORTEST_TTL)
         && lease.is_some_and(|lease| lease.is_labelled)
