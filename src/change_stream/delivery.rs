@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::{
+    advice::{naming, note_stream},
     checkpoint::Checkpoint,
     decode::decode,
     error::{FollowError, HandlerError, describe, summarize},
@@ -104,6 +105,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             streak: Streak::default(),
         };
         let stream = leadership.stream();
+        note_stream(stream);
         loop {
             let error = match leadership.run(Box::pin(this.claim_and_follow())).await? {
                 Ok(true) => continue,
@@ -114,6 +116,10 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             if !error.is_transient() || leadership.is_stop_requested() {
                 if let Some(kind) = error.kind().filter(|_| !error.is_transient()) {
                     leadership.suspect_failure(kind);
+                }
+                let text = summarize(&error);
+                if let Some(error) = Some(naming(stream, &text)).filter(|named| *named != text) {
+                    tracing::error!(target: CHANGE_STREAM, %stream, %error, "{stream} cannot go on");
                 }
                 return Err(error);
             }
@@ -153,7 +159,11 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             FollowError::Fenced => Err(FollowError::Fenced),
             // Another search for a server would keep the lock from a replica that may reach one.
             _ if error.is_transient() || error.is_unreachable() => checkpoint.save().await,
-            _ => checkpoint.record(summarize(&error), None, skip_to).await,
+            _ => {
+                checkpoint
+                    .record(naming(stream, &summarize(&error)), None, skip_to)
+                    .await
+            }
         };
         if matches!(saved, Err(FollowError::Fenced)) && checkpoint.was_edited().await {
             tracing::warn!(target: CHANGE_STREAM, %stream, "the checkpoint of {stream} was changed by hand, so it starts again from there");
@@ -344,7 +354,9 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             Err(error) => Some(FollowError::Hook(error)),
         };
         tracing::error!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and stops");
-        let message = end.as_ref().map_or(error, |error| summarize(error));
+        let message = end
+            .as_ref()
+            .map_or(error, |error| naming(stream, &summarize(error)));
         // Any other error of this write would hide the one that matters.
         if let Err(fenced @ FollowError::Fenced) = checkpoint.record(message, Some(event), skip_to).await {
             return Err(fenced.into());

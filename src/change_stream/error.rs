@@ -7,6 +7,7 @@ use mongodb::{
     error::{self as driver, Error, ErrorKind},
 };
 
+use super::advice::command;
 use crate::{
     election::LeadershipLost,
     lock::WorkProblem,
@@ -28,6 +29,9 @@ const INTERRUPTIONS: [i32; 12] = [
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a [`Follower`](super::Follower) has ended. The checkpoint is never past an event that was not handled.
+///
+/// Some texts advise a command. If this process follows several streams, that has `STREAM` in place of the name. The follower then logs
+/// the text with the name.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FollowError {
@@ -42,7 +46,8 @@ pub enum FollowError {
     /// The checkpoint has a higher fencing token than this leadership.
     #[error(
         "the checkpoint has a higher fencing token, so another replica leads. If the locks have moved to another store instead, stop all \
-         replicas, and set `token` to 0 with `leasewarden checkpoint STREAM --keep-position`"
+         replicas, and set `token` to 0 with `{command} --keep-position`",
+        command = command()
     )]
     StaleToken,
     /// Another follower has claimed the checkpoint, or it was deleted.
@@ -53,15 +58,17 @@ pub enum FollowError {
     /// Your handler or its transaction has failed, and the failure hook has decided to stop. The next follower gets the same event. The
     /// log and the checkpoint name it.
     #[error(
-        "the handler failed, and gets the same event again at the next start. Fix it, or run `leasewarden checkpoint STREAM --skip`: {}",
-        describe(&**.0)
+        "the handler failed, and gets the same event again at the next start. Fix it, or run `{command} --skip`: {}",
+        describe(&**.0),
+        command = command()
     )]
     Handler(#[source] HandlerError),
     /// The server cannot send an event, and the failure hook has decided to stop. The event is too large, lacks a required image, or
     /// makes the pipeline fail.
     #[error(
-        "MongoDB cannot send the {event}. Change the pipeline or the options, or run `leasewarden checkpoint STREAM --skip`: {}",
-        describe(&**source)
+        "MongoDB cannot send the {event}. Change the pipeline or the options, or run `{command} --skip`: {}",
+        describe(&**source),
+        command = command()
     )]
     #[non_exhaustive]
     Unreadable {
@@ -72,8 +79,9 @@ pub enum FollowError {
     },
     /// The failure hook has failed, for example to store a dead letter. The next follower gets the same event.
     #[error(
-        "the failure hook failed, and the event comes again at the next start. Fix that, or run `leasewarden checkpoint STREAM --skip`: {}",
-        describe(&**.0)
+        "the failure hook failed, and the event comes again at the next start. Fix that, or run `{command} --skip`: {}",
+        describe(&**.0),
+        command = command()
     )]
     Hook(#[source] HandlerError),
     /// The rebuild hook has failed. The next follower runs it again.
@@ -81,21 +89,24 @@ pub enum FollowError {
     Rebuild(#[source] HandlerError),
     /// The oplog no longer has the events after the checkpoint.
     #[error(
-        "the checkpoint has left the oplog, so events are lost. With a rebuild hook, run `leasewarden checkpoint STREAM --rebuild`. Without \
-         one, run `leasewarden checkpoint STREAM --from-now`, and repair your results from the current data"
+        "the checkpoint has left the oplog, so events are lost. With a rebuild hook, run `{command} --rebuild`. Without one, run \
+         `{command} --from-now`, and repair your results from the current data",
+        command = command()
     )]
     HistoryLost(#[source] Error),
     /// The checkpoint was copied from another place, so its position may belong to another oplog.
     #[error(
-        "the checkpoint was made for another source, or copied from another database. If the data was copied too, run `leasewarden \
-         checkpoint STREAM --from-now` before writes begin, or with a rebuild hook `leasewarden checkpoint STREAM --rebuild`. If only the \
-         checkpoint has moved, run `leasewarden checkpoint STREAM --keep-position`"
+        "the checkpoint was made for another source, or copied from another database. If the data was copied too, run \
+         `{command} --from-now` before writes begin, or with a rebuild hook `{command} --rebuild`. If only the \
+         checkpoint has moved, run `{command} --keep-position`",
+        command = command()
     )]
     ForeignCheckpoint,
     /// The collection or database that you follow was dropped or renamed.
     #[error(
-        "the followed collection or database was dropped or renamed. With a rebuild hook, run `leasewarden checkpoint STREAM --rebuild`. \
-         To go on with the events since then instead, run `leasewarden checkpoint STREAM --skip`"
+        "the followed collection or database was dropped or renamed. With a rebuild hook, run `{command} --rebuild`. \
+         To go on with the events since then instead, run `{command} --skip`",
+        command = command()
     )]
     #[non_exhaustive]
     Invalidated {

@@ -8,7 +8,10 @@ use mongodb::{
 };
 use serde::de::Error as _;
 
-use super::error::{FollowError, HandlerError, code, summarize};
+use super::{
+    advice::command,
+    error::{FollowError, HandlerError, code, summarize},
+};
 
 const NO_SUCH_TRANSACTION: i32 = 251;
 const TOO_LARGE: i32 = 10334;
@@ -111,7 +114,8 @@ impl Fault {
             },
             Stage::Decoding => {
                 let text = format!(
-                    "cannot decode the {event}. Change your type, or run `leasewarden checkpoint STREAM --skip`: {}",
+                    "cannot decode the {event}. Change your type, or run `{} --skip`: {}",
+                    command(),
                     summarize(&*self.error)
                 );
                 FollowError::Mongo(bson::error::Error::custom(text).into())

@@ -11,6 +11,7 @@
     reason = "`FollowError` is released as it is, and one occurs at most once for each batch"
 )]
 
+mod advice;
 mod checkpoint;
 mod dead_letters;
 mod decode;

@@ -24,7 +24,7 @@ async fn follow_advice(shop: &Shop, error: &FollowError, option: &str) -> String
     let mut commands = quoted.filter_map(|quoted| quoted.strip_prefix("leasewarden checkpoint "));
     let command = commands.find(|command| command.ends_with(option)).expect(&text);
     let (stream, options) = command.split_once(' ').unwrap();
-    assert!([STREAM, "STREAM"].contains(&stream), "{text}");
+    assert_eq!(stream, STREAM, "{text}");
     let printed = run(shop, &Vec::from_iter(options.split(' ').chain(["--yes"]))).await;
     assert_eq!(printed.code(), Some(0), "{printed}");
     printed.stderr

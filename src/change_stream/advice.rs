@@ -1,0 +1,51 @@
+//! The command that an error advises, with the name of its stream.
+//!
+//! Most variants of [`FollowError`](super::FollowError) are released without room for a name. So their text can have one only while
+//! all followers of the process have had the same stream. Otherwise, the follower adds it for the log and the checkpoint.
+
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use crate::{StreamName, support::shell::quote};
+
+const UNNAMED: &str = "leasewarden checkpoint STREAM";
+
+static FIRST: OnceLock<StreamName> = OnceLock::new();
+static HAS_OTHERS: AtomicBool = AtomicBool::new(false);
+
+/// Call this before a follower of `stream` can fail.
+pub(super) fn note_stream(stream: &StreamName) {
+    HAS_OTHERS.fetch_or(FIRST.get_or_init(|| stream.clone()) != stream, Relaxed);
+}
+
+pub(super) fn command() -> String {
+    let only = FIRST.get().filter(|_| !HAS_OTHERS.load(Relaxed));
+    only.map_or(UNNAMED.to_owned(), |stream| naming(stream, UNNAMED))
+}
+
+/// The text of an error, with the name of its stream in each [`command`].
+pub(super) fn naming(stream: &StreamName, text: &str) -> String {
+    text.replace(
+        UNNAMED,
+        &format!("leasewarden checkpoint {}", quote(stream.as_str())),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::FollowError, *};
+
+    #[test]
+    fn e7_advice_names_its_own_stream_and_never_another() {
+        let [orders, other] = ["eu orders", "other"].map(|name| StreamName::new(name).unwrap());
+        let text = || FollowError::Handler("no".into()).to_string();
+        note_stream(&orders);
+        note_stream(&orders);
+        assert!(text().contains("`leasewarden checkpoint 'eu orders' --skip`: no"));
+        note_stream(&other);
+        note_stream(&orders);
+        assert!(naming(&other, &text()).contains("`leasewarden checkpoint other --skip`: no"));
+    }
+}
