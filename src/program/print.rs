@@ -30,7 +30,7 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool, String> {
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
-/// Prints a step of a check or a change. That goes on if the reader has gone, as in `doctor | head -1`, because its exit code still counts.
+/// Prints an answer, or a step of a check or a change. The command goes on if the reader has gone, as in `doctor | head -1`, because its exit code still counts.
 pub(crate) fn step(text: &str) -> io::Result<()> {
     match writeln!(io::stdout(), "{}", printable(text)) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

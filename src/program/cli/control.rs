@@ -1,10 +1,6 @@
 //! `leasewarden transfer`, `pause` and `resume`.
 
-use std::{
-    error::Error,
-    io::{self, Write},
-    time::Duration,
-};
+use std::{error::Error, io, time::Duration};
 
 use tokio::{select, time::sleep};
 
@@ -13,7 +9,10 @@ use crate::{
     InstanceId, StreamName, Ttl,
     lock::{InvalidInput, pause_holder},
     placement::commands::Command,
-    program::{print::short, process::stop_signal, text::printable},
+    program::{
+        print::{short, step},
+        process::stop_signal,
+    },
 };
 
 /// Move a stream to another replica.
@@ -128,7 +127,7 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
     let leader = command
         .transfer(args.to.as_deref(), give_up(args.timeout)?)
         .await?;
-    say(&leader.holder)
+    Ok(step(&leader.holder)?)
 }
 
 pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
@@ -151,7 +150,7 @@ pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
     let end = args.length.map_or("until you resume it".to_owned(), |length| {
         format!("for {}", short(length.as_duration()))
     });
-    say(&format!("{} is paused {end}", args.stream))
+    Ok(step(&format!("{} is paused {end}", args.stream))?)
 }
 
 pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
@@ -162,7 +161,7 @@ pub(crate) async fn resume(args: Resume) -> Result<(), Box<dyn Error>> {
     let result = ended.map_or("was not paused".to_owned(), |pause| {
         format!("is resumed. It was paused: {pause}")
     });
-    say(&format!("{} {result}", args.stream))
+    Ok(step(&format!("{} {result}", args.stream))?)
 }
 
 fn reason(text: &str) -> Result<String, InvalidInput> {
@@ -197,8 +196,4 @@ fn give_up(timeout: Duration) -> io::Result<impl Future<Output = ()>> {
             () = sleep(timeout) => {}
         }
     })
-}
-
-fn say(text: &str) -> Result<(), Box<dyn Error>> {
-    Ok(writeln!(io::stdout(), "{}", printable(text))?)
 }

@@ -1,14 +1,11 @@
 //! `leasewarden verify`: whether a fencing token belongs to the current leader.
 
-use std::{
-    error::Error,
-    io::{self, Write},
-};
+use std::error::Error;
 
 use super::store::Store;
 use crate::{
     StreamName,
-    program::{print::note, text::printable},
+    program::print::{note, step},
 };
 
 /// Check whether a fencing token belongs to the current leader.
@@ -46,11 +43,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let token = args.token;
     match (stream.working_holder(), stream.token()) {
         (Some(holder), Some(valid)) if valid == token => {
-            writeln!(
-                io::stdout(),
-                "{token} is the token of the current leader, {}",
-                printable(holder)
-            )?;
+            step(&format!("{token} is the token of the current leader, {holder}"))?;
             return Ok(true);
         }
         (Some(holder), Some(valid)) => {

@@ -1,11 +1,6 @@
 //! `leasewarden wait`: waits until a stream works, has a leader, or has none.
 
-use std::{
-    error::Error,
-    io::{self, Write},
-    str::FromStr,
-    time::Duration,
-};
+use std::{error::Error, str::FromStr, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +9,7 @@ use crate::{
     StreamName,
     program::{
         observe::{ObservedStream, Reader, work::State},
-        print::note,
+        print::{note, step},
         text::printable,
     },
 };
@@ -135,7 +130,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                     note(problem);
                 }
                 if is_reached {
-                    writeln!(io::stdout(), "{}", printable(&summary))?;
+                    step(&summary)?;
                     return Ok(true);
                 }
                 if is_over {

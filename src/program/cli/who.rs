@@ -1,14 +1,11 @@
 //! `leasewarden who`: the leader of a stream, for scripts.
 
-use std::{
-    error::Error,
-    io::{self, Write},
-};
+use std::error::Error;
 
 use super::store::Store;
 use crate::{
     StreamName,
-    program::{print::note, text::printable},
+    program::print::{note, step},
 };
 
 /// Print the instance id of the replica that leads a stream.
@@ -34,7 +31,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let streams = args.store.streams().await?;
     let stream = streams.get(&args.stream).await?;
     match stream.working_holder() {
-        Some(holder) => writeln!(io::stdout(), "{}", printable(holder))?,
+        Some(holder) => step(holder)?,
         None => note(streams.why_no_leader(&stream).await),
     }
     Ok(stream.working_holder().is_some())
