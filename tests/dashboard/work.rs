@@ -74,19 +74,6 @@ async fn w6_a_stall_is_named() {
 }
 
 #[tokio::test]
-async fn w9_a_dead_leader_becomes_overdue_although_its_lease_does_not_change() {
-    let (streams, _proxy) = Streams::in_leases().await;
-    let dashboard = streams.dashboard(&[]).await;
-    dashboard.view("", |view| view["age"].is_number()).await;
-    // The leader is overdue for the last third of the TTL.
-    streams.lead_for("orders", "a", 27).await;
-    let leading = json!({"Leading": 1});
-    dashboard.view("", |view| view["filters"] == leading).await;
-    let view = dashboard.view("", |view| view["filters"] != leading).await;
-    assert_eq!(view["filters"], json!({"Overdue": 1}));
-}
-
-#[tokio::test]
 async fn w12_a_leader_that_is_behind_comes_before_the_others() {
     let (streams, _proxy) = Streams::in_leases().await;
     for (stream, lag) in [("calm", 2), ("orders", 600)] {

@@ -216,3 +216,29 @@ fn work(stream: &ObservedStream, now: Timestamp) -> Value {
         "watchdogSeconds": record.watchdog_ms.map(|ms| Duration::from_millis(ms).as_secs_f64()),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::program::observe::lease::tests::{lease, second};
+
+    #[test]
+    fn w9_a_dead_leader_becomes_overdue_although_its_lease_does_not_change() {
+        let lease = Some(Arc::new(lease("a", 1, 100)));
+        let stream = ObservedStream::of_lease("orders", "shop", "orders", lease, second(100));
+        let commands = Commands {
+            program: "leasewarden",
+            options: Vec::new(),
+            namespace: None,
+            name_prefix: None,
+        };
+        let mut board = Board::default();
+        board.update(&[stream], second(100));
+        for (now, filters) in [(109, json!({"Leading": 1})), (110, json!({"Overdue": 1}))] {
+            board.update(&[], second(now));
+            assert_eq!(view(&board, &Query::default(), "", &commands)["filters"], filters);
+        }
+    }
+}
