@@ -44,12 +44,7 @@ impl Board {
 
     pub(super) fn set_standbys(&mut self, standbys: &Standbys) {
         for Entry { stream, .. } in self.streams.values_mut() {
-            let (namespace, lease) = (stream.namespace(), stream.lease_name());
-            stream.standbys = standbys.of(
-                namespace.unwrap_or_default(),
-                lease.unwrap_or_default(),
-                &stream.name,
-            );
+            standbys.add_to(stream);
         }
     }
 

@@ -85,11 +85,7 @@ impl Reader {
             .all_standbys(rows.iter().any(|row| row.namespace() != namespace))
             .await;
         for row in rows {
-            row.standbys = standbys.of(
-                row.namespace().unwrap_or_default(),
-                row.lease_name().unwrap_or_default(),
-                &row.name,
-            );
+            standbys.add_to(row);
         }
     }
 

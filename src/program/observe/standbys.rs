@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use kube::ResourceExt;
 
-use super::lease::ObservedLease;
+use super::{lease::ObservedLease, stream::ObservedStream};
 use crate::{
     lease::prefix_of,
     lock::NOTE_LIFE,
@@ -47,6 +47,11 @@ impl Standbys {
         let notes = store.locks().ok()?.notes()?.0.read_notes(NOTE_LIFE).await.ok()?;
         let view = view(notes.iter().map(|note| (&*note.text, note.age)).collect());
         Some(Self([(Default::default(), view)].into()))
+    }
+
+    pub(crate) fn add_to(&self, stream: &mut ObservedStream) {
+        let (namespace, lease) = stream.namespace().zip(stream.lease_name()).unwrap_or_default();
+        stream.standbys = self.of(namespace, lease, &stream.name);
     }
 
     /// Their names. `None` if no replica of the stream spreads.
