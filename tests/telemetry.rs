@@ -277,3 +277,11 @@ fn the_modules_of_the_program_import_each_other_in_no_cycle() {
     }
     assert!(imports.is_empty(), "{imports:#?}");
 }
+
+#[test]
+fn support_imports_no_other_layer() {
+    for (path, source) in sources("src/support") {
+        let names = named_after(&source, "crate::");
+        assert!(names.iter().all(|name| *name == "support"), "{}", path.display());
+    }
+}
