@@ -13,6 +13,7 @@ use crate::{
     lease::{
         known::{InstanceState, Step},
         time::micro_time,
+        wire::Lease,
         write,
     },
     lock::{FencingToken, Grant, InstanceId, LockError, Moment, NotHeld, Operation},
@@ -25,6 +26,8 @@ pub(super) enum Wish {
     Renew,
     /// Renew with a TTL of 1 s.
     Shorten,
+    /// Stop acting, and renew with the report of a minimum hold.
+    Hold,
     /// Give up: drop the call or the leadership, and release.
     Leave,
 }
@@ -40,6 +43,7 @@ pub(super) struct Contender {
     /// How many writes it may still send.
     pub(super) writes: u8,
     releases: bool,
+    holds: bool,
     /// How often it has released. `left` has the writer ids of these releases.
     lives: u8,
     pub(super) left: Vec<String>,
@@ -80,6 +84,7 @@ impl Contender {
             leaving: false,
             writes: candidate.writes,
             releases: candidate.releases,
+            holds: bounds.holds && number == 0,
             lives: 0,
             left: Vec::new(),
         }
@@ -94,13 +99,14 @@ impl Contender {
     }
 
     pub(super) fn wishes(&self, valid: bool, raw: bool, faults: u8) -> Vec<Wish> {
-        use Wish::{Acquire, Leave, Renew, Shorten};
+        use Wish::{Acquire, Hold, Leave, Renew, Shorten};
         let mut wishes = match (&self.call, &self.guard) {
             (Some(_), _) => vec![],
             _ if self.leaving || self.writes == 0 => vec![],
             (None, None) => vec![Acquire],
             (None, Some(_)) if raw && valid => vec![Renew, Shorten],
             (None, Some(_)) if raw => vec![Acquire, Renew],
+            (None, Some(_)) if self.holds && valid => vec![Renew, Hold],
             (None, Some(_)) if valid => vec![Renew],
             (None, Some(_)) => vec![],
         };
@@ -121,13 +127,14 @@ impl World {
             Wish::Acquire => "asks for the lock",
             Wish::Renew => "renews",
             Wish::Shorten => "renews with a TTL of 1 s",
+            Wish::Hold => "begins a minimum hold",
             Wish::Leave if releases => "gives up and begins the release",
             Wish::Leave => "gives up without a release",
         };
         self.say(|| format!("{} {what}", self.name(n)));
         let operation = match wish {
             Wish::Acquire => Operation::Acquire,
-            Wish::Renew | Wish::Shorten => Operation::Renew,
+            Wish::Renew | Wish::Shorten | Wish::Hold => Operation::Renew,
             Wish::Leave => Operation::Release,
         };
         if wish == Wish::Leave {
@@ -138,6 +145,9 @@ impl World {
                 self.left(n);
                 return Ok(());
             }
+        }
+        if self.bounds.holds {
+            self.set_hints(n, wish);
         }
         let keeps_grant = self.is_off(Rule::GrantEndsBeforeRelease);
         let keeps_guard = self.is_off(Rule::ReleaseAfterWork);
@@ -231,7 +241,11 @@ impl World {
         if is_release && self.is_off(Rule::ReleaseWritesOverUnanswered) {
             self.contenders[n].own.unconfirmed = None;
         }
-        let version = self.known[self.contenders[n].process].version();
+        let known = &self.known[self.contenders[n].process];
+        if self.is_off(Rule::ReplacementNamesToken) && self.contenders[n].own.replaces.is_some() {
+            self.contenders[n].own.replaces = known.lease.as_ref().and_then(Lease::shown_token);
+        }
+        let version = known.version();
         let mut seen = self.server.history.iter();
         if self.is_off(Rule::ConfirmedByRenewTime)
             && let Some(seen) = seen.find(|seen| seen.version() == version)

@@ -10,6 +10,7 @@
 //! | `contender` | one call of `lead`, from its first request to its release, and the request loop of `LeaseLockService::ask` |
 //! | `edits` | edits of the Lease by other people and tools |
 //! | `crash` | a holder's crash, and the operator's release |
+//! | `hold` | a minimum hold, and a pause that takes the lock from it |
 //! | `rules` | the safety rules, each of which can be switched off |
 //! | `search` | tries every schedule, the shortest first |
 //! | `runs` | the situations that are searched, with all rules and without each rule |
@@ -20,6 +21,7 @@
 mod contender;
 mod crash;
 mod edits;
+mod hold;
 mod rules;
 mod runs;
 mod search;

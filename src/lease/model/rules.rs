@@ -51,4 +51,10 @@ pub(super) enum Rule {
     CrashMatchesByMark,
     /// The operator's release names the version of the Lease that has the mark's hash.
     CrashReleaseNamesVersion,
+    /// A holder announces a minimum hold only after it has stopped acting.
+    HoldAfterWork,
+    /// A pause takes an unexpired lock only from a holder that has announced that it does no work.
+    OnlyHoldIsReplaced,
+    /// A pause names the token of the holder that it has judged, so it never replaces a later one.
+    ReplacementNamesToken,
 }

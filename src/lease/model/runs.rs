@@ -44,6 +44,7 @@ fn renewing() -> Bounds {
         editor: &[],
         slow_reads: false,
         crashes: false,
+        holds: false,
         off: None,
     }
 }
@@ -146,6 +147,23 @@ fn crashing() -> Bounds {
         name: "a leader that crashes and restarts, a contender, and the operator",
         crashes: true,
         end: 0,
+        ..renewing()
+    }
+}
+
+/// No time passes, so the lock changes hands only by a replacement or a release.
+fn holding() -> Bounds {
+    Bounds {
+        name: "a leader that begins a minimum hold, a contender, and a pause",
+        processes: vec![SLOW, FAST, FAST],
+        contenders: vec![
+            writes(0, 1),
+            writes(1, 1).never_releases(),
+            writes(2, 2).never_releases(),
+        ],
+        holds: true,
+        end: 0,
+        faults: 0,
         ..renewing()
     }
 }
@@ -275,6 +293,11 @@ situations! {
     a_release_after_a_crash_makes_no_second_leader: crashing {
         without_crash_matches_by_mark: CrashMatchesByMark breaks ONE_LEADER;
         without_crash_release_names_version: CrashReleaseNamesVersion breaks ONE_LEADER;
+    }
+    a_pause_replaces_no_leader_that_works: holding {
+        without_hold_after_work: HoldAfterWork breaks ONE_LEADER;
+        without_only_hold_is_replaced: OnlyHoldIsReplaced breaks ONE_LEADER;
+        without_replacement_names_token: ReplacementNamesToken breaks ONE_LEADER;
     }
     server_time_proves_no_expiry_too_early: server_time {
         without_server_clocks_may_differ: ServerClocksMayDiffer breaks ONE_LEADER;

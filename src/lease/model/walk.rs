@@ -49,6 +49,7 @@ fn bounds(seed: u64) -> Bounds {
         editor: &[],
         slow_reads: true,
         crashes: false,
+        holds: matches!(seed % 8, 1 | 2),
         off: None,
     }
 }

@@ -85,6 +85,8 @@ pub(super) struct Bounds {
     pub(super) slow_reads: bool,
     /// Whether the first contender may crash.
     pub(super) crashes: bool,
+    /// Whether the first contender may begin a minimum hold, and the last one is a pause.
+    pub(super) holds: bool,
     pub(super) off: Option<Rule>,
 }
 
