@@ -18,7 +18,6 @@ use super::{
 use crate::{
     cluster::clients,
     lock::{Clock, SystemClock},
-    support::runtime::runtime,
 };
 
 impl LeaseLockService {
@@ -42,7 +41,38 @@ impl LeaseLockService {
     /// # Ok(()) }
     /// ```
     pub fn builder(config: kube::Config) -> LeaseLockServiceBuilder {
-        LeaseLockServiceBuilder::new(config)
+        LeaseLockServiceBuilder {
+            config,
+            prefix: None,
+            clock: Arc::new(SystemClock),
+        }
+    }
+
+    /// Starts to watch the Leases in the namespace of the clients.
+    pub(super) fn start(
+        [clients @ .., for_named_watches]: [kube::Client; 4],
+        prefix: Option<Prefix>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let client = clients[0].clone();
+        let namespace = client.default_namespace().to_owned();
+        let mut service = Self {
+            api: Api::new(clients, &namespace).into(),
+            notes: NoteLeases::new(prefix.clone(), Arc::clone(&clock)).into(),
+            prefix,
+            admission: Admission::new().into(),
+            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock)).into(),
+            clock,
+            streams: Arc::default(),
+            acquisitions: Arc::new(Semaphore::new(ACQUISITIONS)),
+            is_watch_forbidden: Arc::default(),
+            watch: None,
+        };
+        let watcher = service.clone();
+        let watching = watch(client, namespace, None, move |update| watcher.apply(update));
+        let watching = service.clock.runtime().spawn(watching);
+        service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));
+        service
     }
 }
 
@@ -65,14 +95,6 @@ impl fmt::Debug for LeaseLockServiceBuilder {
 }
 
 impl LeaseLockServiceBuilder {
-    fn new(config: kube::Config) -> Self {
-        Self {
-            config,
-            prefix: None,
-            clock: Arc::new(SystemClock),
-        }
-    }
-
     /// Sets the namespace of the Leases. Default: that of the [`Config`](kube::Config), which is the namespace of the kubeconfig's
     /// context or of the Pod.
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
@@ -89,7 +111,7 @@ impl LeaseLockServiceBuilder {
         self
     }
 
-    /// Sets another clock, for tests. Default: [`SystemClock`].
+    /// Sets another clock, for tests. All requests run on [its runtime](Clock::runtime). Default: [`SystemClock`].
     pub fn clock(mut self, clock: impl Clock + 'static) -> Self {
         self.clock = Arc::new(clock);
         self
@@ -104,30 +126,11 @@ impl LeaseLockServiceBuilder {
     /// # Errors
     /// [`ConnectError`] if the namespace, the prefix, or the certificates, proxy or credentials of the `Config` cannot be used.
     pub fn build(self) -> Result<LeaseLockService, ConnectError> {
-        let namespace = self.config.default_namespace.clone();
-        if !is_namespace(&namespace) {
-            return Err(ConnectError::Namespace(namespace));
+        if !is_namespace(&self.config.default_namespace) {
+            return Err(ConnectError::Namespace(self.config.default_namespace));
         }
         let prefix = self.prefix.as_deref().map(Prefix::new).transpose()?;
-        let [clients @ .., for_named_watches] = clients::<4>(&self.config, runtime().handle())?;
-        let client = clients[0].clone();
-        let mut service = LeaseLockService {
-            api: Api::new(clients, &namespace).into(),
-            notes: NoteLeases::new(prefix.clone(), Arc::clone(&self.clock)).into(),
-            prefix,
-            admission: Admission::new().into(),
-            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&self.clock)).into(),
-            clock: self.clock,
-            streams: Arc::default(),
-            acquisitions: Arc::new(Semaphore::new(ACQUISITIONS)),
-            is_watch_forbidden: Arc::default(),
-            watch: None,
-        };
-        let watcher = service.clone();
-        let watching = runtime().spawn(watch(client, namespace, None, move |update| {
-            watcher.apply(update);
-        }));
-        service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));
-        Ok(service)
+        let clients = clients(&self.config, &self.clock.runtime())?;
+        Ok(LeaseLockService::start(clients, prefix, self.clock))
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     lock::Clock,
-    support::{last_logged::LastLogged, log::emit, mutex::lock, runtime::runtime, telemetry::LEASE},
+    support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
 /// The watches share a connection, and an API server allows 100 requests on each.
@@ -58,7 +58,7 @@ impl NamedWatches {
             Arc::clone(&stream.lease),
             Arc::downgrade(stream),
         );
-        *task = Some(Arc::new(AbortOnDropHandle::new(runtime().spawn(async move {
+        let watching = self.clock.runtime().spawn(async move {
             let _place = place;
             let namespace = this.client.default_namespace().to_owned();
             let apply = |update| {
@@ -77,7 +77,8 @@ impl NamedWatches {
                 watch(this.client.clone(), namespace, Some(&name), apply),
                 end_when_unused
             );
-        }))));
+        });
+        *task = Some(Arc::new(AbortOnDropHandle::new(watching)));
         task.clone()
     }
 

@@ -14,7 +14,7 @@ use tokio::{sync::watch, time::timeout};
 use super::{
     api::Api,
     name::{Prefix, note_lease_name, note_slot},
-    service::{LeaseLockService, on_our_runtime},
+    service::LeaseLockService,
     time,
     wire::{Lease, NOTE},
 };
@@ -175,7 +175,8 @@ impl Backend for LeaseLockService {
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
         let (service, writer, text) = (self.clone(), writer.to_owned(), text.to_owned());
-        on_our_runtime(async move { service.notes.write(&service.api, slot, &writer, &text).await }).await
+        self.spawn(async move { service.notes.write(&service.api, slot, &writer, &text).await })
+            .await
     }
 
     fn note_changes(&self) -> watch::Receiver<()> {

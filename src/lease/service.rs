@@ -31,12 +31,9 @@ use super::{
     wire::Lease,
     write,
 };
-use crate::{
-    lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
-        Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
-    },
-    support::runtime::runtime,
+use crate::lock::{
+    Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
+    Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
 };
 
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.
@@ -117,7 +114,7 @@ impl LeaseLockService {
         prefixed_lease_name(self.prefix.as_ref(), stream)
     }
 
-    /// Starts a call on our runtime. This is not `async`, for the same reason as [`on_our_runtime`].
+    /// Starts a call. This is not `async`, for the same reason as [`spawn`](Self::spawn).
     fn start_call(
         &self,
         request: &LockRequest<'_>,
@@ -137,7 +134,7 @@ impl LeaseLockService {
             report: request.report.clone(),
             replaces: request.replaces,
         };
-        on_our_runtime(async move {
+        self.spawn(async move {
             let grant = service.ask(&stream, &id, call).await?;
             if is_release {
                 service.forget(stream, &id);
@@ -158,7 +155,7 @@ lock_service!(
             let _turn = self.acquisitions.acquire().await;
             let mut container = None;
             if request.crash_takeover {
-                container = on_our_runtime(async { Ok(mark::of_this_container().await) }).await?;
+                container = self.spawn(async { Ok(mark::of_this_container().await) }).await?;
             }
             self.start_call(&request, container).await
         }
@@ -174,7 +171,7 @@ lock_service!(
 
         async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
             let (service, stream) = (self.clone(), self.stream(stream));
-            on_our_runtime(async move { service.read(&stream).await }).await
+            self.spawn(async move { service.read(&stream).await }).await
         }
 
         /// First checks what is already known, so that it misses no earlier change.
@@ -351,18 +348,20 @@ impl LeaseLockService {
         self.learn(stream, *lease, Some(version))?;
         Ok(stream.known().state(self.clock.now(), self.clock.wall(), date))
     }
-}
 
-/// Runs a call on our runtime, because code that blocks the caller's runtime must not delay a request. If the caller drops it, the call
-/// ends, as if its reply was lost.
-///
-/// This is not an `async fn`, because its future would then reserve 2 KiB for the call, although the call runs as a task of its own.
-pub(super) fn on_our_runtime<T: Send + 'static>(
-    call: impl Future<Output = Result<T, LockError>> + Send + 'static,
-) -> impl Future<Output = Result<T, LockError>> {
-    let task = AbortOnDropHandle::new(runtime().spawn(call));
-    let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()));
-    async move { task.await.unwrap_or_else(interrupted) }
+    /// Runs a call on the clock's runtime, because code that blocks the caller's runtime must not delay a request. If the caller drops it,
+    /// the call ends, as if its reply was lost.
+    ///
+    /// This is not an `async fn`, because its future would then reserve 2 KiB for the call, although the call runs as a task of its own.
+    pub(super) fn spawn<T, F>(&self, call: F) -> impl Future<Output = F::Output> + use<T, F>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, LockError>> + Send + 'static,
+    {
+        let task = AbortOnDropHandle::new(self.clock.runtime().spawn(call));
+        let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()));
+        async move { task.await.unwrap_or_else(interrupted) }
+    }
 }
 
 impl fmt::Debug for LeaseLockService {

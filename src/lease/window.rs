@@ -15,13 +15,14 @@ use std::{
 };
 
 use tokio::{
+    runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
 
 use crate::{
     lock::LockError,
-    support::{last_logged::LastLogged, log::emit, mutex::lock, runtime::runtime, telemetry::LEASE},
+    support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
 const SLOTS_MIN: usize = 16;
@@ -170,9 +171,12 @@ impl Window {
     }
 }
 
-/// Gives a permit back only after this time.
+/// Gives a permit back only after this time, unless the runtime has ended.
 pub(super) fn return_after(permit: OwnedSemaphorePermit, time: Duration) {
-    runtime().spawn(async move {
+    let Ok(runtime) = Handle::try_current() else {
+        return;
+    };
+    runtime.spawn(async move {
         tokio::time::sleep(time).await;
         drop(permit);
     });
