@@ -22,6 +22,7 @@
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
 // | `notes` | keeps the notes of replicas in Leases of their own |
 // | `mark` | marks the container, so that its Pod's status can prove a crash |
+// | `model`, `tests` | try every schedule of `known`, and run the whole service on paused time |
 
 mod abandoned;
 mod admission;
@@ -41,6 +42,8 @@ pub(crate) mod read;
 mod service;
 mod slow;
 mod stream;
+#[cfg(test)]
+mod tests;
 pub(crate) mod time;
 mod watch;
 mod window;

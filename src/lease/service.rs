@@ -371,6 +371,3 @@ impl fmt::Debug for LeaseLockService {
             .finish_non_exhaustive()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,0 +1,6 @@
+//! The whole Lease service on paused time, also with an elector on top.
+
+mod process;
+mod requests;
+mod server;
+mod takeovers;

@@ -1,0 +1,213 @@
+//! A process with a [`LeaseLockService`], its clock, and a network that records and disturbs its requests.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use futures_util::{Stream, StreamExt, stream};
+use http::{Request, Response};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Bytes, Frame};
+use kube::client::Body;
+use serde_json::Value;
+use tokio::{
+    runtime::Handle,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
+
+use super::server::{Server, failure};
+use crate::{
+    LeaderElector, Leadership, LeaseLockService,
+    lock::{Clock, Grant, InstanceId, LockError, LockService, Moment, StreamName, TokioClock, Ttl},
+    support::mutex::lock,
+};
+
+pub(super) const HOUR: u64 = 3600;
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Fault {
+    /// The reply has this status code, and a `Retry-After` of so many seconds.
+    Refuse(u16, u64),
+    /// The request takes so many seconds to reach the server.
+    Late(u64),
+    /// Each part of the reply's body takes so many seconds.
+    SlowBody(u64),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sent {
+    pub(super) verb: &'static str,
+    pub(super) connection: usize,
+    pub(super) at: Instant,
+}
+
+type Faults = Box<dyn FnMut(Sent) -> Option<Fault> + Send>;
+
+#[derive(Default)]
+struct Network {
+    sent: Vec<Sent>,
+    faults: Option<Faults>,
+}
+
+pub(super) struct Process {
+    pub(super) locks: LeaseLockService,
+    pub(super) clock: Arc<JumpingClock>,
+    id: InstanceId,
+    network: Arc<Mutex<Network>>,
+}
+
+impl Process {
+    pub(super) fn new(server: &Server, id: &str) -> Self {
+        let network = Arc::<Mutex<Network>>::default();
+        let clients = std::array::from_fn(|connection| {
+            let (server, network) = (server.clone(), Arc::clone(&network));
+            let send = move |request| send(server.clone(), Arc::clone(&network), connection, request);
+            kube::Client::new(tower::service_fn(send), "ns")
+        });
+        let clock = Arc::new(JumpingClock(server.clock.clone(), Mutex::default()));
+        let locks = LeaseLockService::start(clients, None, clock.clone());
+        Self {
+            locks,
+            clock,
+            id: InstanceId::new(id).unwrap(),
+            network,
+        }
+    }
+
+    /// Decides the fault of each request from now on, and forgets the earlier requests.
+    pub(super) fn disturb(&self, faults: impl FnMut(Sent) -> Option<Fault> + Send + 'static) {
+        *lock(&self.network) = Network {
+            sent: Vec::new(),
+            faults: Some(Box::new(faults)),
+        };
+    }
+
+    /// Disturbs the next requests with this verb, so many `times`.
+    pub(super) fn fail(&self, verb: &'static str, times: usize, fault: Fault) {
+        let mut faults = std::iter::repeat_n(fault, times);
+        self.disturb(move |sent| (sent.verb == verb).then(|| faults.next())?);
+    }
+
+    /// When the requests with this verb were sent.
+    pub(super) fn sent(&self, verb: &str) -> Vec<Instant> {
+        let network = lock(&self.network);
+        network
+            .sent
+            .iter()
+            .filter(|sent| sent.verb == verb)
+            .map(|sent| sent.at)
+            .collect()
+    }
+
+    pub(super) async fn acquire(&self, name: &str, ttl: u64) -> Result<Grant, LockError> {
+        self.locks
+            .try_acquire(&stream(name), &self.id, Ttl::from_secs(ttl).unwrap())
+            .await
+    }
+
+    pub(super) async fn renew(&self, name: &str, ttl: u64) -> Result<Grant, LockError> {
+        self.locks
+            .renew(&stream(name), &self.id, Ttl::from_secs(ttl).unwrap())
+            .await
+    }
+
+    /// Competes for the stream `orders`.
+    pub(super) fn lead(&self, ttl: u64) -> JoinHandle<Leadership> {
+        let elector = LeaderElector::new(self.locks.clone())
+            .name(self.id.as_str())
+            .unwrap();
+        let elector = elector.ttl(Ttl::from_secs(ttl).unwrap());
+        tokio::spawn(async move { elector.lead("orders").await.unwrap() })
+    }
+}
+
+async fn send(
+    server: Server,
+    network: Arc<Mutex<Network>>,
+    connection: usize,
+    request: Request<Body>,
+) -> http::Result<Response<StreamBody<impl Stream<Item = Result<Frame<Bytes>, Infallible>>>>> {
+    let (head, body) = request.into_parts();
+    let body: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap_or_default();
+    let (last, query) = (
+        head.uri.path().rsplit('/').next().unwrap(),
+        head.uri.query().unwrap_or_default(),
+    );
+    let name = body["metadata"]["name"].as_str().unwrap_or(last).to_owned();
+    let verb = match head.method.as_str() {
+        "PUT" => "update",
+        "POST" => "create",
+        _ if query.contains("watch=true") => "watch",
+        _ if last == "leases" => "list",
+        _ => "get",
+    };
+    let sent = Sent {
+        verb,
+        connection,
+        at: Instant::now(),
+    };
+    lock(&network).sent.push(sent);
+    let fault = lock(&network).faults.as_mut().and_then(|faults| faults(sent));
+    let (mut late, mut slow, mut reply) = (0, 0, Response::builder());
+    match fault {
+        Some(Fault::Late(seconds)) => late = seconds,
+        Some(Fault::SlowBody(seconds)) => slow = seconds,
+        Some(Fault::Refuse(_, seconds)) => reply = reply.header("retry-after", seconds),
+        None => {}
+    }
+    // Each request takes some time. Otherwise a loop of requests would keep the paused clock from moving.
+    sleep(Duration::from_secs(late) + Duration::from_millis(1)).await;
+    let whole = |(code, body)| (code, stream::iter([body]).boxed());
+    let (code, parts) = match fault {
+        Some(Fault::Refuse(code, _)) => whole(failure(code, "Refused", &name)),
+        _ if verb == "watch" => (200, server.watch(query)),
+        _ => whole(server.answer(verb, &name, body)),
+    };
+    // The empty part makes the end of a watch as slow as its events.
+    let parts = parts
+        .map(|part| format!("{part}\n"))
+        .chain(stream::iter((verb == "watch").then(String::new)));
+    let frames = parts.then(move |part| async move {
+        sleep(Duration::from_secs(slow)).await;
+        Ok(Frame::data(Bytes::from(part)))
+    });
+    let date = httpdate::fmt_http_date(server.clock.wall());
+    reply
+        .status(code)
+        .header("date", date)
+        .body(StreamBody::new(frames))
+}
+
+/// Has the time that the machine was suspended, and the seconds by which the wall clock is ahead.
+#[derive(Debug)]
+pub(super) struct JumpingClock(TokioClock, pub(super) Mutex<(Duration, i64)>);
+
+impl Clock for JumpingClock {
+    fn now(&self) -> Moment {
+        self.0.now() + lock(&self.1).0
+    }
+
+    fn wall(&self) -> SystemTime {
+        let wall = jiff::Timestamp::try_from(self.0.wall()).unwrap();
+        (wall + jiff::SignedDuration::from_secs(lock(&self.1).1)).into()
+    }
+
+    fn runtime(&self) -> Handle {
+        self.0.runtime()
+    }
+}
+
+pub(super) fn stream(name: &str) -> StreamName {
+    StreamName::new(name).unwrap()
+}
+
+/// The whole seconds until a standby leads.
+pub(super) async fn leads_after(standby: JoinHandle<Leadership>) -> u64 {
+    let began = Instant::now();
+    drop(timeout(SECOND * 600, standby).await.expect("it leads").unwrap());
+    began.elapsed().as_secs()
+}

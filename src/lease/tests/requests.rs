@@ -1,0 +1,141 @@
+//! Requests that are slow, refused or never answered.
+
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    process::{Fault, HOUR, Process, SECOND, leads_after, stream},
+    server::Server,
+};
+use crate::{
+    lock::{LockError, LockService, Ttl},
+    support::mutex::lock,
+};
+
+const SILENT: Option<Fault> = Some(Fault::Late(HOUR));
+const UNAVAILABLE: Option<Fault> = Some(Fault::Refuse(503, 0));
+
+fn process() -> Process {
+    Process::new(&Server::new(), "a")
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_that_were_only_asked_about_are_forgotten() {
+    let a = process();
+    for n in 0..200 {
+        assert_eq!(a.locks.lock_state(&stream(&format!("s{n}"))).await, Ok(None));
+    }
+    assert!(lock(&a.locks.streams).len() < 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_failed_is_sent_again_while_another_has_no_reply() {
+    let (a, mut faults) = (process(), [SILENT, UNAVAILABLE, UNAVAILABLE].into_iter());
+    a.disturb(move |sent| (sent.verb == "get").then(|| faults.next()?)?);
+    a.acquire("orders", 6).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_fails_again_and_again_does_not_keep_the_last_connection_unused() {
+    let a = process();
+    a.disturb(|sent| [SILENT, UNAVAILABLE, None][sent.connection]);
+    a.acquire("orders", 6).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_failure_the_next_call_uses_another_connection() {
+    let a = process();
+    a.disturb(|sent| UNAVAILABLE.filter(|_| sent.connection == 0));
+    assert!(!a.acquire("orders", 15).await.unwrap_err().is_definite());
+    a.acquire("orders", 15).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_does_not_answer_gets_each_renewal_but_few_copies() {
+    let (a, names) = (process(), (0..40).map(|n| format!("s{n}")).collect::<Vec<_>>());
+    try_join_all(names.iter().map(|name| a.acquire(name, 60)))
+        .await
+        .unwrap();
+    // A copy is due after 10 s.
+    let end = Instant::now() + SECOND * 15;
+    a.disturb(move |sent| SILENT.filter(|_| sent.at < end));
+    try_join_all(names.iter().map(|name| a.renew(name, 60)))
+        .await
+        .unwrap();
+    assert_eq!(a.sent("update").iter().filter(|at| **at < end).count(), 40 + 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_obey_retry_after_and_nothing_is_listed_again() {
+    // The first update acquires the lock, the second renews it, and the third releases it.
+    for (verb, nth) in [
+        ("watch", 0),
+        ("create", 0),
+        ("update", 0),
+        ("update", 1),
+        ("update", 2),
+    ] {
+        let (a, mut numbers) = (process(), 0..);
+        a.disturb(move |sent| {
+            (sent.verb == verb && numbers.next() == Some(nth)).then_some(Fault::Refuse(429, 3))
+        });
+        let leadership = a.lead(30).await.unwrap();
+        sleep(SECOND * 15).await;
+        leadership.release().await;
+        let sent = a.sent(verb);
+        assert_eq!((sent[nth + 1] - sent[nth]).as_secs(), 3, "{verb} {nth}");
+        assert_eq!(a.sent("list").len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_pause_fails_a_call_at_once_and_delays_no_other_stream() {
+    let (a, began) = (process(), Instant::now());
+    a.fail("get", 1, Fault::Refuse(429, 60));
+    for reason in ["429", "Retry-After"] {
+        let error = a.acquire("other", 30).await.unwrap_err();
+        assert!(
+            matches!(&error, LockError::Unknown(text) if text.contains(reason)),
+            "{error}"
+        );
+    }
+    a.acquire("orders", 30).await.unwrap();
+    assert!(began.elapsed() < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn scenario_22_one_failed_renewal_costs_no_leadership() {
+    for code in [429, 500, 503, 401] {
+        let a = process();
+        let leadership = a.lead(15).await.unwrap();
+        a.fail("update", 1, Fault::Refuse(code, HOUR));
+        sleep(SECOND * 30).await;
+        assert!(leadership.is_valid(), "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn scenario_04_after_a_late_reply_the_ttl_counts_from_the_request() {
+    let a = process();
+    let leadership = a.lead(15).await.unwrap();
+    a.fail("update", 1, Fault::SlowBody(2));
+    sleep(SECOND * 8).await;
+    let sent = a.sent("update")[0];
+    assert_eq!(
+        sent.elapsed() + leadership.remaining(),
+        Ttl::DEFAULT.holder_share()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
+    let a = process();
+    let leadership = a.lead(30).await.unwrap();
+    let end = Instant::now() + SECOND * 20;
+    a.disturb(move |sent| (sent.at < end).then_some(Fault::Refuse(403, 0)));
+    let standby = a.lead(30);
+    sleep(SECOND * 60).await;
+    assert!(leadership.is_valid() && !standby.is_finished());
+    leadership.release().await;
+    assert_eq!(leads_after(standby).await, 0);
+}

@@ -1,0 +1,104 @@
+//! An API server for Leases, without sockets. It cannot show how a real server behaves: `tests/integration` does that.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use serde_json::{Value, json};
+use tokio::{sync::watch, time::sleep};
+
+use crate::{
+    lease::time::whole_seconds,
+    lock::{Clock, TokioClock},
+};
+
+#[derive(Clone)]
+pub(super) struct Server {
+    pub(super) clock: TokioClock,
+    /// Every change, as a watch reports it. Version 1 is the first.
+    pub(super) events: watch::Sender<Vec<Value>>,
+}
+
+impl Server {
+    pub(super) fn new() -> Self {
+        fastrand::seed(1);
+        let (clock, events) = (TokioClock::new(), watch::Sender::default());
+        Self { clock, events }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<Value> {
+        let events = self.events.borrow();
+        let last = events
+            .iter()
+            .rfind(|event| event["object"]["metadata"]["name"] == name)?;
+        (last["type"] != "DELETED").then(|| last["object"].clone())
+    }
+
+    /// Makes a change of this `kind`, whoever asks for it.
+    pub(super) fn store(&self, kind: &str, mut lease: Value) -> Value {
+        let version = (self.events.borrow().len() + 1).to_string();
+        let written = jiff::Timestamp::from_second(whole_seconds(self.clock.wall())).unwrap();
+        let metadata = &mut lease["metadata"];
+        metadata["resourceVersion"] = json!(version);
+        metadata["managedFields"] = json!([{"time": written.to_string(), "fieldsV1": {"f:spec": {}}}]);
+        if kind == "ADDED" {
+            metadata["uid"] = json!(version);
+        }
+        self.events
+            .send_modify(|events| events.push(json!({"type": kind, "object": lease})));
+        lease
+    }
+
+    /// Returns the status code and the body of the reply.
+    pub(super) fn answer(&self, verb: &str, name: &str, sent: Value) -> (u16, Value) {
+        let version = |lease: &Value| lease["metadata"]["resourceVersion"].as_str().map(str::to_owned);
+        match (verb, self.get(name)) {
+            ("list", _) => {
+                let events = self.events.borrow().clone();
+                let names = events
+                    .iter()
+                    .filter_map(|event| event["object"]["metadata"]["name"].as_str());
+                let names: BTreeSet<_> = names.collect();
+                let items: Vec<_> = names.into_iter().filter_map(|name| self.get(name)).collect();
+                (
+                    200,
+                    json!({"metadata": {"resourceVersion": events.len().to_string()}, "items": items}),
+                )
+            }
+            ("get", Some(found)) => (200, found),
+            ("get", None) => failure(404, "NotFound", name),
+            ("create", None) => (201, self.store("ADDED", sent)),
+            ("update", Some(found)) if version(&sent).is_none_or(|sent| Some(sent) == version(&found)) => {
+                (200, self.store("MODIFIED", sent))
+            }
+            _ => failure(409, "Conflict", name),
+        }
+    }
+
+    /// The changes after the version in the `query`, until its time is up.
+    pub(super) fn watch(&self, query: &str) -> BoxStream<'static, Value> {
+        let number = |key: &str| {
+            query
+                .split('&')
+                .find_map(|pair| pair.strip_prefix(key)?.parse::<u64>().ok())
+        };
+        let next = usize::try_from(number("resourceVersion=").unwrap()).unwrap();
+        let events = stream::unfold((self.events.subscribe(), next), |(mut events, next)| async move {
+            let event = events.wait_for(|events| events.len() > next).await.ok()?[next].clone();
+            Some((event, (events, next + 1)))
+        });
+        events
+            .take_until(sleep(Duration::from_secs(number("timeoutSeconds=").unwrap())))
+            .boxed()
+    }
+}
+
+pub(super) fn failure(code: u16, reason: &str, name: &str) -> (u16, Value) {
+    let details = json!({"name": name, "kind": "leases"});
+    (
+        code,
+        json!({"kind": "Status", "status": "Failure", "reason": reason, "code": code, "details": details}),
+    )
+}
