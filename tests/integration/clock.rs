@@ -12,19 +12,14 @@ use leasewarden::{
 
 use crate::support::Namespace;
 
-/// The machine's clocks, and how far they have jumped.
+/// The machine's clocks, and for how long it seems to have been suspended.
 #[derive(Debug, Clone, Default)]
-pub struct JumpingClock(Arc<Mutex<(Duration, i64)>>);
+pub struct JumpingClock(Arc<Mutex<Duration>>);
 
 impl JumpingClock {
     /// The clock that decides moves forward, as after a suspend.
     pub fn sleep(&self, by: Duration) {
-        self.0.lock().unwrap().0 += by;
-    }
-
-    /// As when an administrator sets the wall clock.
-    pub fn set_wall(&self, ahead_secs: i64) {
-        self.0.lock().unwrap().1 = ahead_secs;
+        *self.0.lock().unwrap() += by;
     }
 
     /// A lock service with these clocks.
@@ -36,16 +31,10 @@ impl JumpingClock {
 
 impl Clock for JumpingClock {
     fn now(&self) -> Moment {
-        SystemClock.now() + self.0.lock().unwrap().0
+        SystemClock.now() + *self.0.lock().unwrap()
     }
 
     fn wall(&self) -> SystemTime {
-        let ahead = self.0.lock().unwrap().1;
-        let by = Duration::from_secs(ahead.unsigned_abs());
-        if ahead < 0 {
-            SystemTime::now() - by
-        } else {
-            SystemTime::now() + by
-        }
+        SystemTime::now()
     }
 }

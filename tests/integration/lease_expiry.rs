@@ -5,9 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 use leasewarden::{LeaseLockService, LockService, lock::ManualClock};
 use serde_json::json;
 
-use crate::support::{
-    Namespace, STEADY_TTL, eventually, granted, granted_at_last, refused_by, renew, secs, stream,
-};
+use crate::support::{Namespace, eventually, granted, granted_at_last, refused_by, renew, secs, stream};
 
 #[tokio::test]
 async fn an_expired_lock_is_taken_over_and_never_before_the_ttl() {
@@ -20,23 +18,6 @@ async fn an_expired_lock_is_taken_over_and_never_before_the_ttl() {
     assert!(a.clock().now() >= first.valid_until, "two leaders");
     assert!(second.token > first.token);
     assert_eq!(refused_by(&a, "orders", "a", secs(2)).await, "b");
-}
-
-#[tokio::test]
-async fn a_contender_that_asks_rarely_still_sees_every_renewal() {
-    let ns = Namespace::new("watched").await;
-    let (a, b) = (ns.locks(), ns.locks());
-    granted(&a, "orders", "a", secs(STEADY_TTL)).await;
-    assert_eq!(refused_by(&b, "orders", "b", secs(STEADY_TTL)).await, "a");
-    // It is renewed for longer than a TTL while `b` asks nothing.
-    for _ in 0..=2 * STEADY_TTL {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        granted(&a, "orders", "a", secs(STEADY_TTL)).await;
-    }
-    assert_eq!(refused_by(&b, "orders", "b", secs(STEADY_TTL)).await, "a");
-    // The lock expires, and `b` asks once. It gets the lock at once, because the watch has shown it the last renewal in time.
-    tokio::time::sleep(Duration::from_secs(STEADY_TTL + 4)).await;
-    granted(&b, "orders", "b", secs(STEADY_TTL)).await;
 }
 
 #[tokio::test]

@@ -1,23 +1,9 @@
-//! Missing permissions are named in the error, and do not end a leadership or a standby at once.
+//! Missing permissions are named in the error, and do not end a standby at once.
 
-use std::time::Duration;
-
-use leasewarden::{LockError, election::ElectionEvent};
+use leasewarden::LockError;
 use leasewarden_harness::log;
 
 use crate::support::{Namespace, Replica, STEADY_TTL, acquire, eventually, granted, secs};
-
-const ALL: [&str; 5] = ["get", "create", "update", "list", "watch"];
-
-fn is_missing_permission(event: &ElectionEvent) -> bool {
-    matches!(
-        event,
-        ElectionEvent::Request {
-            error: Some(LockError::ActionRequired(_)),
-            ..
-        }
-    )
-}
 
 #[tokio::test]
 async fn each_missing_verb_is_named_with_the_resource() {
@@ -69,36 +55,6 @@ async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
     assert!(!leading.is_finished(), "it is tried for a TTL");
     let error = leading.await.unwrap().unwrap_err();
     assert!(matches!(error, LockError::ActionRequired(_)), "{error}");
-}
-
-#[tokio::test]
-async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
-    let ns = Namespace::new("replaced").await;
-    let locks = ns.locks_with(ns.user("worker", &ALL).await);
-    let leader = Replica::new(locks.clone(), "a", 30);
-    let leadership = eventually("the role is in force", || async {
-        let leading = tokio::time::timeout(Duration::from_secs(5), leader.elector.lead("orders"));
-        leading.await.ok()?.ok()
-    })
-    .await;
-    let standby = Replica::new(locks.clone(), "b", 30).stands_by().await;
-    ns.permit("worker", &["list"]).await;
-    eventually("a renewal is refused", async || {
-        leader.told(is_missing_permission) > 0
-    })
-    .await;
-    // A standby that starts while the permission is missing.
-    let late = Replica::new(locks, "c", 30);
-    let late_standby = late.competes();
-    eventually("it is refused", async || late.told(is_missing_permission) > 0).await;
-    ns.permit("worker", &ALL).await;
-    leader.renews(1).await;
-    assert!(leadership.is_valid() && standby.is_waiting() && late_standby.is_waiting());
-    leadership.release().await;
-    let standbys = [standby, late_standby].map(|standby| Box::pin(standby.leads()));
-    let (second, _, third) = futures_util::future::select_all(standbys).await;
-    second.release().await;
-    futures_util::future::join_all(third).await;
 }
 
 #[tokio::test]

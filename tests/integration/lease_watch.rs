@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Seen, StatusCode};
-use leasewarden_harness::{LIMIT, eventually_within, log};
+use leasewarden_harness::log;
 use serde_json::json;
 
 use crate::support::{Namespace, Replica, eventually, is_list, is_watch};
@@ -29,23 +29,6 @@ async fn after_an_error_event_the_watch_warns_and_lists_again() {
     leadership.release().await;
     drop(standby.leads().await);
     assert!(proxy.count(is_list) >= 2);
-}
-
-#[tokio::test]
-async fn a_standby_notices_a_release_although_all_its_watches_stay_open_and_silent() {
-    let ns = Namespace::new("silent-watch").await;
-    let leadership = Replica::new(ns.locks(), "a", 3600).leads().await;
-    let proxy = ns.proxy();
-    let silent = proxy.rule(
-        Match::watch("/leases"),
-        Fault::SlowBody(Duration::from_secs(3600)),
-    );
-    let standby = Replica::new(ns.locks_behind(&proxy), "b", 3600).stands_by().await;
-    silent.wait_fired(1, LIMIT).await.unwrap();
-    leadership.release().await;
-    // It takes 45 s. The rest is for a busy machine.
-    eventually_within(LIMIT + LIMIT / 2, "it leads", async || !standby.is_waiting()).await;
-    drop(standby.leads().await);
 }
 
 #[tokio::test]

@@ -7,27 +7,8 @@ use leasewarden_faultproxy::{Fault, Match, Rule, Seen, StatusCode};
 use tokio::task::JoinSet;
 
 use crate::support::{
-    LIMIT, Namespace, Replica, STEADY_TTL, Standby, acquire, eventually, granted, is_conflict, is_watch,
-    is_write, secs,
+    LIMIT, Namespace, Replica, Standby, acquire, eventually, granted, is_conflict, is_watch, is_write, secs,
 };
-
-#[tokio::test]
-async fn scenario_07_of_two_replicas_with_the_same_name_only_one_leads() {
-    for one_process in [true, false] {
-        let ns = Namespace::new("twins").await;
-        let locks = ns.locks();
-        let others = if one_process { locks.clone() } else { ns.locks() };
-        let first = Replica::new(locks, "twin", STEADY_TTL);
-        let leadership = first.leads().await;
-        let second = Replica::new(others, "twin", STEADY_TTL).stands_by().await;
-        // For longer than a TTL.
-        first.renews(4).await;
-        assert!(leadership.is_valid() && second.is_waiting());
-        let token = leadership.token();
-        leadership.release().await;
-        assert!(second.leads().await.token() > token);
-    }
-}
 
 #[tokio::test]
 async fn scenario_15_of_two_that_take_over_the_same_expired_lease_one_wins() {

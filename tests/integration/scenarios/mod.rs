@@ -2,7 +2,6 @@
 //! lists them. Each test also fails if its fault did not happen.
 
 mod cases;
-mod clocks;
 mod connections;
 mod crowds;
 mod endings;

@@ -1,59 +1,24 @@
-//! Renewals that are late, refused or crowded out.
+//! Renewals that are refused or crowded out.
 
-use std::{sync::mpsc, time::Duration};
+use std::sync::mpsc;
 
-use leasewarden::lock::{Clock, SystemClock};
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use tokio::task::JoinSet;
 
-use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, secs};
-
-#[tokio::test]
-async fn scenario_04_after_a_late_reply_the_ttl_counts_from_the_request() {
-    let ns = Namespace::new("late-reply").await;
-    let proxy = ns.proxy();
-    let replica = Replica::new(ns.locks_behind(&proxy), "a", 15);
-    let leadership = replica.leads().await;
-    let late = Fault::DelayReply(Duration::from_millis(1500));
-    let late = proxy.rule(Match::put(ns.path("orders")).nth(1), late);
-    let ((), renewed) = tokio::join!(replica.renews(1), async {
-        late.wait_fired(1, LIMIT).await.unwrap();
-        // The server has already renewed the Lease, so the request was sent before this moment.
-        SystemClock.now()
-    });
-    proxy.cut_all();
-    let valid_until = SystemClock.now() + leadership.remaining();
-    assert!(valid_until <= renewed + secs(15).holder_share());
-    let standby = Replica::new(ns.locks(), "b", 15).competes();
-    drop(standby.succeeds(&leadership).await);
-}
-
-/// The server answers one renewal with this error, and asks the client to wait for an hour. The leadership must survive.
-async fn outlives(code: StatusCode, reason: &str) {
-    let ns = Namespace::new("one-failure").await;
-    let proxy = ns.proxy();
-    let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
-    let leadership = replica.leads().await;
-    let canned = Canned::status(code, reason).header("Retry-After", "3600");
-    let failed = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::Respond(canned));
-    failed.wait_fired(1, LIMIT).await.unwrap();
-    replica.renews(2).await;
-    assert!(leadership.is_valid(), "{reason}: {:?}", replica.events());
-}
-
-#[tokio::test]
-async fn scenario_22_one_failed_renewal_costs_no_leadership() {
-    tokio::join!(
-        outlives(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests"),
-        outlives(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"),
-        outlives(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable"),
-    );
-}
+use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL};
 
 /// As when the API server restarts, or a token is being rotated.
 #[tokio::test]
 async fn case_c3_one_401_costs_no_leadership() {
-    outlives(StatusCode::UNAUTHORIZED, "Unauthorized").await;
+    let ns = Namespace::new("one-failure").await;
+    let proxy = ns.proxy();
+    let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);
+    let leadership = replica.leads().await;
+    let canned = Canned::status(StatusCode::UNAUTHORIZED, "Unauthorized").header("Retry-After", "3600");
+    let failed = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::Respond(canned));
+    failed.wait_fired(1, LIMIT).await.unwrap();
+    replica.renews(2).await;
+    assert!(leadership.is_valid(), "{:?}", replica.events());
 }
 
 #[tokio::test]

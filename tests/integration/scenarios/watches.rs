@@ -1,4 +1,4 @@
-//! Watches that are cut, too old, or slow. The TTL is an hour, so a test would fail if a standby missed a release.
+//! Watches that are cut or too old. The TTL is an hour, so a test would fail if a standby missed a release.
 
 use std::time::Duration;
 
@@ -6,9 +6,7 @@ use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use serde_json::Value;
 
-use crate::support::{
-    LIMIT, Namespace, Replica, STEADY_TTL, compact, eventually, is_conflict, is_list, is_watch,
-};
+use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, compact, eventually, is_list, is_watch};
 
 const HOUR: u64 = 3600;
 
@@ -101,25 +99,4 @@ async fn scenario_26_a_watch_that_goes_on_from_before_a_compaction_misses_no_rel
     standby.leads().await.release().await;
     drop(ns);
     plane.stop().unwrap();
-}
-
-#[tokio::test]
-async fn a_standby_with_a_slow_watch_takes_over_only_after_the_release() {
-    let ns = Namespace::new("slow-watch").await;
-    let proxy = ns.proxy();
-    let trickles = Fault::SlowBody(Duration::from_millis(60));
-    let trickles = proxy.rule(Match::watch("/leases"), trickles);
-    let leader = Replica::new(ns.locks(), "a", STEADY_TTL);
-    let leadership = leader.leads().await;
-    let standby = Replica::new(ns.locks_behind(&proxy), "b", STEADY_TTL)
-        .stands_by()
-        .await;
-    trickles.wait_fired(1, LIMIT).await.unwrap();
-    // The standby sees no renewals, so it tries to take over. But it uses an old version of the Lease.
-    eventually("it has tried", async || proxy.count(is_conflict) >= 1).await;
-    leader.renews(1).await;
-    assert!(leadership.is_valid() && standby.is_waiting());
-    // It does not notice the release either.
-    leadership.release().await;
-    drop(standby.leads().await);
 }

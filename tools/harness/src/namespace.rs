@@ -198,13 +198,6 @@ impl Namespace {
         ControlPlane::shared().await.config_for_user(name, &[]).unwrap()
     }
 
-    /// Replaces the verbs of a [`user`](Self::user), with a single request.
-    pub async fn permit(&self, name: &str, verbs: &[&str]) {
-        let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
-        let request = http::Request::patch(self.rbac(&format!("roles/{name}")));
-        self.send(request, "application/json-patch+json", &patch).await;
-    }
-
     fn rbac(&self, rest: &str) -> String {
         format!(
             "/apis/rbac.authorization.k8s.io/v1/namespaces/{}/{rest}",
