@@ -51,11 +51,13 @@ pub(super) fn fields(entry: Option<&Entry>, continues: &Document, is_mine: &Docu
         { "$cond": [has_failed, one_more, "$leasewarden.earlier"] },
         Bson::Null,
     ] };
-    keeps(
-        &doc! { "$and": [continues, has_ended, !entry.is_hold] },
-        work.into(),
-        earlier.into(),
-    )
+    let mut is_final = vec![continues.clone(), has_ended];
+    if entry.is_hold {
+        let record =
+            doc! { "$convert": { "input": "$leasewarden.work.record", "to": "string", "onError": "" } };
+        is_final.push(doc! { "$gte": [{ "$indexOfBytes": [record, r#""minimum_hold":true"#] }, 0] });
+    }
+    keeps(&doc! { "$and": is_final }, work.into(), earlier.into())
 }
 
 /// Finds only locks that a release with this entry can simply delete. `None` if the entry itself is a failure.
@@ -64,16 +66,17 @@ pub(super) fn without_failures(entry: Option<&Entry>) -> Option<Document> {
         return None;
     }
     let own = doc! { "leasewarden.work.hasEnded": true, "leasewarden.work.failure": { "$type": "string" } };
-    let mut failures = vec![own];
-    if !entry.is_some_and(|entry| entry.ends_failures) {
-        failures.push(doc! { "leasewarden.earlier.count": { "$gt": 0 } });
+    let mut earlier = doc! { "leasewarden.earlier.count": { "$gt": 0 } };
+    if entry.is_some_and(|entry| entry.ends_failures) {
+        // Only the first outcome of a leadership counts.
+        earlier.insert("leasewarden.work.hasEnded", true);
     }
-    Some(doc! { "$nor": failures })
+    Some(doc! { "$nor": [own, earlier] })
 }
 
 /// The change of the token's document that keeps a lock which is released with this report. `None` if it leaves no failures.
 pub(super) fn keep_released(lock: &Document, report: Option<&WorkReport>) -> Option<Document> {
-    let work = WorkRecord::next(Some(&work(lock)?), report).filter(|work| work.failures > 0)?;
+    let work = WorkRecord::next(work(lock).as_ref(), report).filter(|work| work.failures > 0)?;
     let state = state(lock);
     let token = state.token?.get();
     let holder = doc! { "$literal": state.holder };

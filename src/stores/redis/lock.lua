@@ -54,7 +54,7 @@ local function keep_work(last_token, last_holder)
     last = is_readable and type(last) == 'table' and last.token == last_token and last
     local is_same = last and last.token == own.token
     local work = is_same and last
-    if entry ~= '' and not (is_same and last.hasEnded and not cjson.decode(entry).isHold) then
+    if entry ~= '' and not (is_same and last.hasEnded and (last.isHold or not cjson.decode(entry).isHold)) then
         work = cjson.decode(entry)
         work.holder, work.token, work.acquiredAt = instance, own.token, tonumber(own.acquiredAt)
         if last and not work.endsFailures then

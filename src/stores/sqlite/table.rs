@@ -312,7 +312,7 @@ impl<'a> Table<'a> {
         let Some(record) = self.read(stream)?.filter(|record| record.holder == holder) else {
             return Ok(());
         };
-        let work = record.work().and_then(|own| WorkRecord::next(Some(&own), report));
+        let work = WorkRecord::next(record.work().as_ref(), report);
         if has_failures(work.as_ref()) {
             let wall = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
             let values = (
