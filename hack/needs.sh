@@ -3,7 +3,7 @@
 
 # Each line has a regular expression for "TARGET TEST", a function of this file, and its arguments.
 readonly ON_KUBERNETES="^(integration|chart|clients|compatibility|interop|browser|monitoring|demo|readme|soak|a_[a-z_]+|leasewarden_fencing)\b\
-|^lib.lease::model::server::|^stores.(moving|.*leases)|^dashboard.(work::|.*(leases|permission|api_server|operator))\
+|^lib.(lease::model::server|stores::work::tests)::|^stores.(moving|.*leases)|^dashboard.(work::|.*(leases|permission|api_server|operator))\
 |^change_streams.(guide::|lag::|proof::|watchdog::an_error_|command_line::a_released_)"
 readonly FIRST_NEEDS="\
 $ON_KUBERNETES api_server

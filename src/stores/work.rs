@@ -57,7 +57,7 @@ pub(super) struct Entry {
     pub(super) record: String,
     /// Whether it has an outcome. Then later entries of the same leadership do not replace it.
     pub(super) has_ended: bool,
-    /// Whether it begins a minimum hold. Only such an entry replaces one that has ended.
+    /// Whether it begins a minimum hold. Only the first such entry replaces one that has ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_hold: bool,
     /// Why this leadership counts as a failure: if it has ended, or else if somebody takes over its expired lock.
@@ -102,3 +102,8 @@ pub(super) fn with_earlier(record: &str, failures: u32, failure: Option<&str>) -
     }
     Some(work)
 }
+
+// This needs real servers, so plain `cargo test` leaves it out, as it does the targets that require the feature `testkit`.
+#[cfg(test)]
+#[cfg(all(target_os = "linux", feature = "testkit"))]
+mod tests;
