@@ -212,19 +212,14 @@ async fn w10_a_move_that_waits_for_the_work_is_failing(user: &User) {
     assert!(row["holder"].is_string(), "{row}");
 }
 
-async fn all_cases(store: Store) {
-    let user = &User(store);
+/// The cases in which it matters how a store lists, frees and forgets its locks.
+async fn cases_of_each_store(user: &User) {
     tokio::join!(
         async {
             w2_a_command_that_fails_at_each_start_is_failing_between_its_runs(user).await;
             w4_a_minimum_hold_shows_how_the_job_ended(user).await;
-            w6_a_stalled_leader_is_failing_while_it_holds_the_lock(user).await;
-            w8_doctor_knows_whether_a_watchdog_is_set(user).await;
         },
-        w6_a_standby_replaces_a_leader_whose_thread_is_blocked(user),
         w4_a_minimum_hold_that_runs_out_is_no_crash(user),
-        a_killed_leader_counts_as_a_failure(user),
-        w10_a_move_that_waits_for_the_work_is_failing(user),
     );
 }
 
@@ -270,7 +265,18 @@ mod file {
 
     #[tokio::test]
     async fn shows_how_the_work_is_doing() {
-        all_cases(Store::file()).await;
+        let user = &User(Store::file());
+        // One store is enough for the others, because `src/stores/work/tests.rs` shows that all keep the same records.
+        tokio::join!(
+            cases_of_each_store(user),
+            async {
+                w6_a_stalled_leader_is_failing_while_it_holds_the_lock(user).await;
+                w8_doctor_knows_whether_a_watchdog_is_set(user).await;
+            },
+            w6_a_standby_replaces_a_leader_whose_thread_is_blocked(user),
+            a_killed_leader_counts_as_a_failure(user),
+            w10_a_move_that_waits_for_the_work_is_failing(user),
+        );
     }
 
     #[tokio::test]
@@ -294,7 +300,7 @@ mod redis {
 
     #[tokio::test]
     async fn shows_how_the_work_is_doing() {
-        all_cases(Store::redis().await).await;
+        cases_of_each_store(&User(Store::redis().await)).await;
     }
 
     #[tokio::test]
@@ -345,7 +351,7 @@ mod mongodb {
 
     #[tokio::test]
     async fn shows_how_the_work_is_doing() {
-        all_cases(Store::mongodb().await).await;
+        cases_of_each_store(&User(Store::mongodb().await)).await;
     }
 
     #[tokio::test]
