@@ -32,12 +32,9 @@ pub(crate) const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "le
 /// Below this TTL, a status has no `expirationTime`. It would have to be written every second or two.
 const SHORTEST_TTL: Duration = Duration::from_secs(3);
 
-/// Whether the operator created this object, and no person has [adopted](is_adopted) it. Such an object has the label, or an empty
-/// `generateName` once the operator's cache has removed its labels. A map with a single label would need half a kilobyte for each of
-/// thousands of objects. The API server never sends an empty name.
+/// Whether the operator created this object, and no person has [adopted](is_adopted) it.
 pub(crate) fn is_discovered(object: &ChangeStreamLeader) -> bool {
-    object.metadata.generate_name.as_deref() == Some("")
-        || (has_label(object, DISCOVERED) && !is_adopted(object))
+    has_label(object, DISCOVERED) && !is_adopted(object)
 }
 
 pub(crate) fn has_label(object: &ChangeStreamLeader, (key, value): (&str, &str)) -> bool {
@@ -69,8 +66,7 @@ fn is_adopted(object: &ChangeStreamLeader) -> bool {
 }
 
 /// The name of the Lease that an object is about.
-pub(crate) fn lease_name_of(object: &ChangeStreamLeader) -> String {
-    let spec = &object.spec;
+pub(crate) fn lease_name_of(spec: &ChangeStreamLeaderSpec) -> String {
     spec.lease_name
         .clone()
         .unwrap_or_else(|| crate::lease::lease_name(&spec.stream_name))
@@ -80,6 +76,16 @@ pub(crate) fn lease_name_of(object: &ChangeStreamLeader) -> String {
 pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
     let none = ChangeStreamLeaderStatus::default();
     let status = object.status.as_ref().unwrap_or(&none);
+    recorded_in(object.namespace(), &object.spec, status, !is_discovered(object))
+}
+
+/// The same from the parts of an object.
+pub(crate) fn recorded_in(
+    namespace: Option<String>,
+    spec: &ChangeStreamLeaderSpec,
+    status: &ChangeStreamLeaderStatus,
+    is_declared: bool,
+) -> ObservedStream {
     let leader = status.holder_identity.clone().map(|holder| Term {
         holder,
         transitions: status.lease_transitions,
@@ -88,7 +94,7 @@ pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
         end: None,
     });
     ObservedStream {
-        name: object.spec.stream_name.clone(),
+        name: spec.stream_name.clone(),
         phase: leader
             .as_ref()
             .map_or_else(Phase::default, |leader| Phase::of(&leader.holder, None, None)),
@@ -105,10 +111,10 @@ pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
                 ..WorkRecord::default()
             })
         }),
-        is_declared: !is_discovered(object),
+        is_declared,
         details: Some(Box::new(LeaseDetails {
-            namespace: object.namespace().unwrap_or_default(),
-            lease_name: lease_name_of(object),
+            namespace: namespace.unwrap_or_default(),
+            lease_name: lease_name_of(spec),
             version: version(status),
             ready: condition(status, READY),
             held: condition(status, HELD),
@@ -163,7 +169,7 @@ fn term(past: &PastLeader) -> Term {
 }
 
 /// Reads the `outcome` of a past leadership.
-pub(crate) fn outcome(name: &str) -> Outcome {
+fn outcome(name: &str) -> Outcome {
     Outcome::deserialize(StrDeserializer::<Error>::new(&name.to_lowercase())).unwrap_or(Outcome::Unknown)
 }
 

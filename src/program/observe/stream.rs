@@ -225,6 +225,11 @@ impl ObservedStream {
         self.leader()?.pause()
     }
 
+    /// The reason of the condition `Held`. `None` outside Kubernetes.
+    pub(crate) fn held_reason(&self) -> Option<Reason> {
+        self.details.as_ref()?.held.as_ref()?.reason
+    }
+
     /// The Pod or host of the leader.
     pub(crate) fn pod(&self) -> Option<&str> {
         self.leader()?.replica()

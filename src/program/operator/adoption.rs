@@ -1,4 +1,4 @@
-//! Removes the operator's labels and its owner reference from a discovered object that a person has adopted. [`is_discovered`] decides
+//! Removes the operator's labels and its owner reference from a discovered object that a person has adopted. [`Entry`] knows
 //! whether somebody has.
 //!
 //! Otherwise, Kubernetes would delete the object with its Lease, and a label selector would still take it for a discovered one.
@@ -9,22 +9,27 @@ use kube::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{
-    context::MANAGER,
-    metadata,
-    names::{DISCOVERED, MANAGED_BY, has_label, is_adoption_pending, is_discovered, is_lease},
+use super::{context::MANAGER, entry::Entry};
+use crate::{
+    crd::ChangeStreamLeader,
+    program::{
+        observe::resource::{DISCOVERED, MANAGED_BY, has_label},
+        targets,
+    },
 };
-use crate::{crd::ChangeStreamLeader, program::targets};
 
-/// Does nothing if the object is discovered, or has nothing of the operator's.
-pub(crate) async fn complete(object: &ChangeStreamLeader, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
-    if is_discovered(object) {
-        return Ok(());
-    }
-    let object = &metadata::for_writing(object, &api).await?;
-    if !is_adoption_pending(object) {
-        return Ok(());
-    }
+/// Whether the object has the operator's label or its owner reference.
+pub(crate) fn looks_discovered(object: &ChangeStreamLeader) -> bool {
+    // Removing the label by hand adopts an object too. But a person may also let a Lease own an object on purpose.
+    let is_owned = object
+        .owner_references()
+        .iter()
+        .any(|owner| owner.kind == "Lease");
+    has_label(object, DISCOVERED) || (is_owned && has_label(object, MANAGED_BY))
+}
+
+pub(crate) async fn complete(object: &Entry, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
+    let object = &object.for_writing(&api).await?;
     let labels: Map<_, _> = [DISCOVERED, MANAGED_BY]
         .into_iter()
         .filter(|label| has_label(object, *label))
@@ -33,7 +38,7 @@ pub(crate) async fn complete(object: &ChangeStreamLeader, api: Api<ChangeStreamL
     let owners: Vec<_> = object
         .owner_references()
         .iter()
-        .filter(|owner| !is_lease(owner))
+        .filter(|owner| owner.kind != "Lease")
         .collect();
     // The patch replaces the list of owners, so it is only right for this version.
     let patch = json!({"metadata": {"resourceVersion": object.resource_version(), "labels": labels, "ownerReferences": owners}});

@@ -1,35 +1,31 @@
-//! Reports a change of leadership or a failure in the log and as a Kubernetes Event.
+//! Finds the changes of leadership and the failures that a new status shows, and reports them in the log and as Kubernetes Events.
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use kube::{Resource, ResourceExt, runtime::events::EventType};
+use kube::{
+    Resource, ResourceExt,
+    runtime::events::EventType::{self, Normal, Warning},
+};
 
-use super::{context::Operator, exits::Exit, work_change};
+use super::{context::Operator, entry::Entry, exits::Exit, plan::Plan};
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD},
+    crd::{ChangeStreamLeaderStatus, WORKING},
     lock::Outcome,
     program::{
-        observe::{lease::ObservedLease, resource, state::Reason},
+        observe::{ObservedStream, state::Reason, work},
         targets,
         text::printable,
     },
 };
 
-/// Reports what has changed. `lease` is the version that `after` shows.
-pub(crate) async fn report(
-    operator: &Operator,
-    object: &ChangeStreamLeader,
-    before: &ChangeStreamLeaderStatus,
-    after: &ChangeStreamLeaderStatus,
-    lease: Option<&ObservedLease>,
-) {
-    let of_work = lease.and_then(|lease| work_change::between(before, after, &lease.lock));
-    for change in of_work.into_iter().chain(Change::between(before, after)) {
+/// Reports the Events of a plan whose status was written.
+pub(crate) async fn report(operator: &Operator, object: &Entry, plan: &Plan) {
+    for change in &plan.events {
         tracing::info!(
             target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
             namespace = object.namespace(),
-            lease = after.lease_name,
-            holder = after.holder_identity,
-            token = after.fencing_token,
+            lease = plan.status.lease_name,
+            holder = plan.status.holder_identity,
+            token = plan.status.fencing_token,
             reason = change.reason,
             "{}",
             change.text
@@ -51,7 +47,7 @@ impl Change {
         } = exit;
         let leader = printable(leader);
         Self {
-            type_: EventType::Warning,
+            type_: Warning,
             reason: "LeaderCrashed",
             text: format!(
                 "{leader} crashed in Pod {pod}: {reason}, exit code {code}. The operator released the lock."
@@ -60,82 +56,114 @@ impl Change {
     }
 
     /// Sends the Event.
-    pub(crate) async fn publish(self, operator: &Operator, regarding: &ObjectReference) {
+    pub(crate) async fn publish(&self, operator: &Operator, regarding: &ObjectReference) {
         if let Some(events) = &operator.events {
             events
                 .publish(regarding, self.type_, self.reason, &self.text)
                 .await;
         }
     }
+}
 
-    /// `None` if the leader is still the same, or if there is still none, for the same reason.
-    fn between(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> Option<Self> {
-        let [was, is] = [before, after].map(|status| resource::reason(status, HELD));
-        let leader =
-            |status: &ChangeStreamLeaderStatus| (status.holder_identity.clone(), status.fencing_token);
-        if leader(before) == leader(after) && (leader(after).0.is_some() || was == is) {
-            return None;
-        }
-        let (type_, reason, text) = if let Some(leader) = &after.holder_identity {
-            let (reason, text) = match &before.holder_identity {
-                _ if is == Some(Reason::Paused) => ("StreamPaused", format!("The stream is {leader}.")),
-                Some(last) if last != leader && was != Some(Reason::Paused) => {
-                    ("LeaderChanged", format!("{leader} took over from {last}."))
-                }
-                _ => ("LeaderElected", format!("{leader} leads.")),
-            };
-            (EventType::Normal, reason, text + &missed(before, after))
-        } else {
-            let last = after.history.first();
-            let last = last.map_or("The last leader", |last| &last.holder_identity);
-            let outcome = work_change::last_outcome(after);
-            match is {
-                Some(Reason::LeaseReleased) if was == Some(Reason::Paused) => (
-                    EventType::Normal,
-                    "LeaderReleased",
-                    "The pause has ended.".to_owned(),
-                ),
-                // The failure has an Event of its own, and this one would look like a clean end.
-                Some(Reason::LeaseReleased) if outcome.is_some_and(Outcome::is_failure) => return None,
-                Some(Reason::LeaseReleased) => (
-                    EventType::Normal,
-                    "LeaderReleased",
-                    format!("{last} released the lock."),
-                ),
-                Some(Reason::LeaseExpired) if outcome == Some(Outcome::Stalled) => (
-                    EventType::Warning,
-                    "LeaseExpired",
-                    format!("The lock of {last} has expired after its work stalled."),
-                ),
-                Some(Reason::LeaseExpired) => (
-                    EventType::Warning,
-                    "LeaseExpired",
-                    format!("{last} did not renew the lock in time."),
-                ),
-                Some(Reason::HolderWiped) => {
-                    let text = format!("Somebody removed the leader {last} from the Lease.");
-                    (EventType::Warning, "HolderWiped", text)
-                }
-                Some(Reason::LeaseNotFound) if before.conditions.is_empty() => {
-                    let text = "There is no Lease yet. The first instance creates it.";
-                    (EventType::Normal, "LeaseNotFound", text.to_owned())
-                }
-                Some(Reason::LeaseNotFound) => (
-                    EventType::Warning,
-                    "LeaseNotFound",
-                    "The Lease was deleted.".to_owned(),
-                ),
-                Some(Reason::LeaseConflict) => (
-                    EventType::Warning,
-                    "LeaseConflict",
-                    "The Lease belongs to another stream.".to_owned(),
-                ),
-                // A crash is reported with its release, because a standby may lead before the next status.
-                _ => return None,
-            }
-        };
-        Some(Self { type_, reason, text })
+/// What has happened since the status of `object`. `after` is the status that shows `stream`.
+pub(super) fn changes(
+    object: &Entry,
+    after: &ChangeStreamLeaderStatus,
+    stream: &ObservedStream,
+) -> Vec<Change> {
+    let found = [
+        of_work(&object.status, after, stream),
+        of_leader(object, after, stream),
+    ];
+    let change = |(type_, reason, text)| Change { type_, reason, text };
+    found.into_iter().flatten().map(change).collect()
+}
+
+type Found = Option<(EventType, &'static str, String)>;
+
+/// This compares the counts that leaders carry on, so it also notices failures of leaderships that the operator has missed.
+fn of_work(
+    before: &ChangeStreamLeaderStatus,
+    after: &ChangeStreamLeaderStatus,
+    stream: &ObservedStream,
+) -> Found {
+    let (is, lock) = (after.work.as_ref()?, &stream.lease()?.lock);
+    let [old, new] = [before, after].map(|status| status.condition(WORKING).map(|working| &working.message));
+    // The API server drops `work` if the CRD is older than the operator.
+    if before.work.is_none() && old == new {
+        return None;
     }
+    let was = before.work.clone().unwrap_or_default();
+    let Some(text) = work::trouble(lock.work.as_ref()?) else {
+        let had_trouble = was.failures > 0 || was.problem.is_some();
+        return had_trouble.then(|| (Normal, "WorkRecovered", "The work no longer fails.".into()));
+    };
+    let has_failed = is.failures > 0 && (is.failures, is.finished_runs) != (was.failures, was.finished_runs);
+    let reason = match lock.outcome().or_else(|| last_outcome(stream)) {
+        Some(Outcome::Stalled) if has_failed => "WorkStalled",
+        _ if has_failed => "WorkFailed",
+        _ if is.problem.is_some() && is.problem != was.problem => "WorkProblem",
+        _ => return None,
+    };
+    Some((Warning, reason, text))
+}
+
+/// `None` if the leader is still the same, or if there is still none, for the same reason.
+fn of_leader(object: &Entry, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
+    let (before, is) = (&object.status, stream.held_reason()?);
+    let was_paused = object.held == Some(Reason::Paused);
+    let is_same =
+        (&before.holder_identity, before.fencing_token) == (&after.holder_identity, after.fencing_token);
+    if is_same && (after.holder_identity.is_some() || object.held == Some(is)) {
+        return None;
+    }
+    if let Some(leader) = &after.holder_identity {
+        let (reason, text) = match &before.holder_identity {
+            _ if is == Reason::Paused => ("StreamPaused", format!("The stream is {leader}.")),
+            Some(last) if last != leader && !was_paused => {
+                ("LeaderChanged", format!("{leader} took over from {last}."))
+            }
+            _ => ("LeaderElected", format!("{leader} leads.")),
+        };
+        return Some((Normal, reason, text + &missed(before, after)));
+    }
+    let last = after.history.first();
+    let last = last.map_or("The last leader", |last| &last.holder_identity);
+    let outcome = last_outcome(stream);
+    Some(match is {
+        Reason::LeaseReleased if was_paused => (Normal, "LeaderReleased", "The pause has ended.".into()),
+        // The failure has an Event of its own, and this one would look like a clean end.
+        Reason::LeaseReleased if outcome.is_some_and(Outcome::is_failure) => return None,
+        Reason::LeaseReleased => (Normal, "LeaderReleased", format!("{last} released the lock.")),
+        Reason::LeaseExpired if outcome == Some(Outcome::Stalled) => {
+            let text = format!("The lock of {last} has expired after its work stalled.");
+            (Warning, "LeaseExpired", text)
+        }
+        Reason::LeaseExpired => {
+            let text = format!("{last} did not renew the lock in time.");
+            (Warning, "LeaseExpired", text)
+        }
+        Reason::HolderWiped => {
+            let text = format!("Somebody removed the leader {last} from the Lease.");
+            (Warning, "HolderWiped", text)
+        }
+        Reason::LeaseNotFound if before.conditions.is_empty() => {
+            let text = "There is no Lease yet. The first instance creates it.";
+            (Normal, "LeaseNotFound", text.into())
+        }
+        Reason::LeaseNotFound => (Warning, "LeaseNotFound", "The Lease was deleted.".into()),
+        Reason::LeaseConflict => {
+            let text = "The Lease belongs to another stream.";
+            (Warning, "LeaseConflict", text.into())
+        }
+        // A crash is reported with its release, because a standby may lead before the next status.
+        _ => return None,
+    })
+}
+
+/// How the work of the latest past leadership ended.
+fn last_outcome(stream: &ObservedStream) -> Option<Outcome> {
+    stream.timeline.past.first()?.end.as_ref()?.outcome
 }
 
 /// Says how many leaders there were between two statuses, if there were any. Finished runs do not count: a job is often that short.
@@ -151,70 +179,5 @@ fn missed(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -
         ..=0 => String::new(),
         1 => " The operator missed one short leadership in between.".to_owned(),
         missed => format!(" The operator missed {missed} short leaderships in between."),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{from_value, json};
-
-    use super::*;
-
-    fn status(holder: Option<&str>, reason: &str, transitions: i32) -> ChangeStreamLeaderStatus {
-        let held = if holder.is_some() { "True" } else { "False" };
-        from_value(json!({
-            "holderIdentity": holder, "leaseTransitions": transitions, "leaseUid": "u",
-            "conditions": [{
-                "type": HELD, "status": held, "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z",
-            }],
-            "history": [{"holderIdentity": "old", "ended": "Unknown"}],
-        }))
-        .unwrap()
-    }
-
-    #[test]
-    fn each_change_is_reported_once() {
-        let new = ChangeStreamLeaderStatus::default();
-        let (a, b) = (
-            status(Some("a"), "LeaseHeld", 1),
-            status(Some("b"), "LeaseHeld", 2),
-        );
-        let nobody = |reason| status(None, reason, 1);
-        let table = [
-            (&new, &a, Some("LeaderElected: a leads.")),
-            (&a, &a, None),
-            (&a, &b, Some("LeaderChanged: b took over from a.")),
-            (
-                &a,
-                &nobody("LeaseReleased"),
-                Some("LeaderReleased: old released the lock."),
-            ),
-            (
-                &a,
-                &nobody("LeaseExpired"),
-                Some("LeaseExpired: old did not renew the lock in time."),
-            ),
-            (
-                &a,
-                &nobody("LeaseNotFound"),
-                Some("LeaseNotFound: The Lease was deleted."),
-            ),
-            (
-                &new,
-                &nobody("LeaseNotFound"),
-                Some("LeaseNotFound: There is no Lease yet. The first instance creates it."),
-            ),
-            (&nobody("LeaseExpired"), &nobody("LeaseExpired"), None),
-            (
-                &nobody("LeaseFree"),
-                &status(Some("a"), "LeaseHeld", 4),
-                Some("LeaderElected: a leads. The operator missed 2 short leaderships in between."),
-            ),
-        ];
-        for (before, after, expected) in table {
-            let told =
-                Change::between(before, after).map(|change| format!("{}: {}", change.reason, change.text));
-            assert_eq!(told.as_deref(), expected);
-        }
     }
 }

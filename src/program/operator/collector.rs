@@ -8,9 +8,9 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{context::Operator, names::is_discovered, scope::Scope};
+use super::{context::Operator, entry::Entry, scope::Scope};
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD, READY, WORKING},
+    crd::{ChangeStreamLeaderStatus, READY, WORKING},
     program::{
         http::STANDBYS_HELP,
         observe::{
@@ -105,33 +105,24 @@ impl StreamMetrics {
 
 /// A stream that has metrics.
 struct Stream<'a> {
-    object: &'a ChangeStreamLeader,
+    object: &'a Entry,
     status: &'a ChangeStreamLeaderStatus,
-    state: Option<State>,
     /// Whether the last leader released the lock, and nobody misses a new one. If a person wrote the object, somebody may.
     is_resting: bool,
 }
 
 impl<'a> Stream<'a> {
     /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
-    fn new(object: &'a ChangeStreamLeader) -> Option<Self> {
+    fn new(object: &'a Entry) -> Option<Self> {
         // Until the operator writes it, the status is the CRD's default.
-        let status = object
-            .status
-            .as_ref()
-            .filter(|status| !status.conditions.is_empty())?;
-        let state = resource::state(status);
-        let is_resting = is_discovered(object)
-            && matches!(state, None | Some(State::Idle))
+        let status = Some(&object.status).filter(|status| !status.conditions.is_empty())?;
+        let is_resting = object.is_discovered
+            && matches!(object.state, None | Some(State::Idle))
             && !is_blocked(status)
-            && matches!(
-                resource::reason(status, HELD),
-                Some(Reason::LeaseReleased | Reason::LeaseFree)
-            );
+            && matches!(object.held, Some(Reason::LeaseReleased | Reason::LeaseFree));
         let stream = Self {
             object,
             status,
-            state,
             is_resting,
         };
         (!is_resting || stream.finished_runs().is_some()).then_some(stream)
@@ -155,7 +146,7 @@ impl<'a> Stream<'a> {
         let Some(work) = &self.status.work else {
             // The API server drops `work` if the CRD is older than the operator. The stream must still alert.
             let why = self.status.condition(WORKING).map(|working| &working.message);
-            return (self.state == Some(State::Failing)).then_some((0, why));
+            return (self.object.state == Some(State::Failing)).then_some((0, why));
         };
         let cause = work.problem.as_ref().or(work.last_failure.as_ref());
         (work.failures > 0 || work.problem.is_some()).then_some((work.failures, cause))
@@ -164,7 +155,7 @@ impl<'a> Stream<'a> {
     fn standbys(&self, standbys: &Standbys) -> Option<i64> {
         let names = standbys.of(
             self.object.metadata.namespace.as_deref()?,
-            &lease_name_of(self.object),
+            &lease_name_of(&self.object.spec),
             &self.object.spec.stream_name,
         )?;
         names.len().try_into().ok()
@@ -197,7 +188,7 @@ impl<'a> Page<'a, '_> {
             is_blocked(stream.status).then_some(1)
         })?;
         self.gauge("stream_paused", "1 if the stream is paused", |stream| {
-            (resource::reason(stream.status, HELD) == Some(Reason::Paused)).then_some(1)
+            (stream.object.held == Some(Reason::Paused)).then_some(1)
         })?;
         self.gauge("stream_standbys", STANDBYS_HELP, |stream| {
             stream.standbys(standbys).filter(|_| !stream.is_resting)
@@ -214,7 +205,7 @@ impl<'a> Page<'a, '_> {
 
     fn work(&mut self) -> fmt::Result {
         self.info("stream_state", "The state of the stream", |stream| {
-            Some([("state", stream.state?.to_string())])
+            Some([("state", stream.object.state?.to_string())])
         })?;
         let failures = "How many leaderships in a row have failed. Absent if the work is well";
         self.gauge("stream_failures", failures, |stream| Some(stream.trouble()?.0))?;

@@ -5,15 +5,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use kube::{
-    Client, Config,
-    api::{DynamicObject, PostParams},
-    runtime::reflector::ObjectRef,
-};
+use kube::{Client, Config, api::PostParams};
 
-use super::{
-    budget::Budget, events::Events, exits::Exits, metrics::Metrics, requests::Requests, turns::Turns,
-};
+use super::{events::Events, exits::Exits, limiter::Limiter, metrics::Metrics, requests::Requests};
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const MANAGER: &str = "leasewarden-operator";
@@ -29,12 +23,7 @@ pub(crate) struct Operator {
     pub(crate) metrics: Arc<Metrics>,
     /// `None` if the operator sends no Events.
     pub(crate) events: Option<Events>,
-    /// How often reconciling an object has failed in a row.
-    pub(crate) failures: Mutex<HashMap<ObjectRef<DynamicObject>, u32>>,
-    /// For statuses whose `expirationTime` is missing or has passed.
-    pub(crate) late_refreshes: Mutex<Turns>,
-    pub(crate) budget: Mutex<Budget>,
-    pub(crate) overdue: Mutex<Turns>,
+    pub(crate) limiter: Mutex<Limiter>,
     /// For each namespace with crash takeover.
     pub(crate) exits: HashMap<String, Mutex<Exits>>,
 }

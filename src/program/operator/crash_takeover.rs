@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use kube::{
     Api, Resource, ResourceExt,
     runtime::{
-        reflector::{ObjectRef, store},
+        reflector::store,
         watcher::{Config, Event},
     },
 };
@@ -19,6 +19,7 @@ use super::{
     change::Change,
     context::Operator,
     exits::{Exit, ObservedPod},
+    queue::Key,
     scope::Scope,
 };
 use crate::{
@@ -63,7 +64,7 @@ pub(crate) async fn watch_pods(scope: &Scope) {
             if lock(exits).apply(&event, Instant::now()) {
                 for lease in scope.leases.locks.state() {
                     if exit_of_holder(operator, &lease).is_some() {
-                        scope.reconcile_lease(ObjectRef::from_obj(&*lease));
+                        scope.lease_queue.add(Key::of(&*lease));
                     }
                 }
             }
@@ -92,9 +93,7 @@ fn show_selected(scope: &Scope, namespace: &str, event: &Event<ObservedPod>) {
         let is_affected = lease.meta().namespace.as_deref() == Some(namespace)
             && (changed.is_none() || leaders_pod(&lease) == changed.as_deref());
         if is_affected {
-            for object in scope.objects_of(namespace, &lease.name_any()) {
-                scope.reconcile_object(&object);
-            }
+            scope.reconcile_objects_of(&Key::of(&*lease));
         }
     }
 }
@@ -155,7 +154,7 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
         change.text
     );
     let object = scope
-        .objects_of(&namespace, &name)
+        .objects_of(&Key::of(lease))
         .into_iter()
         .find(|object| object.spec.stream_name == lease.stream());
     let regarding = object.map_or_else(|| lease.object_ref(&()), |object| object.object_ref(&()));

@@ -2,43 +2,44 @@
 //!
 //! An object that a person wrote for the same Lease and stream takes precedence. The created one is then deleted.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::{
     Resource, ResourceExt,
     api::{DeleteParams, Preconditions},
-    runtime::{controller::Action, reflector::ObjectRef},
 };
 
-use super::{
-    adoption,
-    context::write_params,
-    names::{DISCOVERED, MANAGED_BY, fallback_name, is_discovered},
-    scope::Scope,
-};
+use super::{adoption, context::write_params, entry::Entry, queue::Key, scope::Scope};
 use crate::{
     StreamName,
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec},
     program::{
-        observe::{lease::ObservedLease, observation::Holding, resource::lease_name_of},
+        observe::{
+            lease::ObservedLease,
+            observation::Holding,
+            resource::{DISCOVERED, MANAGED_BY},
+        },
         targets,
     },
 };
+
+/// The longest name of an object.
+pub(crate) const NAME_MAX: usize = 253;
+/// The operator adds this to the name of an object if another object already has the Lease's name.
+pub(crate) const SUFFIX: &str = ".discovered";
 
 /// For how long the operator must itself have seen a Lease unused before it believes the clocks that say so. If it waited for all of a
 /// longer setting, an operator that restarts each day might never delete one.
 const LONGEST_OBSERVATION: Duration = Duration::from_secs(60 * 60);
 
 /// Reconciles a Lease: creates an object for it if there is none, or deletes the Lease if nobody needs it.
-pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
+/// Returns when to look again.
+pub(crate) async fn reconcile(scope: &Scope, lease: &ObservedLease) -> kube::Result<Option<Duration>> {
     let args = &scope.operator.args;
     let namespace = lease.namespace().unwrap_or_default();
     if lease.is_hidden {
-        return Ok(Action::await_change());
+        return Ok(None);
     }
     let now = scope.operator.connection.now();
     let delete_in = args
@@ -50,28 +51,27 @@ pub(crate) async fn reconcile(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> k
         })
         .and_then(|age| lease.until_unused_for(age, now));
     // If a person wrote an object for this Lease, it is needed.
-    let objects = scope.objects_of(&namespace, &lease.name_any());
-    if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| is_discovered(object)) {
-        delete(&scope, &*lease).await?;
+    let objects = scope.objects_of(&Key::of(lease));
+    if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| object.is_discovered) {
+        delete(scope, lease).await?;
         tracing::info!(
             target: targets::OPERATOR_DISCOVERY, stream = lease.stream(),
             namespace,
             lease = lease.name_any(),
             "deleted an unused Lease"
         );
-        return Ok(Action::await_change());
+        return Ok(None);
     }
     let is_shown = objects
         .iter()
         .any(|object| object.spec.stream_name == lease.stream());
     if args.discovery && !is_shown {
-        create(&lease, &scope).await?;
+        create(lease, scope).await?;
     }
-    for object in &objects {
+    for object in objects.iter().filter(|object| object.is_adoption_pending) {
         adoption::complete(object, scope.api(&**object)).await?;
     }
-    let wait = delete_in.filter(|wait| !wait.is_zero());
-    Ok(wait.map_or_else(Action::await_change, Action::requeue))
+    Ok(delete_in.filter(|wait| !wait.is_zero()))
 }
 
 async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
@@ -82,16 +82,14 @@ async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
         tracing::warn!(target: targets::OPERATOR_DISCOVERY, namespace, lease = name, %error, "cannot show this Lease. Correct its annotation leasewarden.dev/stream");
         return Ok(());
     }
-    let is_taken = |name: &str| {
-        scope
-            .objects
-            .get(&ObjectRef::new(name).within(&namespace))
-            .is_some()
-    };
-    let name = if is_taken(&name) {
-        fallback_name(&name)
-    } else {
+    let is_taken = |name: &str| scope.object(&Key::new(Some(&namespace), name)).is_some();
+    let name = if !is_taken(&name) {
         name
+    } else if name.len() + SUFFIX.len() <= NAME_MAX {
+        name + SUFFIX
+    } else {
+        // The start of the name, and a hash of all of it.
+        crate::lease::lease_name(&name) + SUFFIX
     };
     if is_taken(&name) {
         tracing::warn!(
@@ -136,27 +134,22 @@ async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
 }
 
 /// Deletes a discovered object if its Lease is gone, or if a person wrote one for the same Lease and stream. Returns whether it did.
-pub(crate) async fn delete_if_obsolete(
-    object: &ChangeStreamLeader,
-    has_lease: bool,
-    scope: &Scope,
-) -> kube::Result<bool> {
+pub(crate) async fn delete_if_obsolete(object: &Entry, has_lease: bool, scope: &Scope) -> kube::Result<bool> {
     // While a finalizer keeps the object, it needs a true status like any other.
-    if !is_discovered(object) || object.metadata.deletion_timestamp.is_some() {
+    if !object.is_discovered || object.metadata.deletion_timestamp.is_some() {
         return Ok(false);
     }
-    let namespace = object.namespace().unwrap_or_default();
-    let others = scope.objects_of(&namespace, &lease_name_of(object));
+    let others = scope.objects_of(&object.lease());
     let declared = others
         .iter()
-        .find(|other| !is_discovered(other) && other.spec.stream_name == object.spec.stream_name);
+        .find(|other| !other.is_discovered && other.spec.stream_name == object.spec.stream_name);
     if has_lease && declared.is_none() {
         return Ok(false);
     }
     delete(scope, object).await?;
     if let Some(declared) = declared {
         tracing::info!(
-            target: targets::OPERATOR_DISCOVERY, namespace,
+            target: targets::OPERATOR_DISCOVERY, namespace = object.namespace(),
             name = object.name_any(),
             "deleted this ChangeStreamLeader, because {} shows the same stream",
             declared.name_any()

@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     context::{MANAGER, write_params},
-    names::NAME_MAX,
-    turns::Turns,
+    discovery::NAME_MAX,
+    limiter::Turns,
 };
 use crate::{
     program::{targets, text::shorten},
@@ -36,7 +36,7 @@ const LIMIT: Duration = Duration::from_secs(3);
 /// The limits are for this long, and for each type of Event, so that a busy job does not hide its failures.
 const PERIOD: Duration = Duration::from_secs(600);
 const PER_OBJECT: usize = 20;
-const PER_NAMESPACE: usize = 1000;
+const PER_NAMESPACE: u64 = 1000;
 
 pub(crate) struct Events {
     client: Client,
@@ -46,6 +46,7 @@ pub(crate) struct Events {
 }
 
 /// The Events of one type that a namespace has got lately.
+#[derive(Default)]
 struct Period {
     turns: Turns,
     /// By the uid of the object.
@@ -63,18 +64,10 @@ struct Sent {
 }
 
 impl Period {
-    fn new() -> Self {
-        Self {
-            turns: Turns::new(PER_NAMESPACE, PERIOD),
-            sent: HashMap::new(),
-            has_warned: false,
-        }
-    }
-
     /// The earlier Events of the object, if it may get one more.
     fn take(&mut self, uid: &str, now: Instant) -> Option<&[Sent]> {
         let sent = self.sent.get(uid).map_or(&[][..], Vec::as_slice);
-        (sent.len() < PER_OBJECT && self.turns.take(now)).then_some(sent)
+        (sent.len() < PER_OBJECT && self.turns.take(PER_NAMESPACE, PERIOD, now)).then_some(sent)
     }
 }
 
@@ -104,11 +97,8 @@ impl Events {
         let (uid, note) = (regarding.uid.clone().unwrap_or_default(), shorten(note, NOTE_MAX));
         let earlier = {
             let (mut periods, now) = (lock(&self.periods), Instant::now());
-            periods.retain(|_, period| !period.turns.is_over(now));
-            let sent = periods
-                .entry(key.clone())
-                .or_insert_with(Period::new)
-                .take(&uid, now);
+            periods.retain(|_, period| !period.turns.is_over(PERIOD, now));
+            let sent = periods.entry(key.clone()).or_default().take(&uid, now);
             sent.map(|sent| {
                 sent.iter()
                     .rfind(|sent| sent.reason == reason && sent.note == note)
@@ -242,7 +232,7 @@ mod tests {
         assert_eq!(sent("flood", 0..1, EventType::Normal, 2000).await, PER_OBJECT);
         assert_eq!(
             sent("flood", 1..2000, EventType::Normal, 1).await,
-            PER_NAMESPACE - PER_OBJECT
+            usize::try_from(PER_NAMESPACE).unwrap() - PER_OBJECT
         );
         assert_eq!(sent("flood", 0..1, EventType::Warning, 1).await, 1);
         assert_eq!(sent("shop", 0..1, EventType::Normal, 1).await, 1);

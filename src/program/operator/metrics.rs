@@ -8,7 +8,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::{requests::Requests, status::WriteReason};
+use super::{plan::Priority, requests::Requests};
 
 const SECONDS: [f64; 10] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 10.0];
 
@@ -42,10 +42,10 @@ impl Metrics {
         }
     }
 
-    pub(crate) fn wrote(&self, reason: WriteReason) {
-        let reason = match reason {
-            WriteReason::Change => "change",
-            WriteReason::Refresh | WriteReason::Lag => "refresh",
+    pub(crate) fn wrote(&self, priority: Priority) {
+        let reason = match priority {
+            Priority::Change => "change",
+            _ => "refresh",
         };
         self.status_writes
             .get_or_create(&[("reason", reason.to_owned())])

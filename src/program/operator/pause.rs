@@ -4,31 +4,36 @@
 //! A leader may take minutes to stop. That must not delay a status, so each change runs beside the reconciliations.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
+    future::pending,
     sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
 use jiff::Timestamp;
-use kube::{Api, ResourceExt, api::ListParams, runtime::reflector::ObjectRef};
+use kube::{Api, api::ListParams};
 use tokio::{
     select,
-    sync::{Notify, Semaphore},
+    sync::Semaphore,
     time::{sleep, timeout},
 };
 
-use super::{requests::LONGEST_PAUSE, scope::Scope};
+use super::{
+    entry::Entry,
+    queue::{Again, Key, Queue},
+    requests::LONGEST_PAUSE,
+    scope::Scope,
+};
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, READY},
+    crd::ChangeStreamLeader,
     lease::{lease_name, prefix_of},
     lock::{DECLARED, Phase, chain, is_declared_pause, pause_holder},
     placement::commands::Command,
     program::{
         observe::{
             lease::ObservedLease,
-            resource::{self, lease_name_of},
+            resource::lease_name_of,
             state::{Condition, Reason},
         },
         targets,
@@ -46,15 +51,26 @@ const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// The changes that are due in one scope.
 #[derive(Default)]
 pub(crate) struct Pauses {
-    due: Mutex<HashSet<Key>>,
-    wake: Notify,
+    queue: Queue,
+    /// For each namespace in which the operator follows `spec.paused`.
+    turns: HashMap<String, Semaphore>,
     /// Why the last try has failed.
     problems: Mutex<HashMap<Key, (Reason, String)>>,
     /// By namespace and name prefix. Each watches its Leases, so it lives only while it is needed.
-    services: Mutex<HashMap<(String, String), Weak<LeaseLockService>>>,
+    services: Mutex<HashMap<Key, Weak<LeaseLockService>>>,
 }
 
-type Key = ObjectRef<ObservedLease>;
+impl Pauses {
+    pub(crate) fn new(namespaces: &[String]) -> Self {
+        let turns = namespaces
+            .iter()
+            .map(|name| (name.clone(), Semaphore::new(AT_ONCE)));
+        Self {
+            turns: turns.collect(),
+            ..Self::default()
+        }
+    }
+}
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
@@ -62,21 +78,8 @@ enum Step {
     Resume { stream: String, holder: String },
 }
 
-fn key(within: &impl ResourceExt, lease: &str) -> Key {
-    ObjectRef::new(lease).within(&within.namespace().unwrap_or_default())
-}
-
-fn namespace(key: &Key) -> &str {
-    key.namespace.as_deref().unwrap_or_default()
-}
-
 fn is_enabled(scope: &Scope, key: &Key) -> bool {
-    scope
-        .operator
-        .args
-        .pause_namespace
-        .iter()
-        .any(|name| name == namespace(key))
+    scope.pauses.turns.contains_key(&*key.namespace)
 }
 
 /// The holder of the Lease, if that is a pause.
@@ -88,11 +91,11 @@ fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
 
 /// The change that this Lease needs. If several objects ask for a pause, the first by name gives the reason.
 fn next_step(scope: &Scope, key: &Key) -> Option<Step> {
-    let lease = scope.leases.locks.get(key);
+    let lease = scope.lease(key);
     let holder = lease
         .as_ref()
         .and_then(|lease| pause_of(lease, scope.operator.connection.now()));
-    let mut objects = scope.objects_of(namespace(key), &key.name);
+    let mut objects = scope.objects_of(key);
     objects.retain(|object| {
         object.spec.paused.is_some()
             && lease
@@ -113,64 +116,47 @@ fn next_step(scope: &Scope, key: &Key) -> Option<Step> {
     })
 }
 
-/// Starts the change that this Lease needs, if there is one. `within` is anything in its namespace.
-pub(crate) fn reconcile(scope: &Scope, within: &impl ResourceExt, lease: &str) {
-    let key = key(within, lease);
-    if is_enabled(scope, &key) && next_step(scope, &key).is_some() {
-        lock(&scope.pauses.due).insert(key);
-        scope.pauses.wake.notify_one();
+/// Starts the change that this Lease needs, if there is one.
+pub(crate) fn reconcile(scope: &Scope, lease: &Key) {
+    if is_enabled(scope, lease) && next_step(scope, lease).is_some() {
+        scope.pauses.queue.add(lease.clone());
     }
 }
 
 /// Carries out the changes, until dropped. Whoever writes next finds those that are left.
-pub(crate) async fn run(scope: &Scope) {
-    let namespaces = scope.operator.args.pause_namespace.iter();
-    let turns: HashMap<_, _> = namespaces
-        .map(|name| (name.as_str(), Semaphore::new(AT_ONCE)))
-        .collect();
-    let (mut changes, mut running) = (FuturesUnordered::new(), HashSet::new());
+pub(crate) fn run(scope: &Scope) -> impl Future<Output = ()> {
     lock(&scope.pauses.problems).clear();
-    loop {
-        select! {
-            () = scope.pauses.wake.notified() => {}
-            Some(key) = changes.next() => {
-                running.remove(&key);
-                // It may have become due again after its last look.
-                lock(&scope.pauses.due).extend(next_step(scope, &key).map(|_| key));
-            }
-        }
-        for key in std::mem::take(&mut *lock(&scope.pauses.due)) {
-            if let Some(turns) = turns.get(namespace(&key)).filter(|_| running.insert(key.clone())) {
-                changes.push(converge(scope, key, turns));
-            }
-        }
-    }
+    // A change keeps its slot during a backoff, so only the turns limit them.
+    scope.pauses.queue.run(usize::MAX, pending(), async move |key| {
+        converge(scope, key, &scope.pauses.turns[&*key.namespace]).await;
+        Again::Never
+    })
 }
 
 /// Tries until the Lease needs no change any more.
-async fn converge(scope: &Scope, key: Key, turns: &Semaphore) -> Key {
+async fn converge(scope: &Scope, key: &Key, turns: &Semaphore) {
     let (mut failures, mut last) = (0, None);
-    while let Some(step) = next_step(scope, &key) {
+    while let Some(step) = next_step(scope, key) {
         if last.as_ref() != Some(&step) {
             failures = 0;
-            report(scope, &key, None);
+            report(scope, key, None);
         }
         let turn = select! {
             biased;
-            () = is_outdated(scope, &key, &step) => continue,
+            () = is_outdated(scope, key, &step) => continue,
             turn = turns.acquire() => turn,
         };
         // Boxed, so that thousands of streams that wait for their turn keep no room for it.
-        let result = Box::pin(carry_out(scope, &key, &step, turns)).await;
+        let result = Box::pin(carry_out(scope, key, &step, turns)).await;
         drop(turn);
         let rest = match result {
             Ok(Some(why)) => {
-                report(scope, &key, Some((Reason::LeaderDoesNotStop, why)));
+                report(scope, key, Some((Reason::LeaderDoesNotStop, why)));
                 // A standby would take the lock if the leader stopped now.
                 Duration::ZERO
             }
             Ok(None) => {
-                report(scope, &key, None);
+                report(scope, key, None);
                 LOOK_AGAIN
             }
             Err(error) => {
@@ -179,16 +165,15 @@ async fn converge(scope: &Scope, key: Key, turns: &Semaphore) -> Key {
                 } else {
                     Reason::RequestRefused
                 };
-                report(scope, &key, Some((reason, error.to_string())));
+                report(scope, key, Some((reason, error.to_string())));
                 failures += 1;
                 backoff(LOOK_AGAIN, LONGEST_PAUSE, failures)
             }
         };
-        let _ = timeout(rest, is_outdated(scope, &key, &step)).await;
+        let _ = timeout(rest, is_outdated(scope, key, &step)).await;
         last = Some(step);
     }
-    report(scope, &key, None);
-    key
+    report(scope, key, None);
 }
 
 async fn is_outdated(scope: &Scope, key: &Key, step: &Step) {
@@ -212,7 +197,7 @@ async fn carry_out(
             let holder = pause_holder(reason, DECLARED)?;
             let mut command = Command::for_any_stream(locks, stream, DECLARED).await?;
             let is_paused = || {
-                let lease = scope.leases.locks.get(key);
+                let lease = scope.lease(key);
                 lease.is_some_and(|lease| pause_of(&lease, scope.operator.connection.now()).is_some())
             };
             let give_up = async {
@@ -247,11 +232,11 @@ async fn is_wanted(scope: &Scope, key: &Key, stream: &StreamName) -> Result<bool
         .replace(',', r"\,")
         .replace('=', r"\=");
     let params = ListParams::default().fields(&format!("spec.streamName={escaped}"));
-    let objects = Api::<ChangeStreamLeader>::namespaced(scope.operator.client.clone(), namespace(key));
+    let objects = Api::<ChangeStreamLeader>::namespaced(scope.operator.client.clone(), &key.namespace);
     match objects.list(&params).await {
         Ok(objects) => Ok(objects
             .iter()
-            .any(|object| object.spec.paused.is_some() && lease_name_of(object) == key.name)),
+            .any(|object| object.spec.paused.is_some() && lease_name_of(&object.spec) == *key.name)),
         Err(error) => Err(LockError::Unknown(format!(
             "cannot list the ChangeStreamLeaders: {}",
             chain(&error)
@@ -271,13 +256,11 @@ fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLoc
     }
     let mut services = lock(&scope.pauses.services);
     services.retain(|_, service| service.strong_count() > 0);
-    let known = services
-        .entry((namespace(key).to_owned(), prefix.to_owned()))
-        .or_default();
+    let known = services.entry(key.sibling(prefix)).or_default();
     if let Some(service) = known.upgrade() {
         return Ok(service);
     }
-    let mut builder = LeaseLockService::builder(scope.operator.config.clone()).namespace(namespace(key));
+    let mut builder = LeaseLockService::builder(scope.operator.config.clone()).namespace(&*key.namespace);
     if !prefix.is_empty() {
         builder = builder.name_prefix(prefix);
     }
@@ -303,36 +286,32 @@ fn report(scope: &Scope, key: &Key, problem: Option<(Reason, String)>) {
             .any(|(other, (same, _))| other.namespace == key.namespace && *same == reason)
         {
             tracing::warn!(
-                target: targets::OPERATOR_RECONCILE, namespace = namespace(key), lease = key.name, %reason,
+                target: targets::OPERATOR_RECONCILE, namespace = &*key.namespace, lease = &*key.name, %reason,
                 "spec.paused is not followed yet, here and maybe for other streams: {why}"
             );
         }
         problems.insert(key.clone(), (reason, why));
     }
-    for object in scope.objects_of(namespace(key), &key.name) {
-        scope.reconcile_object(&object);
-    }
+    scope.reconcile_objects_of(key);
 }
 
-/// Makes `Ready` false while the Lease differs from `spec.paused`, so that Helm and Flux wait.
-pub(crate) fn show(
+/// The condition `Ready` while the Lease differs from `spec.paused`. It is false, so that Helm and Flux wait.
+pub(crate) fn condition(
     scope: &Scope,
-    object: &ChangeStreamLeader,
+    object: &Entry,
     lease: Option<&ObservedLease>,
-    status: &mut ChangeStreamLeaderStatus,
     now: Timestamp,
-) {
+) -> Option<Condition> {
     let holder = lease.and_then(|lease| pause_of(lease, now));
     let is_wanted = object.spec.paused.is_some();
-    if (!is_wanted && !holder.is_some_and(is_declared_pause))
-        || resource::reason(status, READY) == Some(Reason::LeaseConflict)
-    {
-        return;
+    let is_conflict = lease.is_some_and(|lease| !lease.may_lock(&object.spec.stream_name));
+    if is_conflict || (!is_wanted && !holder.is_some_and(is_declared_pause)) {
+        return None;
     }
-    let key = key(object, &lease_name_of(object));
-    let problem = lock(&scope.pauses.problems).get(&key).cloned();
+    let key = &object.lease();
+    let problem = lock(&scope.pauses.problems).get(key).cloned();
     let (reason, message) = match problem {
-        _ if !is_enabled(scope, &key) && next_step(scope, &key).is_some() => {
+        _ if !is_enabled(scope, key) && next_step(scope, key).is_some() => {
             let text = "The operator neither starts nor ends pauses in this namespace. Add it to the chart's value operator.pause.namespaces.";
             (Reason::PauseNotEnabled, text.to_owned())
         }
@@ -344,14 +323,7 @@ pub(crate) fn show(
             Reason::Pausing,
             "The operator is pausing the stream. Work may still run.".to_owned(),
         ),
-        None => return,
+        None => return None,
     };
-    let before = object
-        .status
-        .as_ref()
-        .and_then(|status| resource::condition(status, READY));
-    resource::replace_ready(
-        status,
-        &Condition::new(reason, message, now).after(before.as_ref()),
-    );
+    Some(Condition::new(reason, message, now))
 }

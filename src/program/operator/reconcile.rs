@@ -1,161 +1,128 @@
-//! Keeps the statuses up to date: looks at an object and its Lease, and writes the status if [`status`](super::status) says so.
-//!
-//! kube-runtime calls [`reconcile`] when the object or its Lease changes, after the delay that the last call returned, and after an
-//! error. It never makes two calls for the same object at the same time.
+//! Keeps the statuses up to date: looks at an object and its Lease, and carries out the [`plan`] as far as the limiter allows.
 
-use std::{convert::Infallible, future::Future, pin::pin, sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use futures_util::{
-    FutureExt, Stream, StreamExt,
-    future::{BoxFuture, Shared},
-};
-use jiff::Timestamp;
-use k8s_openapi::NamespaceResourceScope;
-use kube::{
-    Resource, ResourceExt,
-    api::DynamicObject,
-    runtime::{
-        controller::{Action, Config, Error, applier},
-        reflector::{ObjectRef, Store},
-    },
-};
+use futures_util::future::{BoxFuture, Shared};
+use kube::{Resource, ResourceExt, runtime::reflector::Store};
 use tokio::time::Instant;
 
 use super::{
     change,
-    context::{Operator, write_params},
-    crash_takeover, discovery, metadata, overdue, pause,
-    requests::LONGEST_PAUSE,
+    context::write_params,
+    crash_takeover, discovery,
+    entry::Entry,
+    limiter::OVERDUE_PER_SECOND,
+    pause,
+    plan::{Facts, Priority, is_overdue, plan, requeue_after},
+    queue::{Again, Key},
     scope::Scope,
-    slots::Slots,
-    status::{WriteReason, reason_to_write, requeue_after, wanted},
-    turns::Turns,
 };
 use crate::{
     LockError,
-    crd::{CRASH_TAKEOVER, ChangeStreamLeader, ChangeStreamLeaderStatus},
+    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, StatusPolicy},
     lease::is_terminating,
     lock::random_below,
     program::{
-        observe::{
-            lease::ObservedLease,
-            resource::{self, lease_name_of},
-            timeline::Gap,
-        },
+        observe::{lease::ObservedLease, timeline::Gap, work::State},
         targets,
     },
     support::{
-        backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
         mutex::lock,
     },
 };
 
-/// The longest pause before an object that has not got a turn asks again.
+/// How many objects are reconciled at the same time, and how many Leases. A single namespace gets half of that.
+const SLOTS: usize = 100;
+/// The longest pause before a late refresh that was not admitted asks again.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
 /// How long a stop waits for requests that were sent before.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
 
 /// Completes when the work should end.
 pub(crate) type Stopping = Shared<BoxFuture<'static, ()>>;
 
-/// The turns to write an `expirationTime` that is missing or has passed. After a start, hundreds are due at once, and must not delay
-/// changes of leadership. All other refreshes cannot wait, and the budget limits them.
-pub(crate) fn late_refreshes() -> Turns {
-    Turns::new(10, Duration::from_millis(100))
-}
+/// When to look again if nothing changes.
+type Reconciled = kube::Result<Option<Duration>>;
 
 /// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
-pub(crate) async fn run(scope: Arc<Scope>, stop: Stopping) {
+pub(crate) async fn run(scope: &Scope, stop: Stopping) {
     // Wait for the first lists. Before that, a Lease may only seem to be missing.
     tokio::select! {
         () = scope.listed() => {}
         () = stop.clone() => return,
     }
-    let (leases, objects) = scope.queues();
-    let statuses = apply(
-        &scope,
-        scope.objects.clone(),
-        objects.take_until(stop.clone()),
-        reconcile,
-    );
-    let discovery = apply(
-        &scope,
-        scope.leases.locks.clone(),
-        leases.take_until(stop.clone()),
-        reconcile_lease,
-    );
-    let mut late = pin!(async {
+    let statuses = scope
+        .object_queue
+        .run(SLOTS, stop.clone(), job(scope, &scope.objects, reconcile));
+    let leases = job(scope, &scope.leases.locks, reconcile_lease);
+    let leases = scope.lease_queue.run(SLOTS, stop.clone(), leases);
+    let pauses = pause::run(scope);
+    scope.reconcile_all();
+    let late = async {
         stop.await;
         tokio::time::sleep(LAST_REQUESTS).await;
-    });
+    };
     tokio::select! {
-        _ = async { tokio::join!(statuses, discovery) } => {}
-        () = crash_takeover::watch_pods(&scope) => {}
-        () = pause::run(&scope) => {}
-        never = overdue::watch(&scope) => match never {},
-        () = &mut late => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
+        _ = async { tokio::join!(statuses, leases) } => {}
+        () = crash_takeover::watch_pods(scope) => {}
+        () = pauses => {}
+        () = find_overdue(scope) => {}
+        () = late => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
     }
 }
 
-/// Calls `reconcile` for each object of the queue.
-async fn apply<K, F>(
-    scope: &Arc<Scope>,
-    store: Store<K>,
-    queue: impl Stream<Item = Result<ObjectRef<K>, Infallible>>,
-    reconcile: impl Fn(Arc<K>, Arc<Scope>) -> F,
-) where
-    K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + 'static,
-    F: Future<Output = kube::Result<Action>> + Send + 'static,
-{
-    let slots = Arc::new(Slots::default());
-    let timed = |object: Arc<K>, scope: Arc<Scope>| {
-        let (begun, key) = (Instant::now(), ObjectRef::from_obj(&*object).erase());
-        let (slots, result) = (Arc::clone(&slots), reconcile(object, Arc::clone(&scope)));
-        async move {
-            let Some(_slot) = slots.take(key.namespace.clone()) else {
-                return Ok(Action::requeue(random_below(ASK_AGAIN)));
-            };
-            let result = match ignore_missing(result.await) {
-                // Not an error: somebody else was faster.
-                Err(kube::Error::Api(status)) if status.code == 409 => Ok(retry(&scope.operator, key)),
-                result => result.inspect(|_| {
-                    lock(&scope.operator.failures).remove(&key);
-                }),
-            };
-            scope.operator.metrics.reconciled(begun.elapsed(), result.is_ok());
-            result
+/// Queues the objects whose leaders have become overdue, until dropped. No event tells of that, because the Lease stays the same.
+///
+/// One pass each second is much cheaper than a timer for each stream, which would reconcile all healthy ones too. A timer would also miss
+/// some, because a reply may set our idea of the server's time back by up to a second, and because a renewal may arrive late.
+async fn find_overdue(scope: &Scope) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let now = scope.operator.connection.now();
+        let leases = scope.leases.locks.state_filter(|lease| is_overdue(lease, now));
+        let unshown = leases
+            .iter()
+            .flat_map(|lease| scope.objects_of(&Key::of(&**lease)))
+            .filter(|object| object.status.holder_identity.is_some() && object.state != Some(State::Overdue));
+        for object in unshown.take(OVERDUE_PER_SECOND.into()) {
+            scope.object_queue.add(Key::of(&*object));
         }
-        .boxed()
-    };
-    let pause = |object: Arc<K>, _: &kube::Error, scope: Arc<Scope>| {
-        retry(&scope.operator, ObjectRef::from_obj(&*object).erase())
-    };
-    // A single namespace gets half of the slots. Its other objects can wait in kube's queue, and need not ask again.
-    let concurrency = if scope.namespace.is_some() {
-        Slots::ALL / 2
-    } else {
-        Slots::ALL
-    };
-    let config = Config::default().concurrency(concurrency);
-    let mut results = pin!(applier(timed, pause, Arc::clone(scope), store, queue, config));
-    let mut logged = LastLogged::default();
-    while let Some(result) = results.next().await {
-        match result {
-            // Log only one of them, because thousands may fail for the same reason.
-            Err(Error::ReconcilerFailed(error, object))
-                if !is_logged(&error) && logged.is_due((), LOG_AGAIN) =>
-            {
-                tracing::warn!(target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error), "could not reconcile this object, and maybe others. Trying again");
+    }
+}
+
+/// The work of a queue: reconciles the latest version in the store, and deals with errors.
+fn job<K: Resource<DynamicType = ()> + Clone + 'static>(
+    scope: &Scope,
+    store: &Store<K>,
+    reconcile: impl AsyncFn(&Scope, &K) -> Reconciled,
+) -> impl AsyncFn(&Key) -> Again {
+    let logged = Mutex::new(LastLogged::default());
+    async move |key| {
+        let (begun, object) = (Instant::now(), key.to_ref());
+        let Some(stored) = store.get(&object) else {
+            return Again::Never;
+        };
+        let (again, is_ok) = match reconcile(scope, &stored).await {
+            Ok(delay) => (delay.map_or(Again::Never, Again::After), true),
+            // It is not an error if the object or its namespace is gone, or if somebody else was faster.
+            Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {
+                (Again::Never, true)
             }
-            // It was deleted before it could be reconciled again.
-            Err(Error::ObjectNotFound(object)) => {
-                lock(&scope.operator.failures).remove(&*object);
+            Err(kube::Error::Api(status)) if status.code == 409 => (Again::AfterBackoff, true),
+            Err(error) => {
+                // Log only one of them, because thousands may fail for the same reason.
+                if !is_logged(&error) && lock(&logged).is_due((), LOG_AGAIN) {
+                    tracing::warn!(target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error), "could not reconcile this object, and maybe others. Trying again");
+                }
+                (Again::AfterBackoff, false)
             }
-            _ => {}
-        }
+        };
+        scope.operator.metrics.reconciled(begun.elapsed(), is_ok);
+        again
     }
 }
 
@@ -168,119 +135,71 @@ fn is_logged(error: &kube::Error) -> bool {
     }
 }
 
-fn retry(operator: &Operator, object: ObjectRef<DynamicObject>) -> Action {
-    let mut failures = lock(&operator.failures);
-    let failed = failures.entry(object).or_default();
-    *failed += 1;
-    Action::requeue(backoff(FIRST_PAUSE, LONGEST_PAUSE, *failed))
-}
-
-/// It is not an error if the object or its namespace is gone.
-fn ignore_missing(result: kube::Result<Action>) -> kube::Result<Action> {
-    match result {
-        Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {
-            Ok(Action::await_change())
-        }
-        result => result,
-    }
-}
-
-async fn reconcile_lease(lease: Arc<ObservedLease>, scope: Arc<Scope>) -> kube::Result<Action> {
-    pause::reconcile(&scope, &*lease, &lease.name_any());
+async fn reconcile_lease(scope: &Scope, lease: &ObservedLease) -> Reconciled {
+    pause::reconcile(scope, &Key::of(lease));
     // If the release fails, the stream must still be shown.
-    let released = crash_takeover::reconcile(&lease, &scope).await;
-    released.and(discovery::reconcile(lease, scope).await)
+    let released = crash_takeover::reconcile(lease, scope).await;
+    released.and(discovery::reconcile(scope, lease).await)
 }
 
 /// Reconciles an object: its status has to show its Lease.
-async fn reconcile(object: Arc<ChangeStreamLeader>, scope: Arc<Scope>) -> kube::Result<Action> {
-    let operator = &scope.operator;
-    let lease_name = lease_name_of(&object);
-    pause::reconcile(&scope, &*object, &lease_name);
-    let policy = object.spec.status_policy.unwrap_or(operator.args.status_policy());
-    let before = object.status.clone().unwrap_or_default();
-    let compare = |lease: &Option<Arc<ObservedLease>>, as_of: Option<Timestamp>| {
-        let now = operator.connection.now();
-        let mut wanted = wanted(&object, lease.clone(), policy, as_of.unwrap_or(now));
-        if let Some(condition) = lease
-            .as_ref()
-            .and_then(|lease| crash_takeover::condition(&scope, lease, now))
-        {
-            let condition = condition.after(resource::condition(&before, CRASH_TAKEOVER).as_ref());
-            resource::add_condition(&mut wanted, CRASH_TAKEOVER, &condition);
-        }
-        pause::show(&scope, &object, lease.as_deref(), &mut wanted, now);
-        let reason = reason_to_write(&before, &wanted, now);
-        (wanted, reason)
+async fn reconcile(scope: &Scope, object: &Entry) -> Reconciled {
+    let (operator, key, lease_key) = (&scope.operator, Key::of(object), object.lease());
+    pause::reconcile(scope, &lease_key);
+    let mut lease = scope.lease(&lease_key);
+    let own_lease = lease
+        .as_ref()
+        .filter(|lease| lease.may_lock(&object.spec.stream_name));
+    let defers_overdue = object.state != Some(State::Overdue)
+        && own_lease.is_some_and(|lease| is_overdue(lease, operator.connection.now()))
+        && !lock(&operator.limiter).admit_overdue(Instant::now());
+    let policy = match object.spec.status_policy {
+        // A lag that can never be written again would soon be wrong.
+        _ if operator.args.status_writes_per_second == 0 => StatusPolicy::TransitionsOnly,
+        own => own.unwrap_or(operator.args.status_policy()),
     };
-
-    let key = ObjectRef::new(&lease_name).within(&object.namespace().unwrap_or_default());
-    let mut lease = scope.leases.locks.get(&key);
-    let (mut wanted, mut reason) = compare(&lease, None);
-    let becomes_overdue = overdue::is_shown(&wanted) && !overdue::is_shown(&before);
-    if becomes_overdue && !lock(&operator.overdue).take(Instant::now()) {
-        // All other changes are still written at once.
-        let overdue_at = lease.as_ref().and_then(|lease| lease.lock.overdue_at());
-        let just_before = overdue_at.and_then(|at| at.checked_sub(Duration::from_nanos(1)).ok());
-        (wanted, reason) = compare(&lease, just_before);
-    }
-    let is_in_doubt =
-        |lease| reason.is_some() && may_be_outdated(lease, &before, &wanted, operator.connection.now());
-    if lease.as_deref().is_none_or(is_in_doubt) {
-        lease = read(&scope, &object, &lease_name, lease).await?;
-        (wanted, reason) = compare(&lease, None);
-    }
-
-    if discovery::delete_if_obsolete(&object, lease.is_some(), &scope).await? {
-        return Ok(Action::await_change());
-    }
-    let key = ObjectRef::from_obj(&*object);
-    if reason.is_some() {
-        lock(&operator.budget).reserve(&key, &mut wanted);
-    }
-    // If the budget leaves the status without an `expirationTime`, a refresh has nothing to write, except maybe the lag.
-    if reason == Some(WriteReason::Refresh) && wanted.expiration_time == before.expiration_time {
-        reason = reason_to_write(&before, &wanted, operator.connection.now());
-    }
-    if reason == Some(WriteReason::Lag) && !lock(&operator.budget).take_lag(Instant::now().into_std()) {
-        scope.update_budget(&key);
-        reason = None;
-    }
-    let mut shown = before.clone();
-    if let Some(reason) = reason {
-        let is_late = before
-            .expiration_time
-            .as_ref()
-            .is_none_or(|expires| expires.0 <= operator.connection.now());
-        if reason == WriteReason::Refresh && is_late && !lock(&operator.late_refreshes).take(Instant::now()) {
-            scope.update_budget(&key);
-            return Ok(Action::requeue(random_below(ASK_AGAIN)));
+    let plan_for = |lease: Option<&Arc<ObservedLease>>| {
+        let (now, ttl) = (operator.connection.now(), lease.and_then(|lease| lease.duration));
+        let facts = Facts {
+            now,
+            policy,
+            is_over_budget: ttl
+                .is_some_and(|ttl| lock(&operator.limiter).is_over_budget(&key, ttl, Instant::now())),
+            crash_takeover: lease.and_then(|lease| crash_takeover::condition(scope, lease, now)),
+            unmet_pause: pause::condition(scope, object, lease.map(Arc::as_ref), now),
+            defers_overdue,
+        };
+        plan(object, lease, facts)
+    };
+    let plan = match lease.as_ref().map(|lease| plan_for(Some(lease))) {
+        Some(plan) if !plan.is_in_doubt => plan,
+        _ => {
+            lease = read(scope, object, &lease_key.name, lease).await?;
+            plan_for(lease.as_ref())
         }
-        let written = write(&scope, &object, &wanted, reason).await;
-        written.inspect_err(|_| scope.update_budget(&key))?;
-        if reason == WriteReason::Change {
-            change::report(operator, &object, &before, &wanted, lease.as_deref()).await;
-        }
-        shown = wanted;
+    };
+    if discovery::delete_if_obsolete(object, lease.is_some(), scope).await? {
+        return Ok(None);
     }
-    let next = requeue_after(&shown, lease.as_deref(), operator.connection.now());
-    Ok(next.map_or_else(Action::await_change, Action::requeue))
-}
-
-/// Whether to read the Lease again. If it seems to be overdue or expired, or if the status shows a newer version, the watch may be late.
-fn may_be_outdated(
-    lease: &ObservedLease,
-    shown: &ChangeStreamLeaderStatus,
-    wanted: &ChangeStreamLeaderStatus,
-    now: Timestamp,
-) -> bool {
-    resource::version(shown) > Some(lease.version) || overdue::is_shown(wanted) || lease.lock.has_expired(now)
+    let shown = match plan.priority {
+        Some(priority) if lock(&operator.limiter).admit(priority, Instant::now()) => {
+            lock(&operator.limiter).record(&key, Some(&plan.status));
+            let written = write(scope, object, &plan.status).await;
+            written.inspect_err(|_| scope.update_budget(&key))?;
+            operator.metrics.wrote(priority);
+            change::report(operator, object, &plan).await;
+            &plan.status
+        }
+        Some(Priority::LateRefresh) => return Ok(Some(random_below(ASK_AGAIN))),
+        _ => &object.status,
+    };
+    Ok(requeue_after(shown, lease.as_deref(), operator.connection.now()))
 }
 
 /// The Lease as it is now. `known` is the version from the watch.
 async fn read(
     scope: &Scope,
-    object: &ChangeStreamLeader,
+    object: &Entry,
     name: &str,
     known: Option<Arc<ObservedLease>>,
 ) -> kube::Result<Option<Arc<ObservedLease>>> {
@@ -297,19 +216,13 @@ async fn read(
     }))
 }
 
-async fn write(
-    scope: &Scope,
-    object: &ChangeStreamLeader,
-    status: &ChangeStreamLeaderStatus,
-    reason: WriteReason,
-) -> kube::Result<()> {
+async fn write(scope: &Scope, object: &Entry, status: &ChangeStreamLeaderStatus) -> kube::Result<()> {
     // It has the object's resourceVersion. So if another replica has written in the meantime, this fails.
     let objects = scope.api::<ChangeStreamLeader>(object);
-    let mut object = metadata::for_writing(object, &objects).await?;
+    let mut object = object.for_writing(&objects).await?;
     object.status = Some(status.clone());
     objects
         .replace_status(&object.name_any(), &write_params(), &object)
         .await?;
-    scope.operator.metrics.wrote(reason);
     Ok(())
 }

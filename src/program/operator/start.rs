@@ -1,7 +1,7 @@
 //! Starts and stops the operator.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     error::Error,
     sync::{Arc, Mutex},
 };
@@ -11,13 +11,12 @@ use kube::Resource;
 use tokio::task::JoinSet;
 
 use super::{
-    budget::Budget,
     collector::StreamMetrics,
     context::{MANAGER, Operator},
     election::elect,
     events::Events,
+    limiter::Limiter,
     metrics::Metrics,
-    overdue,
     reconcile::{self, Stopping},
     requests::Requests,
     scope::Scope,
@@ -56,12 +55,9 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         client,
         config: config.clone(),
         connection,
-        budget: Mutex::new(Budget::new(args.status_writes_per_second)),
-        overdue: Mutex::new(overdue::turns()),
+        limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
         requests: Arc::clone(&requests),
         metrics: Arc::clone(&metrics),
-        failures: Mutex::new(HashMap::new()),
-        late_refreshes: Mutex::new(reconcile::late_refreshes()),
         exits: args
             .crash_takeover_namespace
             .iter()
@@ -119,13 +115,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     );
 
     let stop = stop.boxed().shared();
-    let write = |stop: Stopping| {
-        join_all(
-            scopes
-                .iter()
-                .map(|scope| reconcile::run(Arc::clone(scope), stop.clone())),
-        )
-    };
+    let write = |stop: Stopping| join_all(scopes.iter().map(|scope| reconcile::run(scope, stop.clone())));
     if args.leader_election {
         elect(config, &operator, &name, stop, write).await?;
     } else {

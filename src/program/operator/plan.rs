@@ -1,7 +1,5 @@
-//! Decides when a status is written. Everything here is a pure function of the Lease, the object and the time.
-//!
-//! [`wanted`] returns the status that an object should have. [`reason_to_write`] compares it with the status that the object has.
-//! [`requeue_after`] says when time alone may change the answer.
+//! Decides what a status says, how urgent its write is, and which Events it causes. Everything here is a pure function of the Lease, the
+//! object and the time.
 //!
 //! A status is written on every change of leadership or state. In between, it is written only when a sixth of the TTL is left until its
 //! `expirationTime`, or when its lag is far off. Otherwise each status would be a second heartbeat of its Lease.
@@ -10,13 +8,18 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::Timestamp;
 
+use super::{
+    change::{Change, changes},
+    entry::Entry,
+};
 use crate::{
-    crd::{ChangeStreamLeader, ChangeStreamLeaderStatus, HELD, StatusPolicy, WorkStatus},
+    crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WorkStatus},
     program::observe::{
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
         resource,
-        state::Reason,
+        state::{Condition, Reason},
+        work::State,
     },
 };
 
@@ -32,41 +35,99 @@ const LOOK_AT_LAG: Duration = Duration::from_secs(30);
 /// A shown lag may be off by this many seconds, or by a tenth.
 const LAG_TOLERANCE: u64 = 5;
 
-/// Why a status is written.
+/// Why a status is written, the most urgent first. The [`limiter`](super::limiter) may hold back the last two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteReason {
+pub(crate) enum Priority {
     /// Something other than the lag and the times of the last renewal has changed.
     Change,
-    /// The `expirationTime` has nearly passed, is missing, or promises too much.
+    /// The `expirationTime` has nearly passed, or promises too much.
     Refresh,
-    /// The lag is far off. The budget may have no room for this write.
+    /// It is missing or has passed. After a start, hundreds are due at once, and must not delay changes of leadership.
+    LateRefresh,
+    /// The lag is far off.
     Lag,
 }
 
-/// The status that `object` should have at `now`. `lease` is `None` if there is no Lease.
-pub(crate) fn wanted(
-    object: &ChangeStreamLeader,
-    lease: Option<Arc<ObservedLease>>,
-    policy: StatusPolicy,
-    now: Timestamp,
-) -> ChangeStreamLeaderStatus {
-    let mut stream = resource::recorded(object);
-    stream.observe_lease(lease, now);
-    let mut status = resource::status(&stream, object.metadata.generation, policy);
+/// What a status depends on, besides its object and its Lease.
+#[derive(Default)]
+pub(crate) struct Facts {
+    /// The time of the API server.
+    pub(crate) now: Timestamp,
+    pub(crate) policy: StatusPolicy,
+    /// Whether the budget has no room for an `expirationTime`.
+    pub(crate) is_over_budget: bool,
+    pub(crate) crash_takeover: Option<Condition>,
+    /// The condition `Ready`, if the Lease differs from `spec.paused`.
+    pub(crate) unmet_pause: Option<Condition>,
+    /// Whether the status must not begin to show an overdue leader yet. It still shows all other changes.
+    pub(crate) defers_overdue: bool,
+}
+
+pub(crate) struct Plan {
+    pub(crate) status: ChangeStreamLeaderStatus,
+    /// `None` if the stored status is good enough.
+    pub(crate) priority: Option<Priority>,
+    /// To be reported once the status is written.
+    pub(crate) events: Vec<Change>,
+    /// Whether to read the Lease first. If it seems to be overdue or expired, or if the status shows a newer version, the watch may be late.
+    pub(crate) is_in_doubt: bool,
+}
+
+/// `lease` is `None` if there is no Lease.
+pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Facts) -> Plan {
+    let (shown, now) = (&object.status, facts.now);
+    let overdue_at = lease.and_then(|lease| lease.lock.overdue_at());
+    let just_before = overdue_at.and_then(|at| at.checked_sub(Duration::from_nanos(1)).ok());
+    let as_of = just_before.filter(|at| facts.defers_overdue && *at < now);
+    let as_of = as_of.unwrap_or(now);
+    let namespace = object.metadata.namespace.clone();
+    let mut stream = resource::recorded_in(namespace, &object.spec, shown, !object.is_discovered);
+    stream.observe_lease(lease.cloned(), as_of);
+
+    let mut status = resource::status(&stream, object.metadata.generation, facts.policy);
     // kubectl prints the holders as they are.
     let past = status.history.iter_mut().map(|past| &mut past.holder_identity);
     for holder in past.chain(&mut status.holder_identity) {
         *holder = escaped_holder(holder);
     }
-    status
+    if let Some(condition) = facts.crash_takeover {
+        let condition = condition.after(resource::condition(shown, CRASH_TAKEOVER).as_ref());
+        resource::add_condition(&mut status, CRASH_TAKEOVER, &condition);
+    }
+    if let Some(ready) = facts.unmet_pause {
+        let ready = ready.after(resource::condition(shown, READY).as_ref());
+        resource::replace_ready(&mut status, &ready);
+    }
+    let priority = priority(shown, &status, facts.is_over_budget, now);
+    status.expiration_time.take_if(|_| facts.is_over_budget);
+
+    let may_be_outdated = |lease: &Arc<ObservedLease>| {
+        resource::version(shown) > Some(lease.version)
+            || stream.state(as_of).0 == State::Overdue
+            || lease.lock.has_expired(now)
+    };
+    Plan {
+        is_in_doubt: priority.is_some() && lease.is_some_and(may_be_outdated),
+        events: match priority {
+            Some(Priority::Change) => changes(object, &status, &stream),
+            _ => Vec::new(),
+        },
+        status,
+        priority,
+    }
+}
+
+pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
+    lease.lock.overdue_at().is_some_and(|at| at <= now) && !lease.lock.has_expired(now)
 }
 
 /// Whether to write the status `wanted` over `before`, and why.
-pub(crate) fn reason_to_write(
+fn priority(
     before: &ChangeStreamLeaderStatus,
     wanted: &ChangeStreamLeaderStatus,
+    is_over_budget: bool,
     now: Timestamp,
-) -> Option<WriteReason> {
+) -> Option<Priority> {
     // These two and the lag change with each renewal.
     let mut unchanged = ChangeStreamLeaderStatus {
         expiration_time: before.expiration_time.clone(),
@@ -86,11 +147,11 @@ pub(crate) fn reason_to_write(
         }
     }
     if unchanged != *before {
-        return Some(WriteReason::Change);
+        return Some(Priority::Change);
     }
     let is_due = refresh_at(before).is_none_or(|due| due <= now);
     let refresh = match (&before.expiration_time, &wanted.expiration_time) {
-        (None, wanted) => wanted.is_some(),
+        (None, wanted) => wanted.is_some() && !is_over_budget,
         (Some(shown), Some(wanted)) => wanted < shown || (is_due && wanted != shown),
         // It stays while it is true. Otherwise, two operators with different settings would add and remove it without a pause.
         (Some(_), None) => is_due || wanted.holder_identity.is_none(),
@@ -100,9 +161,11 @@ pub(crate) fn reason_to_write(
         (Some(None), Some(_)) => true,
         _ => false,
     };
-    refresh
-        .then_some(WriteReason::Refresh)
-        .or(is_lag_off.then_some(WriteReason::Lag))
+    match &before.expiration_time {
+        _ if !refresh => is_lag_off.then_some(Priority::Lag),
+        Some(shown) if shown.0 > now => Some(Priority::Refresh),
+        _ => Some(Priority::LateRefresh),
+    }
 }
 
 /// When to reconcile the object again if neither it nor its Lease changes. `shown` is the status that it has by then.

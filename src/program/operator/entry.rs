@@ -1,0 +1,124 @@
+//! What the operator keeps in memory of a `ChangeStreamLeader`. It reads the rest of the metadata when a write needs it.
+//!
+//! If a status is written without somebody's label, Kubernetes 1.34 keeps the label, but forgets its owner. Server-side apply can then no
+//! longer remove it. So a write must have all metadata that others have written.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Api, Resource, ResourceExt, api::ListParams};
+use serde::Deserialize;
+
+use super::{adoption, context::MANAGER, queue::Key};
+use crate::{
+    crd::{ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, HELD},
+    program::observe::{resource, state::Reason, work::State},
+};
+
+/// How many bytes of metadata are kept, as JSON. The annotations alone may have 256 kB.
+const KEPT_MAX: usize = 4096;
+
+/// A `ChangeStreamLeader` in the cache.
+#[derive(Debug, Clone, Deserialize, Resource)]
+#[resource(inherit = "ChangeStreamLeader")]
+#[serde(from = "ChangeStreamLeader")]
+pub(crate) struct Entry {
+    /// Without labels, annotations and the like if only the operator has written them, or if they are too large.
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) spec: ChangeStreamLeaderSpec,
+    pub(crate) status: ChangeStreamLeaderStatus,
+    /// As the status shows it.
+    pub(crate) state: Option<State>,
+    /// The reason of the condition `Held`.
+    pub(crate) held: Option<Reason>,
+    pub(crate) is_discovered: bool,
+    pub(crate) is_adoption_pending: bool,
+    /// Whether `metadata` lacks something that a write needs.
+    is_cut: bool,
+}
+
+impl From<ChangeStreamLeader> for Entry {
+    fn from(object: ChangeStreamLeader) -> Self {
+        let is_discovered = resource::is_discovered(&object);
+        let is_adoption_pending = !is_discovered && adoption::looks_discovered(&object);
+        let (mut metadata, status) = (object.metadata, object.status.unwrap_or_default());
+        let mut owners = metadata.managed_fields.take().into_iter().flatten();
+        let is_needed = is_adoption_pending || owners.any(|owner| owner.manager.as_deref() != Some(MANAGER));
+        let is_cut = is_needed && !serde_json::to_vec(&metadata).is_ok_and(|json| json.len() <= KEPT_MAX);
+        if is_cut || !is_needed {
+            metadata = ObjectMeta {
+                name: metadata.name,
+                namespace: metadata.namespace,
+                uid: metadata.uid,
+                resource_version: metadata.resource_version,
+                generation: metadata.generation,
+                deletion_timestamp: metadata.deletion_timestamp,
+                ..ObjectMeta::default()
+            };
+        }
+        Self {
+            metadata,
+            spec: object.spec,
+            state: resource::state(&status),
+            held: resource::reason(&status, HELD),
+            status,
+            is_discovered,
+            is_adoption_pending,
+            is_cut,
+        }
+    }
+}
+
+impl Entry {
+    /// The Lease that the object is about.
+    pub(crate) fn lease(&self) -> Key {
+        Key::new(
+            self.metadata.namespace.as_deref(),
+            &resource::lease_name_of(&self.spec),
+        )
+    }
+
+    /// This version of the object, with the metadata that a write needs. Its status is for the caller to set.
+    pub(crate) async fn for_writing(
+        &self,
+        api: &Api<ChangeStreamLeader>,
+    ) -> kube::Result<ChangeStreamLeader> {
+        if self.is_cut {
+            // The operator has no permission to get an object.
+            let by_name = ListParams::default().fields(&format!("metadata.name={}", self.name_any()));
+            let stored = api.list(&by_name).await?.items.pop();
+            // If it has changed or is gone, the write fails as it should.
+            if let Some(same) = stored.filter(|stored| stored.resource_version() == self.resource_version()) {
+                return Ok(same);
+            }
+        }
+        Ok(ChangeStreamLeader {
+            metadata: self.metadata.clone(),
+            spec: self.spec.clone(),
+            status: None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn little_is_kept_of_huge_metadata_and_the_object_stays_whose_it_is() {
+        for (operation, fields, is_ours) in [("Update", "f:metadata", true), ("Apply", "f:spec", false)] {
+            for bytes in [10, 256_000] {
+                let object: Entry = serde_json::from_value(json!({
+                    "metadata": {
+                        "name": "orders", "labels": {"leasewarden.dev/discovered": "true"}, "annotations": {"a": "x".repeat(bytes)},
+                        "managedFields": [{"manager": "somebody", "operation": operation, "fieldsV1": {fields: {}}}],
+                    },
+                    "spec": {"streamName": "orders"},
+                }))
+                .unwrap();
+                assert!(json!(object.metadata).to_string().len() < KEPT_MAX);
+                assert_eq!((object.is_discovered, object.is_cut), (is_ours, bytes > KEPT_MAX));
+            }
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Decides which statuses may be written now. A change always may. The other writes are limited, each by its [`Priority`].
+//!
+//! A budget limits how many statuses show an `expirationTime`, because each one has to be written again before that time passes. Writes
+//! that only bring a lag up to date get the rest of the budget.
+//!
+//! All namespaces share one budget. It follows the statuses that the watches report, so a replica that takes over knows it already.
+//!
+//! A namespace always gets an equal share. If others have taken more, they give it back with their next refreshes.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{plan::Priority, queue::Key};
+use crate::crd::ChangeStreamLeaderStatus;
+
+/// One write per second. Costs are integers, so that their sum does not drift.
+const WRITE: u64 = 1_000_000;
+
+/// For this long after a lag had to be written, a tenth of the budget is kept free for more of them.
+const LAG_SHARE_LASTS: Duration = Duration::from_secs(60);
+
+/// How many statuses may begin to show an overdue leader. An overloaded API server makes thousands overdue at once. Each would cost a
+/// read, a write, and another write after its next renewal, and so keep the server overloaded.
+pub(crate) const OVERDUE_PER_SECOND: u8 = 10;
+
+#[derive(Default)]
+pub(crate) struct Limiter {
+    limit: u64,
+    /// The sum of `costs`.
+    used: u64,
+    costs: HashMap<Key, u64>,
+    /// The sum for each namespace that has costs.
+    by_namespace: HashMap<Arc<str>, u64>,
+    overdue: Turns,
+    late: Turns,
+    lags: Turns,
+    last_lag: Option<Instant>,
+}
+
+impl Limiter {
+    pub(crate) fn new(writes_per_second: u32) -> Self {
+        Self {
+            limit: u64::from(writes_per_second) * WRITE,
+            ..Self::default()
+        }
+    }
+
+    /// Counts the status that an object has or is about to get, even beyond the limit.
+    pub(crate) fn record(&mut self, object: &Key, status: Option<&ChangeStreamLeaderStatus>) {
+        let refreshed = status.filter(|status| status.expiration_time.is_some());
+        let ttl = refreshed.and_then(|status| status.lease_duration_seconds?.try_into().ok());
+        let (before, cost) = (self.costs.remove(object).unwrap_or(0), ttl.and_then(cost));
+        let change = |sum: u64| sum - before + cost.unwrap_or(0);
+        self.used = change(self.used);
+        self.costs.extend(cost.map(|cost| (object.clone(), cost)));
+        let own = change(self.by_namespace.remove(&object.namespace).unwrap_or(0));
+        self.by_namespace
+            .extend((own > 0).then(|| (object.namespace.clone(), own)));
+    }
+
+    /// Whether an `expirationTime` with this TTL would exceed both the budget and the share of its namespace.
+    pub(crate) fn is_over_budget(&self, object: &Key, ttl: Duration, now: Instant) -> bool {
+        let Some(cost) = cost(ttl.as_secs()) else {
+            return false;
+        };
+        let with = |sum: u64| sum - self.costs.get(object).unwrap_or(&0) + cost;
+        let has_lags = self.last_lag.is_some_and(|at| now < at + LAG_SHARE_LASTS);
+        let limit = self.limit - if has_lags { self.limit / 10 } else { 0 };
+        let own = self.by_namespace.get(&object.namespace);
+        let namespaces = self.by_namespace.len() as u64 + u64::from(own.is_none());
+        with(self.used) > limit && with(*own.unwrap_or(&0)).saturating_mul(namespaces) > limit
+    }
+
+    /// Whether one more status may begin to show an overdue leader.
+    pub(crate) fn admit_overdue(&mut self, now: Instant) -> bool {
+        self.overdue
+            .take(OVERDUE_PER_SECOND.into(), Duration::from_secs(1), now)
+    }
+
+    /// Whether a status may be written now. If so, this counts the write.
+    pub(crate) fn admit(&mut self, priority: Priority, now: Instant) -> bool {
+        match priority {
+            Priority::Change | Priority::Refresh => true,
+            Priority::LateRefresh => self.late.take(10, Duration::from_millis(100), now),
+            Priority::Lag => {
+                self.last_lag = Some(now);
+                let spare = self.limit.saturating_sub(self.used);
+                let turns = (spare / WRITE).max(1);
+                let interval = (1000 * turns * WRITE).checked_div(spare);
+                interval.is_some_and(|ms| self.lags.take(turns, Duration::from_millis(ms), now))
+            }
+        }
+    }
+}
+
+/// Counts how often something has happened in the present interval.
+#[derive(Default)]
+pub(crate) struct Turns {
+    since: Option<Instant>,
+    taken: u64,
+}
+
+impl Turns {
+    /// Whether there is one more turn, if each `interval` has `limit` of them.
+    pub(crate) fn take(&mut self, limit: u64, interval: Duration, now: Instant) -> bool {
+        if self.is_over(interval, now) {
+            (self.since, self.taken) = (Some(now), 0);
+        }
+        self.taken += 1;
+        self.taken <= limit
+    }
+
+    /// Whether the next turn would begin a new interval.
+    pub(crate) fn is_over(&self, interval: Duration, now: Instant) -> bool {
+        self.since.is_none_or(|since| since + interval <= now)
+    }
+}
+
+/// One write every two thirds of a TTL.
+fn cost(ttl_seconds: u64) -> Option<u64> {
+    Some((WRITE * 3 / 2).checked_div(ttl_seconds)?.max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// Refreshes the statuses of a namespace, and returns how many have an `expirationTime`.
+    fn refresh(limiter: &mut Limiter, namespace: &str, streams: usize) -> usize {
+        let status = json!({"expirationTime": "2026-01-01T00:00:00Z", "leaseDurationSeconds": 15});
+        let status = from_value(status).unwrap();
+        let shown = (0..streams).filter(|stream| {
+            let key = Key::new(Some(namespace), &stream.to_string());
+            let fits = !limiter.is_over_budget(&key, Duration::from_secs(15), Instant::now());
+            limiter.record(&key, fits.then_some(&status));
+            fits
+        });
+        shown.count()
+    }
+
+    /// Asks each millisecond for ten seconds, and counts how often the answer is yes.
+    fn count(admit: impl FnMut(&Instant) -> bool) -> usize {
+        let begun = Instant::now();
+        (0..10_000)
+            .map(|ms| begun + Duration::from_millis(ms))
+            .filter(admit)
+            .count()
+    }
+
+    #[test]
+    fn a_namespace_that_has_taken_the_whole_budget_gives_others_their_share() {
+        let mut limiter = Limiter::new(20);
+        assert_eq!(refresh(&mut limiter, "flood", 1000), 200);
+        for _ in 0..2 {
+            assert_eq!(refresh(&mut limiter, "small", 5), 5);
+            assert_eq!(refresh(&mut limiter, "large", 1000), 66);
+            assert_eq!(refresh(&mut limiter, "flood", 1000), 129);
+        }
+    }
+
+    #[test]
+    fn each_priority_has_its_rate_and_lags_get_a_tenth_of_a_full_budget() {
+        let mut limiter = Limiter::new(20);
+        assert_eq!(refresh(&mut limiter, "shop", 1000), 200);
+        assert_eq!(count(|now| limiter.admit(Priority::Lag, *now)), 0);
+        assert_eq!(refresh(&mut limiter, "shop", 1000), 180);
+        let priorities = [
+            Priority::Change,
+            Priority::Refresh,
+            Priority::LateRefresh,
+            Priority::Lag,
+        ];
+        assert_eq!(
+            priorities.map(|priority| count(|now| limiter.admit(priority, *now))),
+            [10_000, 10_000, 1000, 20]
+        );
+        assert_eq!(count(|now| limiter.admit_overdue(*now)), 100);
+    }
+}

@@ -1,0 +1,373 @@
+//! Tables: a Lease, a time, and the status, the priority and the Events that follow.
+
+use kube::Resource as _;
+use serde_json::{from_value, json};
+
+use super::*;
+use crate::{
+    crd::ChangeStreamLeader,
+    program::observe::{
+        lease::tests::{foreign, lease, reporting, second, wiped},
+        timeline::Gap,
+    },
+};
+
+fn plan_with(
+    status: ChangeStreamLeaderStatus,
+    lease: Option<&ObservedLease>,
+    now: i64,
+    facts: Facts,
+) -> Plan {
+    let mut object: ChangeStreamLeader = from_value(json!({
+        "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",
+        "metadata": {"name": "orders", "namespace": "shop", "generation": 1}, "spec": {"streamName": "orders"},
+    }))
+    .unwrap();
+    object.status = Some(status);
+    let now = second(now);
+    plan(
+        &object.into(),
+        lease.cloned().map(Arc::new).as_ref(),
+        Facts { now, ..facts },
+    )
+}
+
+fn planned(before: &ChangeStreamLeaderStatus, lease: Option<&ObservedLease>, now: i64) -> Plan {
+    plan_with(before.clone(), lease, now, Facts::default())
+}
+
+/// The status that follows another one.
+fn after(
+    before: ChangeStreamLeaderStatus,
+    lease: Option<&ObservedLease>,
+    now: i64,
+) -> ChangeStreamLeaderStatus {
+    plan_with(before, lease, now, Facts::default()).status
+}
+
+fn first(lease: &ObservedLease, now: i64) -> ChangeStreamLeaderStatus {
+    after(ChangeStreamLeaderStatus::default(), Some(lease), now)
+}
+
+/// In one line: the leader, the condition `Held`, `expirationTime`, and the history.
+fn brief(status: &ChangeStreamLeaderStatus) -> String {
+    let held = status.condition(HELD).unwrap();
+    let history = status.history.iter().map(|past| {
+        let to = past.to.as_ref().map_or(-1, |to| to.0.as_second());
+        format!(" {} {:?} {to}", past.holder_identity, past.ended)
+    });
+    format!(
+        "{} {} {} {}{}",
+        status.holder_identity.as_deref().unwrap_or("-"),
+        held.status,
+        held.reason,
+        status.expiration_time.as_ref().map_or(-1, |at| at.0.as_second()),
+        history.collect::<String>()
+    )
+}
+
+#[test]
+fn a_status_follows_from_the_lease_and_the_time() {
+    let mut unlabelled = lease("a", 1, 100);
+    unlabelled.is_labelled = false;
+    let without_ttl = |holder: &str, at| -> ObservedLease {
+        let spec = json!({"holderIdentity": holder, "renewTime": format!("{:.6}", second(at))});
+        from_value(json!({"metadata": {"name": "orders", "uid": "u", "resourceVersion": "1"}, "spec": spec}))
+            .unwrap()
+    };
+    let table = [
+        (lease("a", 1, 100), 101, "a True LeaseHeld 115"),
+        (lease("a", 1, 100), 114, "a True LeaseHeld 115"),
+        (lease("a", 1, 100), 115, "- False LeaseExpired -1 a Expired 115"),
+        (lease("", 1, 100), 101, "- False LeaseReleased -1 a Released 100"),
+        (wiped(1, 100), 101, "- Unknown HolderWiped -1 a Wiped 100"),
+        (wiped(1, 100), 115, "- False LeaseFree -1 a Wiped 100"),
+        (foreign("x", 1, 100), 101, "x True LeaseHeld 115"),
+        (foreign("", 1, 100), 101, "- False LeaseFree -1"),
+        // Standbys assume the default TTL then.
+        (without_ttl("x", 100), 114, "x True LeaseHeld -1"),
+        (
+            without_ttl("x", 100),
+            1000,
+            "- False LeaseExpired -1 x Expired 115",
+        ),
+        (unlabelled, 101, "a True LeaseHeld -1"),
+    ];
+    for (lease, now, expected) in table {
+        let status = first(&lease, now);
+        assert_eq!(brief(&status), expected);
+        assert_eq!(planned(&status, Some(&lease), now).priority, None, "{expected}");
+    }
+    let missing = after(ChangeStreamLeaderStatus::default(), None, 100);
+    assert_eq!(brief(&missing), "- False LeaseNotFound -1");
+}
+
+#[test]
+fn the_next_status_remembers_the_last_leader() {
+    let held = first(&lease("a", 1, 100), 101);
+    let seen = |mut later: ObservedLease| {
+        later.lock.follow(&lease("a", 1, 100).lock, Gap::None);
+        later
+    };
+    let mut other_lease = lease("b", 1, 110);
+    other_lease.meta_mut().uid = Some("another".to_owned());
+    let table = [
+        (Some(lease("", 1, 110)), "- False LeaseReleased -1 a Released 110"),
+        (
+            Some(seen(lease("b", 2, 110))),
+            "b True LeaseHeld 125 a TakenOver 110",
+        ),
+        (
+            Some(seen(lease("b", 2, 120))),
+            "b True LeaseHeld 135 a Expired 115",
+        ),
+        (
+            Some(seen(foreign("", 1, 110))),
+            "- False LeaseFree -1 a Released 110",
+        ),
+        // More happened in between than the operator saw.
+        (Some(lease("c", 5, 110)), "c True LeaseHeld 125 a Unknown -1"),
+        (Some(other_lease), "b True LeaseHeld 125 a Deleted -1"),
+        (None, "- False LeaseNotFound -1 a Deleted -1"),
+    ];
+    for (lease, expected) in table {
+        let next = after(held.clone(), lease.as_ref(), 121);
+        assert_eq!(brief(&next), expected);
+        // The answer is stable, so it is written once.
+        assert_eq!(planned(&next, lease.as_ref(), 122).priority, None, "{expected}");
+    }
+}
+
+#[test]
+fn a_leader_that_renewed_late_still_leads() {
+    let expired = first(&lease("a", 1, 100), 116);
+    let late = after(expired, Some(&lease("a", 1, 117)), 118);
+    assert_eq!(brief(&late), "a True LeaseHeld 132");
+}
+
+#[test]
+fn an_expiry_that_another_replica_wrote_stays() {
+    let expired = first(&lease("a", 1, 100), 116);
+    // By this replica's estimate, it is earlier.
+    assert_eq!(planned(&expired, Some(&lease("a", 1, 100)), 114).priority, None);
+}
+
+#[test]
+fn the_history_is_bounded_and_has_each_leadership_once() {
+    let mut status = ChangeStreamLeaderStatus::default();
+    for transitions in 1..30 {
+        let at = 100 + transitions;
+        status = after(status, Some(&lease("a", transitions, at)), at);
+        status = after(status, Some(&lease("", transitions, at)), at);
+        status = after(status, Some(&lease("", transitions, at)), at);
+    }
+    let transitions: Vec<_> = status
+        .history
+        .iter()
+        .map(|past| past.lease_transitions.unwrap())
+        .collect();
+    assert_eq!(transitions, (20..30).rev().collect::<Vec<_>>());
+}
+
+#[test]
+fn renewals_are_written_once_for_two_thirds_of_a_ttl_if_the_policy_and_the_budget_allow() {
+    let table: [(_, _, &[i64]); 3] = [
+        (StatusPolicy::Full, false, &[0, 13, 23, 33, 43, 53, 60, 65]),
+        // The leader is elected, turns overdue, and expires.
+        (StatusPolicy::Full, true, &[0, 60, 65]),
+        (StatusPolicy::TransitionsOnly, false, &[0, 60, 65]),
+    ];
+    for (policy, is_over_budget, expected) in table {
+        let (mut status, mut writes) = (ChangeStreamLeaderStatus::default(), Vec::new());
+        // Renewed every five seconds until second 50, and looked at every second.
+        for now in 0..=100 {
+            let facts = Facts {
+                policy,
+                is_over_budget,
+                ..Facts::default()
+            };
+            let plan = plan_with(
+                status.clone(),
+                Some(&lease("a", 1, now.min(50) / 5 * 5)),
+                now,
+                facts,
+            );
+            if let Some(priority) = plan.priority {
+                assert_eq!(priority == Priority::Refresh, (1..60).contains(&now), "{now}");
+                writes.push(now);
+                status = plan.status;
+            }
+            let is_shown = status.expiration_time.as_ref().map(|at| at.0 > second(now));
+            assert_eq!(
+                is_shown,
+                (expected.len() > 3 && now < 65).then_some(true),
+                "{now}"
+            );
+        }
+        assert_eq!(writes, expected);
+    }
+}
+
+#[test]
+fn an_object_is_reconciled_again_when_its_lock_may_expire() {
+    let held = lease("a", 1, 100);
+    let status = first(&held, 100);
+    let without = ChangeStreamLeaderStatus {
+        expiration_time: None,
+        ..status.clone()
+    };
+    let seconds = |status: &_, lease: Option<&_>, now| {
+        requeue_after(status, lease, second(now)).map(|wait| wait.as_secs())
+    };
+    // The TTL is 15 s, and a sixth of it is 2.5 s.
+    assert_eq!(seconds(&status, Some(&held), 100), Some(12));
+    assert_eq!(seconds(&without, Some(&held), 100), Some(15));
+    // It has expired a moment after the status was computed.
+    assert_eq!(seconds(&without, Some(&held), 115), Some(1));
+    assert_eq!(seconds(&first(&held, 115), Some(&held), 115), None);
+    let emptied = wiped(1, 100);
+    assert_eq!(seconds(&first(&emptied, 114), Some(&emptied), 115), Some(1));
+    // The renewal is late.
+    assert_eq!(seconds(&status, Some(&held), 114), Some(1));
+    let free = lease("", 1, 100);
+    assert_eq!(seconds(&first(&free, 100), Some(&free), 100), None);
+    assert_eq!(seconds(&without, None, 100), Some(60));
+    let mut unlabelled = free;
+    unlabelled.is_labelled = false;
+    assert_eq!(
+        seconds(&first(&unlabelled, 100), Some(&unlabelled), 100),
+        Some(15)
+    );
+}
+
+#[test]
+fn an_expiry_that_was_left_out_comes_back_as_a_late_refresh() {
+    let held = lease("a", 1, 100);
+    let facts = Facts {
+        policy: StatusPolicy::TransitionsOnly,
+        ..Facts::default()
+    };
+    let without = plan_with(ChangeStreamLeaderStatus::default(), Some(&held), 100, facts).status;
+    let plan = planned(&without, Some(&held), 101);
+    assert_eq!(
+        [&without, &plan.status].map(brief),
+        ["a True LeaseHeld -1", "a True LeaseHeld 115"]
+    );
+    assert_eq!(plan.priority, Some(Priority::LateRefresh));
+}
+
+#[test]
+fn another_streams_lease_is_a_conflict() {
+    let mut other = lease("a", 1, 100);
+    other.named_stream = Some("payments".to_owned());
+    let status = first(&other, 100);
+    assert_eq!(brief(&status), "- Unknown LeaseConflict -1");
+    let ready = status.condition(READY).unwrap();
+    assert_eq!(
+        (ready.status.as_str(), ready.reason.as_str()),
+        ("False", "LeaseConflict")
+    );
+    assert!(ready.message.contains("\"payments\"") && ready.message.contains("\"orders\""));
+}
+
+#[test]
+fn a_lag_is_written_for_its_own_sake_only_when_it_is_far_off() {
+    let behind = |lag: u64, at| reporting(lease("a", 1, at), json!({"lag_s": lag}));
+    for (shown, lag, is_off) in [
+        (0, 5, false),
+        (0, 6, true),
+        (600, 660, false),
+        (600, 700, true),
+        (600, 0, true),
+    ] {
+        let before = first(&behind(shown, 100), 100);
+        assert_eq!(
+            planned(&before, Some(&behind(lag, 105)), 105).priority,
+            is_off.then_some(Priority::Lag)
+        );
+    }
+}
+
+#[test]
+fn fields_that_an_older_crd_drops_are_not_written_again_and_again() {
+    let failed = reporting(
+        lease("", 1, 100),
+        json!({"outcome": "failed", "failures": 1, "failure": "x"}),
+    );
+    let mut stored = first(&failed, 100);
+    (stored.work, stored.history[0].outcome, stored.history[0].failure) = (None, None, None);
+    assert_eq!(planned(&stored, Some(&failed), 101).priority, None);
+}
+
+#[test]
+fn an_overdue_leader_that_another_replica_wrote_stays() {
+    let overdue = first(&lease("a", 1, 100), 110);
+    assert_eq!(planned(&overdue, Some(&lease("a", 1, 100)), 109).priority, None);
+}
+
+#[test]
+fn an_overdue_leader_is_in_doubt_and_may_be_deferred_but_other_changes_are_not() {
+    let leading = first(&lease("a", 1, 100), 100);
+    for (lease, defers_overdue, expected) in [
+        (lease("a", 1, 100), false, (State::Overdue, true, true)),
+        (lease("a", 1, 100), true, (State::Leading, false, false)),
+        (lease("b", 2, 100), true, (State::Leading, true, false)),
+    ] {
+        let facts = Facts {
+            defers_overdue,
+            ..Facts::default()
+        };
+        let plan = plan_with(leading.clone(), Some(&lease), 111, facts);
+        let state = resource::state(&plan.status).unwrap();
+        assert_eq!((state, plan.priority.is_some(), plan.is_in_doubt), expected);
+    }
+}
+
+#[test]
+fn each_change_has_its_events_once() {
+    let held = |holder, transitions| Some(lease(holder, transitions, 100));
+    let work = |holder, transitions, work| Some(reporting(lease(holder, transitions, 100), work));
+    let failure = |outcome| json!({"outcome": outcome, "failures": 1, "failure": "x"});
+    let mut conflict = lease("a", 1, 100);
+    conflict.named_stream = Some("payments".to_owned());
+    // Each row follows the one before it.
+    #[rustfmt::skip]
+    let story = [
+        (None, 100, "Normal LeaseNotFound: There is no Lease yet. The first instance creates it."),
+        (held("a", 1), 100, "Normal LeaderElected: a leads."),
+        (held("b", 2), 100, "Normal LeaderChanged: b took over from a."),
+        (held("a", 5), 100, "Normal LeaderChanged: a took over from b. The operator missed 2 short leaderships in between."),
+        (held("", 5), 100, "Normal LeaderReleased: a released the lock."),
+        (held("paused: x (kim)", 6), 100, "Normal StreamPaused: The stream is paused: x (kim)."),
+        (held("paused: x (kim)", 6), 115, "Normal LeaderReleased: The pause has ended."),
+        (work("a", 9, json!({"finished": 2})), 100, "Normal LeaderElected: a leads."),
+        (work("a", 9, json!({"problem": "x"})), 100, "Warning WorkProblem: The leader reports a problem (x)."),
+        (work("a", 9, json!({})), 100, "Normal WorkRecovered: The work no longer fails."),
+        (work("", 9, failure("failed")), 100, "Warning WorkFailed: Failed once (x)."),
+        (work("a", 10, json!({})), 100, "Normal WorkRecovered: The work no longer fails.|Normal LeaderElected: a leads."),
+        (work("a", 10, failure("stalled")), 100, "Warning WorkStalled: Failed once (x)."),
+        (work("a", 10, failure("stalled")), 115, "Warning LeaseExpired: The lock of a has expired after its work stalled."),
+        (held("b", 11), 100, "Normal LeaderElected: b leads."),
+        (held("b", 11), 115, "Warning LeaseExpired: b did not renew the lock in time."),
+        (held("a", 12), 100, "Normal LeaderElected: a leads."),
+        (Some(wiped(12, 100)), 100, "Warning HolderWiped: Somebody removed the leader a from the Lease."),
+        (Some(conflict), 100, "Warning LeaseConflict: The Lease belongs to another stream."),
+        (None, 100, "Warning LeaseNotFound: The Lease was deleted."),
+    ];
+    let mut status = ChangeStreamLeaderStatus::default();
+    for (lease, now, expected) in story {
+        let plan = planned(&status, lease.as_ref(), now);
+        let told = plan
+            .events
+            .iter()
+            .map(|event| format!("{:?} {}: {}", event.type_, event.reason, event.text));
+        assert_eq!(told.collect::<Vec<_>>().join("|"), expected);
+        status = plan.status;
+        // Another write, such as for a new generation, repeats no Event.
+        status.observed_generation = None;
+        assert!(
+            planned(&status, lease.as_ref(), now).events.is_empty(),
+            "{expected}"
+        );
+    }
+}

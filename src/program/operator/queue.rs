@@ -1,0 +1,258 @@
+//! Decides when each object or Lease is worked on: after a change, after a delay or after a backoff, and never twice at the same time.
+//!
+//! A namespace never takes more slots than it leaves free. So if it has thousands of changes, or a webhook that hangs, the others do not
+//! wait for it. kube's `applier` cannot share out its slots like that.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    pin::pin,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use kube::{Resource, api::ObjectMeta, runtime::reflector::ObjectRef};
+use tokio::{
+    sync::mpsc::{UnboundedSender, unbounded_channel},
+    time::{Instant, sleep_until},
+};
+
+use super::requests::LONGEST_PAUSE;
+use crate::support::{backoff::backoff, mutex::lock};
+
+/// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
+const FIRST_PAUSE: Duration = Duration::from_secs(2);
+/// A TTL may be longer than a timer can be.
+const LONGEST_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Names an object or a Lease.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) namespace: Arc<str>,
+    pub(crate) name: Arc<str>,
+}
+
+impl Key {
+    pub(crate) fn new(namespace: Option<&str>, name: &str) -> Self {
+        Self {
+            namespace: namespace.unwrap_or_default().into(),
+            name: name.into(),
+        }
+    }
+
+    pub(crate) fn of(object: &impl Resource) -> Self {
+        let ObjectMeta { namespace, name, .. } = object.meta();
+        Self::new(namespace.as_deref(), name.as_deref().unwrap_or_default())
+    }
+
+    /// Another name in the same namespace.
+    pub(crate) fn sibling(&self, name: &str) -> Self {
+        Self::new(Some(&self.namespace), name)
+    }
+
+    pub(crate) fn to_ref<K: Resource<DynamicType = ()>>(&self) -> ObjectRef<K> {
+        ObjectRef::new(&self.name).within(&self.namespace)
+    }
+}
+
+/// When to work on a key again, unless it is added earlier.
+#[derive(Clone, Copy)]
+pub(crate) enum Again {
+    Never,
+    After(Duration),
+    AfterBackoff,
+}
+
+/// It ignores all keys while it does not run.
+#[derive(Default)]
+pub(crate) struct Queue(Mutex<Option<UnboundedSender<Key>>>);
+
+impl Queue {
+    pub(crate) fn add(&self, key: Key) {
+        if let Some(sender) = &*lock(&self.0) {
+            let _ = sender.send(key);
+        }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        lock(&self.0).as_ref().is_some_and(|sender| !sender.is_closed())
+    }
+
+    /// Accepts keys from this call on. The future works on them until `stop`, and then finishes the work that it has begun.
+    pub(crate) fn run(
+        &self,
+        slots: usize,
+        stop: impl Future<Output = ()>,
+        work: impl AsyncFn(&Key) -> Again,
+    ) -> impl Future<Output = ()> {
+        let (sender, mut added) = unbounded_channel();
+        *lock(&self.0) = Some(sender);
+        async move {
+            let (work, mut stop) = (&work, pin!(stop));
+            let (mut jobs, mut running) = (Jobs::default(), FuturesUnordered::new());
+            loop {
+                let now = Instant::now();
+                while let Some(key) = jobs.start(slots, now) {
+                    running.push(async move { (work(&key).await, key) });
+                }
+                let next = jobs.due.first().map(|(at, _)| *at).filter(|at| *at > now);
+                tokio::select! {
+                    biased;
+                    () = &mut stop => break,
+                    Some((again, key)) = running.next() => {
+                        jobs.finish(key, again);
+                        // After a start, thousands need no request. They must not keep the watches and the probes waiting.
+                        tokio::task::yield_now().await;
+                    }
+                    Some(key) = added.recv() => jobs.schedule(key, Instant::now()),
+                    () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
+                }
+            }
+            running.count().await;
+        }
+    }
+}
+
+#[derive(Default)]
+struct Jobs {
+    /// When each key is due. Unless it is running, it is also in `due` or in `waiting`.
+    times: HashMap<Key, Instant>,
+    due: BTreeSet<(Instant, Key)>,
+    /// Those that were due, but whose namespace had taken its share of the slots.
+    waiting: HashMap<Arc<str>, BTreeSet<(Instant, Key)>>,
+    running: HashSet<Key>,
+    /// How often the work has failed in a row.
+    failures: HashMap<Key, u32>,
+}
+
+impl Jobs {
+    fn schedule(&mut self, key: Key, at: Instant) {
+        match self.times.get(&key) {
+            Some(other) if *other <= at => return,
+            Some(other) => _ = self.due.remove(&(*other, key.clone())),
+            None => {}
+        }
+        self.times.insert(key.clone(), at);
+        if !self.running.contains(&key) {
+            self.due.insert((at, key));
+        }
+    }
+
+    /// Takes the key that has been due for the longest time, of those whose namespace may have a slot.
+    fn start(&mut self, slots: usize, now: Instant) -> Option<Key> {
+        let free = slots - self.running.len();
+        while free > 0 && self.due.first()?.0 <= now {
+            let (at, key) = self.due.pop_first()?;
+            let own = self.running.iter().filter(|own| own.namespace == key.namespace);
+            if self.running.len() < free || own.count() < free {
+                self.times.remove(&key);
+                self.running.insert(key.clone());
+                return Some(key);
+            }
+            let waiting = self.waiting.entry(key.namespace.clone()).or_default();
+            waiting.insert((at, key));
+        }
+        None
+    }
+
+    fn finish(&mut self, key: Key, again: Again) {
+        self.running.remove(&key);
+        if let Some((namespace, mut waiting)) = self.waiting.remove_entry(&key.namespace) {
+            // Two for one, so that the share can grow again.
+            self.due.extend((0..2).filter_map(|_| waiting.pop_first()));
+            self.waiting
+                .extend((!waiting.is_empty()).then_some((namespace, waiting)));
+        }
+        let failures = self.failures.remove(&key).unwrap_or(0) + 1;
+        let delay = match again {
+            Again::Never => None,
+            Again::After(delay) => Some(delay.min(LONGEST_DELAY)),
+            Again::AfterBackoff => {
+                self.failures.insert(key.clone(), failures);
+                Some(backoff(FIRST_PAUSE, LONGEST_PAUSE, failures))
+            }
+        };
+        let added = self.times.remove(&key);
+        if let Some(at) = added.or(delay.map(|delay| Instant::now() + delay)) {
+            self.schedule(key, at);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Adds each `namespace/name` at its second, and stops after a minute. Returns when the work on which key began.
+    async fn starts(added: &[(u32, String)], work: impl AsyncFn(&Key) -> Again) -> Vec<(Duration, Key)> {
+        let (queue, starts, begun) = (Queue::default(), Mutex::new(Vec::new()), Instant::now());
+        let running = queue.run(100, pending(), async |key| {
+            lock(&starts).push((begun.elapsed(), key.clone()));
+            work(key).await
+        });
+        let adding = async {
+            for (second, key) in added {
+                sleep_until(begun + SECOND * *second).await;
+                let (namespace, name) = key.split_once('/').unwrap();
+                queue.add(Key::new(Some(namespace), name));
+            }
+            sleep_until(begun + SECOND * 60).await;
+        };
+        tokio::select! {
+            biased;
+            () = adding => {}
+            () = running => {}
+        }
+        assert!(!queue.is_running());
+        starts.into_inner().unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_replaces_the_timer_and_waits_for_the_work_on_its_key() {
+        let added = [0, 1, 2, 15].map(|second| (second, "shop/orders".to_owned()));
+        let work = async |_: &Key| {
+            sleep(SECOND * 5).await;
+            Again::After(SECOND * 20)
+        };
+        let starts = starts(&added, work).await;
+        assert_eq!(
+            starts.iter().map(|(at, _)| at.as_secs()).collect::<Vec<_>>(),
+            [0, 5, 15, 40]
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_fails_is_retried_more_and_more_rarely() {
+        let starts = starts(&[(0, "shop/orders".to_owned())], async |_| Again::AfterBackoff).await;
+        let pauses = starts.windows(2).map(|pair| pair[1].0.abs_diff(pair[0].0));
+        let pauses: Vec<_> = pauses.map(|pause| pause.as_secs()).collect();
+        assert!(pauses.len() >= 5, "{pauses:?}");
+        for (pause, most) in pauses.iter().zip([2, 4, 8, 16, 16]) {
+            assert!((most / 2..=most).contains(pause), "{pauses:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_hangs_leaves_slots_for_the_next_namespace_and_all_gets_done() {
+        let namespaces = ["a", "b", "c"];
+        let added = namespaces.map(|namespace| (0..130).map(move |n| (0, format!("{namespace}/{n}"))));
+        let work = async |_: &Key| {
+            sleep(SECOND * 5).await;
+            Again::Never
+        };
+        let starts = starts(&added.into_iter().flatten().collect::<Vec<_>>(), work).await;
+        let at_once = |own: &str| {
+            starts
+                .iter()
+                .filter(|(at, key)| *at < SECOND && *key.namespace == *own)
+                .count()
+        };
+        assert_eq!((namespaces.map(at_once), starts.len()), ([50, 25, 13], 390));
+    }
+}
