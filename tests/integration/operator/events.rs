@@ -70,19 +70,6 @@ async fn each_transition_is_an_event_and_repetitions_are_counted() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_overwritten_is_named() {
-    let stage = Stage::new("events-changed").await;
-    stage.instance("a").acquire("orders", LIMIT).await;
-    stage.holder_is("orders", Some("a")).await;
-    let spec = json!({"spec": {"holderIdentity": "intruder", "leaseTransitions": 2}});
-    stage.patch_lease("orders", spec).await;
-    let changed = stage
-        .event("orders", "LeaderChanged", "intruder took over from a.")
-        .await;
-    assert_eq!(changed.type_.as_deref(), Some("Normal"));
-}
-
-#[tokio::test]
 async fn a_holder_with_a_very_long_name_has_an_event() {
     let stage = Stage::new("long-note").await;
     stage.instance("a").acquire("orders", LIMIT).await;

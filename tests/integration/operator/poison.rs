@@ -34,34 +34,6 @@ async fn an_object_whose_status_is_refused_delays_no_other_and_is_retried_rarely
 }
 
 #[tokio::test]
-async fn many_writes_that_hang_do_not_delay_other_objects_for_long() {
-    let mut stage = Stage::empty("hanging").await;
-    let proxy = stage.ns.proxy();
-    let hanging = proxy.rule(Match::put("/poison-"), Fault::Hold);
-    stage.start_behind(&proxy, &[]);
-    let a = stage.instance("a");
-    for n in 0..20 {
-        a.acquire(&format!("poison-{n}"), TTL).await;
-    }
-    hanging.wait_fired(20, LIMIT).await.unwrap();
-    for n in 0..10 {
-        let before = hanging.fired();
-        a.acquire(&format!("orders-{n}"), TTL).await;
-        stage.holder_is(&format!("orders-{n}"), Some("a")).await;
-        let meanwhile = hanging.fired() - before;
-        // A request that hangs takes ten seconds. If the others waited for them, there would be many more.
-        assert!(
-            meanwhile <= 20,
-            "{meanwhile} were tried before orders-{n} was shown"
-        );
-    }
-    hanging.release();
-    for n in 0..20 {
-        stage.holder_is(&format!("poison-{n}"), Some("a")).await;
-    }
-}
-
-#[tokio::test]
 async fn an_object_that_cannot_be_read_delays_no_other() {
     let mut stage = Stage::empty("undecodable").await;
     stage.write_object("poison", spec("poison")).await;

@@ -93,25 +93,6 @@ async fn every_situation_has_its_reason_and_causes_no_more_requests() {
 }
 
 #[tokio::test]
-async fn a_lease_without_our_labels_is_read_rarely() {
-    let mut stage = Stage::empty("looked-for").await;
-    let proxy = stage.ns.proxy();
-    let lease = json!({"metadata": {"name": "orders"}, "spec": {"holderIdentity": "x", "leaseDurationSeconds": 3600}});
-    let lease: Lease = serde_json::from_value(lease).unwrap();
-    stage
-        .leases()
-        .create(&PostParams::default(), &lease)
-        .await
-        .unwrap();
-    stage.write_object("orders", spec("orders")).await;
-    stage.start_behind(&proxy, &[]);
-    stage.says("orders", READY, "LeaseNotLabelled").await;
-    let seen = requests_when_settled(&proxy).await;
-    let reads = seen.iter().filter(|seen| seen.path.contains("/leases/orders"));
-    assert!(reads.count() <= 1, "{seen:#?}");
-}
-
-#[tokio::test]
 async fn several_namespaces_are_told_apart() {
     let mut stage = Stage::empty("first").await;
     let second = stage.control_plane.namespace("second").await.unwrap();

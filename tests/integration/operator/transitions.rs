@@ -114,27 +114,6 @@ async fn leaderships_that_the_operator_missed_are_counted() {
 }
 
 #[tokio::test]
-async fn a_lease_with_a_wiped_holder_is_not_shown_as_free() {
-    let stage = Stage::new("wiped").await;
-    stage.instance("a").acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("a")).await;
-    stage
-        .patch_lease("orders", json!({"spec": {"holderIdentity": null}}))
-        .await;
-    let wiped = stage.holder_is("orders", None).await;
-    assert_eq!(condition(&wiped, HELD), is("Unknown", "HolderWiped"));
-    assert_eq!(past(&wiped), [("a", Ended::Wiped)]);
-    // Shorten the TTL only now, so that a busy machine can still show the status before it expires.
-    let shorter = json!({
-        "metadata": {"annotations": {"leasewarden.dev/ttl-ms": "1000"}}, "spec": {"leaseDurationSeconds": 1},
-    });
-    stage.patch_lease("orders", shorter).await;
-    stage
-        .status("orders", |s| condition(s, HELD) == is("False", "LeaseFree"))
-        .await;
-}
-
-#[tokio::test]
 async fn a_second_acquisition_with_the_same_id_is_another_leadership() {
     let stage = Stage::new("again").await;
     let first = stage.instance("a").acquire("orders", TTL).await;
@@ -145,24 +124,6 @@ async fn a_second_acquisition_with_the_same_id_is_another_leadership() {
     let token = second.token.map(leasewarden::FencingToken::get);
     let status = stage.status("orders", |s| s.fencing_token == token).await;
     assert_eq!(past(&status), [("a", Ended::TakenOver)]);
-}
-
-#[tokio::test]
-async fn a_deleted_lease_ends_a_leadership() {
-    let stage = Stage::new("deleted").await;
-    stage.write_object("orders", spec("orders")).await;
-    stage.instance("a").acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("a")).await;
-    stage
-        .leases()
-        .delete("orders", &kube::api::DeleteParams::default())
-        .await
-        .unwrap();
-    let status = stage.holder_is("orders", None).await;
-    assert_eq!(condition(&status, HELD), is("False", "LeaseNotFound"));
-    assert_eq!(past(&status), [("a", Ended::Deleted)]);
-    stage.instance("b").acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("b")).await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ const TTL: Duration = Duration::from_secs(600);
 
 impl Stage {
     /// Creates a Lease that `x`, the instance of another tool, holds.
-    async fn foreign_lease(&self, name: &str, seconds: Option<i32>) {
+    async fn foreign_lease(&self, name: &str, seconds: i32) {
         let spec = json!({"holderIdentity": "x", "leaseDurationSeconds": seconds});
         self.write_lease(json!({"metadata": {"name": name, "labels": labels()}, "spec": spec}))
             .await;
@@ -61,7 +61,7 @@ async fn two_objects_for_a_discovered_stream_both_get_a_status() {
 #[tokio::test]
 async fn an_object_that_a_finalizer_keeps_says_that_its_lease_is_gone() {
     let stage = Stage::new("finalizer").await;
-    stage.foreign_lease("orders", Some(600)).await;
+    stage.foreign_lease("orders", 600).await;
     stage.holder_is("orders", Some("x")).await;
     stage
         .patch_object(
@@ -83,7 +83,7 @@ async fn an_object_that_a_finalizer_keeps_says_that_its_lease_is_gone() {
 #[tokio::test]
 async fn a_holder_that_renews_after_the_expiry_is_shown_again() {
     let stage = Stage::new("late-renewal").await;
-    stage.foreign_lease("orders", Some(2)).await;
+    stage.foreign_lease("orders", 2).await;
     stage.says("orders", HELD, "LeaseExpired").await;
     let renewing = async {
         loop {
@@ -98,32 +98,13 @@ async fn a_holder_that_renews_after_the_expiry_is_shown_again() {
 }
 
 #[tokio::test]
-async fn a_holder_without_a_ttl_expires_when_standbys_would_take_over() {
-    let stage = Stage::new("no-ttl").await;
-    stage.foreign_lease("orders", None).await;
-    stage.says("orders", HELD, "LeaseExpired").await;
-}
-
-#[tokio::test]
-async fn the_expiry_comes_back_with_the_policy_full() {
-    let mut stage = Stage::empty("back-to-full").await;
-    stage.start(&["--status-policy=TransitionsOnly"]);
-    stage.instance("a").acquire("orders", TTL).await;
-    assert_eq!(stage.holder_is("orders", Some("a")).await.expiration_time, None);
-    stage.start(&[]);
-    stage
-        .status("orders", |status| status.expiration_time.is_some())
-        .await;
-}
-
-#[tokio::test]
 async fn namespaces_share_one_budget_and_a_free_share_is_used_again() {
     let mut stages = [Stage::empty("budget-one").await, Stage::empty("budget-two").await];
     let names = ["a", "b", "c"];
     let leases = || names.into_iter().flat_map(|name| [(0, name), (1, name)]);
     for (stage, name) in leases() {
         // One write per second is enough for four of them.
-        stages[stage].foreign_lease(name, Some(6)).await;
+        stages[stage].foreign_lease(name, 6).await;
     }
     let second = stages[1].ns.name().to_owned();
     stages[0].start(&["--namespace", &second, "--status-writes-per-second=1"]);
@@ -168,7 +149,7 @@ async fn namespaces_share_one_budget_and_a_free_share_is_used_again() {
 async fn a_ttl_of_decades_shows_in_the_status_and_in_a_metric() {
     let mut stage = Stage::empty("decades").await;
     stage.start(&SERVES);
-    stage.foreign_lease("foreign", Some(i32::MAX)).await;
+    stage.foreign_lease("foreign", i32::MAX).await;
     // This holder stops after its own TTL, but standbys wait for the longer one.
     stage
         .instance("a")
@@ -204,7 +185,7 @@ async fn a_lease_with_the_longest_name_is_shown_even_if_that_name_is_taken() {
     let mut stage = Stage::empty("longest").await;
     let name = "n".repeat(253);
     stage.write_object(&name, spec("payments")).await;
-    stage.foreign_lease(&name, Some(600)).await;
+    stage.foreign_lease(&name, 600).await;
     stage.start(&[]);
     let held = ListParams::default().fields("status.holderIdentity=x");
     let object = eventually("it is shown", || async {

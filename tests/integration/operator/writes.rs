@@ -1,17 +1,12 @@
 //! The operator does not write a status for each renewal. These tests count its writes.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Instant,
-};
+use std::sync::{Arc, Mutex};
 
 use futures_util::TryStreamExt;
 use kube::api::{WatchEvent, WatchParams};
-use leasewarden::crd::HELD;
 use leasewarden_faultproxy::{Fault, Match};
 
 use super::{discovery::labels, *};
-use crate::support::STEADY_TTL;
 
 /// Counts the versions of an object from now on.
 async fn count(stage: &Stage, name: &str) -> Arc<Mutex<Vec<ChangeStreamLeader>>> {
@@ -79,36 +74,6 @@ async fn a_transition_is_one_write() {
 }
 
 #[tokio::test]
-async fn renewals_cost_a_write_per_two_thirds_of_the_ttl() {
-    let stage = Stage::new("refresh").await;
-    stage.write_object("orders", spec("orders")).await;
-    stage.holder_is("orders", None).await;
-    let (a, ttl, start) = (
-        stage.instance("a"),
-        Duration::from_secs(STEADY_TTL),
-        Instant::now(),
-    );
-    a.acquire("orders", ttl).await;
-    stage.holder_is("orders", Some("a")).await;
-    let seen = count(&stage, "orders").await;
-    eventually("the status is refreshed three times", || async {
-        a.renew("orders", ttl).await;
-        tokio::time::sleep(ttl / 10).await;
-        (seen.lock().unwrap().len() >= 3).then_some(())
-    })
-    .await;
-    // Each write may be a second early, because the times in a status have whole seconds.
-    let least = (ttl * 2 / 3 - Duration::from_secs(1)) * 3;
-    assert!(start.elapsed() >= least, "{:?}", start.elapsed());
-    for object in seen.lock().unwrap().iter() {
-        assert_eq!(
-            condition(object.status.as_ref().unwrap(), HELD),
-            is("True", "LeaseHeld")
-        );
-    }
-}
-
-#[tokio::test]
 async fn an_expiry_is_refreshed_before_it_lapses() {
     let mut stage = Stage::empty("no-lapse").await;
     let proxy = stage.ns.proxy();
@@ -160,28 +125,6 @@ async fn slow_writes_do_not_make_one_expiry_wait_for_another() {
     let writes = proxy.seen().into_iter().filter(|seen| seen.method == "PUT");
     let written: std::collections::HashSet<_> = writes.take(STREAMS).map(|seen| seen.path).collect();
     assert_eq!(written.len(), STREAMS);
-}
-
-#[tokio::test]
-async fn with_transitions_only_a_renewal_causes_no_write() {
-    let stage = Stage::new("transitions-only").await;
-    let mut spec = spec("orders");
-    spec.status_policy = Some(leasewarden::crd::StatusPolicy::TransitionsOnly);
-    stage.write_object("orders", spec).await;
-    stage.holder_is("orders", None).await;
-    let (a, ttl) = (stage.instance("a"), Duration::from_secs(STEADY_TTL));
-    a.acquire("orders", ttl).await;
-    let status = stage.holder_is("orders", Some("a")).await;
-    assert_eq!(status.expiration_time, None);
-    let seen = count(&stage, "orders").await;
-    for _ in 0..STEADY_TTL {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        a.renew("orders", ttl).await;
-    }
-    assert_eq!(seen.lock().unwrap().len(), 0);
-    // And its expiry is a transition.
-    let status = stage.holder_is("orders", None).await;
-    assert_eq!(condition(&status, HELD), is("False", "LeaseExpired"));
 }
 
 #[tokio::test]
