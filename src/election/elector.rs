@@ -292,6 +292,7 @@ impl LeaderElector {
             min_hold: self.min_hold,
             grace_period: self.grace_period,
             waits: self.waits,
+            is_job: !self.waits || !self.min_hold.is_zero(),
             // A minimum hold must outlast the process.
             crash_takeover: self.crash_takeover && self.min_hold.is_zero(),
             watchdog: self.watchdog,

@@ -21,12 +21,12 @@ use super::{
     schedule::bounded,
     stop::{Stop, StopReason},
     validity::LeadershipState,
-    work::Work,
+    work::{Ending, Work},
 };
 use crate::{
     lock::{
-        FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, Message, Moment, NotHeld,
-        Operation, Outcome, StreamName, Ttl, WorkReport, granted,
+        FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, Moment, NotHeld, Operation,
+        Outcome, StreamName, Ttl, WorkReport, granted,
     },
     placement::{Replica, Seat},
     support::{
@@ -63,6 +63,7 @@ pub(super) struct Instance {
     pub(super) grace_period: Duration,
     /// Whether to wait while another instance holds the lock.
     pub(super) waits: bool,
+    pub(super) is_job: bool,
     /// Whether the lock may be freed as soon as this process has ended.
     pub(super) crash_takeover: bool,
     /// How long the work may show no progress.
@@ -124,18 +125,17 @@ impl Instance {
 
     /// How the work has ended, now that the last clone of the [`Leadership`] is gone.
     fn last_report(&self, work: &Work, was_lost: bool, was_stopped: bool) -> WorkReport {
-        // Other programs release the lock in the same way when they are done, and when they shut down. So they have no outcome.
-        let is_job = !self.waits || !self.min_hold.is_zero();
-        let outcome = match (was_stopped, is_job) {
-            (true, _) => Some(Outcome::Stopped),
-            (false, true) => Some(Outcome::Finished),
-            (false, false) => None,
+        let ending = if was_stopped {
+            Ending::Stopped
+        } else if was_lost {
+            Ending::lost()
+        } else if self.is_job && !work.has_ended() {
+            Ending::Finished
+        } else {
+            Ending::Unknown
         };
-        if was_lost && !was_stopped {
-            work.fail(Message::new("lost the lock"));
-        }
         let now = self.locks.clock().now();
-        work.close(now, outcome);
+        work.close(now, ending);
         let mut report = work.report(now, self.watchdog);
         report.has_recovered |= report.outcome.is_none();
         report

@@ -14,12 +14,11 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     stop::{Stop, StopReason},
     validity::{LeadershipLost, LeadershipState},
-    work::Work,
+    work::{Ending, Work},
 };
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, LockService, Message, Moment, NoopLockService, Outcome, StreamName,
-        WorkProblem,
+        Clock, FencingToken, Grant, LockService, Message, Moment, NoopLockService, StreamName, WorkProblem,
     },
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
@@ -186,8 +185,8 @@ impl Leadership {
     }
 
     /// For a runner that knows how the work has ended. The watchdog no longer watches it. After [`fail`](Self::fail), it has failed.
-    pub(crate) fn end_work(&self, outcome: Outcome) {
-        self.0.work.end(outcome);
+    pub(crate) fn end(&self, ending: Ending) {
+        self.0.work.end(ending);
     }
 
     /// Reports how far the work is behind its input, with the next renewal.

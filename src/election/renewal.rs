@@ -12,10 +12,10 @@ use super::{
     instance::Instance,
     schedule::{first_try, last_try, retry_after},
     validity::LeadershipState,
-    work::Work,
+    work::{Ending, Work},
 };
 use crate::{
-    lock::{Grant, LockError, Message, Moment, NotHeld, Operation, Outcome, WorkReport, granted},
+    lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted},
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
@@ -120,7 +120,7 @@ impl Instance {
     ) -> Option<Moment> {
         let clock = self.locks.clock();
         work.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
-        work.end(Outcome::Stalled);
+        work.end(Ending::Stalled);
         self.let_standbys_go_first();
         state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
         self.report_lost(&state);

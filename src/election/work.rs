@@ -22,6 +22,41 @@ const RECOVERY: Duration = Duration::from_secs(60);
 /// A problem is reported once it has lasted this long. A retry or a new primary is no reason to show a stream as failing.
 const LASTING: Duration = Duration::from_secs(10);
 
+/// How the work of a leadership has ended. Its runner says that once, with [`Leadership::end`](super::Leadership::end).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// It is done, as a job after a successful run.
+    Finished,
+    /// It was asked to stop.
+    Stopped,
+    Failed(Message),
+    /// The watchdog has seen no progress.
+    Stalled,
+    /// It has ended without a sign of how it went, as a service may. It has no outcome, unless it was asked to stop or its lock is lost.
+    Unknown,
+}
+
+impl Ending {
+    pub(crate) fn failed(why: &str) -> Self {
+        Self::Failed(Message::new(why))
+    }
+
+    pub(crate) fn lost() -> Self {
+        Self::failed("lost the lock")
+    }
+
+    /// The outcome that a store keeps, and the reason for a failure.
+    pub(crate) fn into_parts(self) -> (Option<Outcome>, Option<Message>) {
+        match self {
+            Self::Finished => (Some(Outcome::Finished), None),
+            Self::Stopped => (Some(Outcome::Stopped), None),
+            Self::Failed(why) => (Some(Outcome::Failed), Some(why)),
+            Self::Stalled => (Some(Outcome::Stalled), None),
+            Self::Unknown => (None, None),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Work {
     began: Moment,
@@ -34,7 +69,7 @@ pub(super) struct Work {
 
 #[derive(Debug, Default)]
 struct Facts {
-    /// Set once the work is known to have ended.
+    has_ended: bool,
     outcome: Option<Outcome>,
     /// The first failure. The work may still run.
     failure: Option<Message>,
@@ -69,10 +104,14 @@ impl Work {
 
     /// When the work stalls without further progress. Never, once it has ended.
     pub(super) fn stalls_at(&self, watchdog: Duration) -> Moment {
-        match lock(&self.facts).outcome {
-            None => self.last_progress() + watchdog,
-            Some(_) => Moment::NEVER,
+        if self.has_ended() {
+            return Moment::NEVER;
         }
+        self.last_progress() + watchdog
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        lock(&self.facts).has_ended
     }
 
     pub(super) fn fail(&self, why: Message) {
@@ -82,13 +121,21 @@ impl Work {
         }
     }
 
-    /// The first end counts, and a failure stays one.
-    pub(super) fn end(&self, outcome: Outcome) {
+    /// The first outcome counts, and a failure stays one.
+    pub(super) fn end(&self, ending: Ending) {
         let mut facts = lock(&self.facts);
-        let has_failed = facts.failure.is_some() && !outcome.is_failure();
-        facts
-            .outcome
-            .get_or_insert(if has_failed { Outcome::Failed } else { outcome });
+        if facts.outcome.is_some() {
+            return;
+        }
+        let (outcome, why) = ending.into_parts();
+        facts.has_ended = true;
+        facts.failure = facts.failure.take().or(why);
+        let has_failed = facts.failure.is_some() && outcome != Some(Outcome::Stalled);
+        facts.outcome = if has_failed {
+            Some(Outcome::Failed)
+        } else {
+            outcome
+        };
     }
 
     pub(super) fn suspect(&self, now: Moment, why: &'static str) {
@@ -109,18 +156,15 @@ impl Work {
         lock(&self.facts).lag = Some((now, lag));
     }
 
-    /// The last clone of the leadership is gone. `otherwise` is the outcome unless another one is known.
-    pub(super) fn close(&self, now: Moment, otherwise: Option<Outcome>) {
+    /// The last clone of the leadership is gone. `otherwise` counts unless an outcome is known.
+    pub(super) fn close(&self, now: Moment, otherwise: Ending) {
         // A program may catch a panic or an error, and go on. Then it has shown progress since, or has led for a while longer.
         let is_fatal = |at: Moment| at >= self.last_progress() && now.since(at) < RECOVERY;
-        let suspected = lock(&self.facts).suspected;
-        if let Some((_, why)) = suspected.filter(|(at, _)| is_fatal(*at)) {
-            self.fail(Message::new(why));
-        }
-        let failed = lock(&self.facts).failure.as_ref().map(|_| Outcome::Failed);
-        if let Some(outcome) = failed.or(otherwise) {
-            self.end(outcome);
-        }
+        let suspected = lock(&self.facts).suspected.filter(|(at, _)| is_fatal(*at));
+        self.end(match suspected {
+            Some((_, why)) if !matches!(otherwise, Ending::Failed(_)) => Ending::failed(why),
+            _ => otherwise,
+        });
     }
 
     /// Whether a move has waited for `patience`, and the work neither ends nor shows progress. With a watchdog, work that has shown
@@ -129,7 +173,7 @@ impl Work {
         let (facts, progress) = (lock(&self.facts), self.last_progress());
         let is_silent =
             |moved: Moment| now.since(moved.max(progress)) >= patience && !(is_watched && progress > moved);
-        facts.outcome.is_none() && facts.moved.is_some_and(is_silent)
+        !facts.has_ended && facts.moved.is_some_and(is_silent)
     }
 
     pub(super) fn report(&self, now: Moment, watchdog: Option<Duration>) -> WorkReport {

@@ -30,8 +30,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    ending::{Ending, killed_by},
-    exit::{LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted},
+    exit::{LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted, killed_by},
     probe::Probe,
     processes,
     progress::{self, Progress},
@@ -40,7 +39,7 @@ use super::{
 };
 use crate::{
     Leadership,
-    election::StopReason,
+    election::{Ending, StopReason},
     lock::{Clock, Moment, SystemClock},
     program::{
         cli::{inherit, run::Args},
@@ -138,12 +137,15 @@ pub(super) async fn run_command(
     }
     let ending = match stop.reason() {
         Some(StopReason::Shutdown | StopReason::Moved) => Ending::Stopped,
-        Some(StopReason::Lost) => Ending::Lost,
+        Some(StopReason::Lost) => Ending::lost(),
+        // With --restart alone, the command is no job. If its exits counted as finished runs, it would never seem to flap.
+        _ if code == 0 && args.restart && args.min_hold.is_zero() => Ending::Unknown,
         _ if code == 0 => Ending::Finished,
         _ if may_be_interrupted && is_interrupted(code) => Ending::Stopped,
         _ => {
             let cause = status.and_then(|status| supervisor.cause(status));
-            Ending::Failed(cause.unwrap_or_else(|| format!("exit code {code}")))
+            // Everybody who may read the lock sees this, so it never has a word of the command line or of the output.
+            Ending::failed(&cause.unwrap_or_else(|| format!("exit code {code}")))
         }
     };
     // Some programs answer the SIGTERM of a move with the exit code for Ctrl-C.

@@ -1,6 +1,9 @@
 //! The exit codes of `leasewarden run`, as in sysexits.h where it has a similar one.
 
-use nix::libc::{SIGHUP, SIGINT, SIGQUIT};
+use nix::{
+    libc::{SIGHUP, SIGINT, SIGQUIT},
+    sys::signal::Signal,
+};
 
 pub(crate) const USAGE: u8 = 64;
 pub(super) const UNREACHABLE: u8 = 69;
@@ -14,6 +17,13 @@ pub(super) const NOT_FOUND: u8 = 127;
 /// The code that a shell reports for a process that this signal has ended.
 pub(super) fn code_of(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+pub(super) fn killed_by(signal: i32) -> String {
+    match Signal::try_from(signal) {
+        Ok(signal) => format!("killed by {signal}"),
+        Err(_) => format!("killed by signal {signal}"),
+    }
 }
 
 /// On a terminal, Ctrl-C reaches only the command. So only its exit code shows that the user wants to stop.

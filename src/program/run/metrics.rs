@@ -18,10 +18,9 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::ending::Ending;
 use crate::{
     Leadership, StreamName,
-    election::{ElectionEvent, StopReason},
+    election::{ElectionEvent, Ending, StopReason},
     program::http::{self, Address, StandbysMetric},
     support::mutex::lock,
 };
@@ -68,7 +67,7 @@ impl Metrics {
         let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         leaderships.lost += u64::from(is_lost);
         leaderships.stalls += u64::from(has_stalled);
-        leaderships.failures += u64::from(matches!(ending, Ending::Failed(_)));
+        leaderships.failures += u64::from(matches!(ending, Ending::Failed(_)) && *ending != Ending::lost());
         leaderships.present = None;
     }
 

@@ -4,7 +4,6 @@
 //! when the lock is valid. If either is killed or stopped, the other ends the command in time.
 
 mod command;
-mod ending;
 pub(super) mod exit;
 mod metrics;
 mod probe;

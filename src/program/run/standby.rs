@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 use super::{exit::UNREACHABLE, signals::Signals};
 use crate::{
     LeaderElector, Leadership, LockError, LockService, StreamName,
-    election::ElectionEvent,
-    lock::{Operation, Outcome},
+    election::{ElectionEvent, Ending},
+    lock::Operation,
     program::{print::note, targets, text::printable},
     support::{
         backoff::backoff,
@@ -76,8 +76,7 @@ impl Standby {
         };
         if let Some(signal) = signal {
             if let Some(Ok(leadership)) = answer {
-                // Otherwise, a job that has never run would count as finished.
-                leadership.end_work(Outcome::Stopped);
+                leadership.end(Ending::Stopped);
                 let _ = timeout(EXIT_TIMEOUT, leadership.release()).await;
             }
             return Err(signal.exit_code());

@@ -9,7 +9,6 @@ use tokio::{
 
 use super::{
     command::run_command,
-    ending::Ending,
     exit::{LOST, OTHER_FAILURE, UNREACHABLE, USAGE},
     metrics::Metrics,
     probe::Probe,
@@ -19,7 +18,7 @@ use super::{
 };
 use crate::{
     LeaderElector,
-    election::StopReason,
+    election::{Ending, StopReason},
     lock::chain,
     program::{
         cli::{run::Args, values::warn_of_typo},
@@ -174,16 +173,9 @@ async fn take_turns(
         metrics.lead(&leadership);
         let (code, ending) = match run_command(args, grace_period, probe, &leadership, signals).await {
             Ok((code, ending)) => (Ok(code), ending),
-            Err(error) => (
-                Err(error),
-                Ending::Failed("could not start the command".to_owned()),
-            ),
+            Err(error) => (Err(error), Ending::failed("could not start the command")),
         };
-        // With --restart, the command is meant to go on. If its exits counted as finished runs, it would never seem to flap. With
-        // --min-hold it is a job, which the election knows.
-        if !(args.restart && ending == Ending::Finished) {
-            ending.report(&leadership);
-        }
+        leadership.end(ending.clone());
         metrics.end(&ending);
         let code = code?;
         let has_moved = stop.reason() == Some(StopReason::Moved);

@@ -28,8 +28,7 @@ use tokio::{
 };
 
 use super::{
-    ending::killed_by,
-    exit::{LOST, NOT_FOUND, OTHER_FAILURE, code_of, is_interrupted},
+    exit::{LOST, NOT_FOUND, OTHER_FAILURE, code_of, is_interrupted, killed_by},
     processes,
     signals::{Received, Signals},
     spawn::{explain_exit, spawn},

@@ -19,11 +19,11 @@ use super::{
     json::{Json, StreamPath},
     options::{Lead, Options},
     problem::{Code, Problem},
-    work::{ClientWork, Parting, Reports},
+    work::{ClientWork, Reports},
 };
 use crate::{
     Leadership, StreamName,
-    election::StopReason,
+    election::{Ending, StopReason},
     lock::{Clock, Moment, SystemClock},
     support::mutex::lock,
 };
@@ -116,46 +116,48 @@ impl App {
         let key = (stream.clone(), leadership.instance().to_owned());
         let work = ClientWork::new(leadership.clone(), options);
         self.led().insert(key.clone(), Some(work));
-        let (parting, promised) = self.send_terms(&leadership, options, asked, tell).await;
+        let (seen, promised) = self.send_terms(&leadership, options, asked, tell).await;
         self.held.remove(stream, leadership.instance());
         let work = self.led().get_mut(&key).and_then(Option::take);
         // Otherwise, a job that runs more often than once in a TTL would be skipped.
         let is_done = options.is_job() && work.as_ref().is_some_and(ClientWork::has_ended);
+        let (has_stalled, is_overdue) = (
+            seen == Some(Ending::Stalled),
+            matches!(seen, Some(Ending::Failed(_))),
+        );
         if let Some(work) = work {
-            work.end(parting, promised);
+            work.end(seen);
         }
         // A remote caller may still work when its connection has closed. So may one that does not read its lines.
-        if !(self.is_local || is_done) || matches!(parting, Parting::Overdue | Parting::Stalled) {
-            if parting != Parting::Stalled
-                && options.has_reports()
-                && SystemClock.now() + EXIT_MARGIN < promised
-            {
+        if !(self.is_local || is_done) || has_stalled || is_overdue {
+            if !has_stalled && options.has_reports() && SystemClock.now() + EXIT_MARGIN < promised {
                 leadership.report_now();
             }
             SystemClock.sleep_until(promised).await;
         }
-        if parting == Parting::Stalled {
+        if has_stalled {
             lock(&self.stalled).remove(stream);
         }
         leadership.release().await;
         self.led().remove(&key);
     }
 
-    /// Tells the caller until when it leads. Returns why it no longer does, and the latest time that it was promised.
+    /// Tells the caller until when it leads. Returns how its work has ended, unless it has closed its connection unasked, and the
+    /// latest time that it was promised.
     async fn send_terms(
         &self,
         leadership: &Leadership,
         options: Options,
         asked: Moment,
         tell: watch::Sender<Line>,
-    ) -> (Parting, Moment) {
+    ) -> (Option<Ending>, Moment) {
         let (stream, stop) = (leadership.stream(), leadership.stop());
         let mut overdue = Box::pin(async {
             stop.requested_for(StopReason::Moved).await;
             sleep(options.ttl.as_duration()).await;
         });
         let mut promised = Moment::ORIGIN;
-        let parting = loop {
+        let ending = loop {
             let seen = leadership.renewed(None).await;
             let grant = Grant {
                 token: leadership.token(),
@@ -180,19 +182,19 @@ impl App {
                 Line::Leading(term)
             });
             select! {
-                () = tell.closed() => break if stopping { Parting::ClosedOnRequest } else { Parting::Closed },
+                () = tell.closed() => break stopping.then_some(Ending::Stopped),
                 lost = leadership.lost() => {
                     if lost.is_stall() {
                         lock(&self.stalled).insert(stream.clone(), promised);
                     }
                     tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
-                    break if lost.is_stall() { Parting::Stalled } else { Parting::Lost };
+                    break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }
                 // With a watchdog, a drain may take as long as it shows progress.
                 () = &mut overdue, if options.watchdog.is_none() => {
                     let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
                     tell.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
-                    break Parting::Overdue;
+                    break Some(Ending::failed("did not stop within a TTL, for a move or a pause"));
                 }
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
@@ -201,7 +203,7 @@ impl App {
                 () = sleep(options.line_pause()) => {}
             }
         };
-        (parting, promised)
+        (ending, promised)
     }
 }
 

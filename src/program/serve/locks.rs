@@ -12,7 +12,7 @@ use super::{
     held::Grant,
     json::{Json, StreamPath},
     problem::{Code, Problem},
-    work::{Ending, Reports, WorkOutcome},
+    work::{Reports, WorkOutcome},
 };
 use crate::{
     FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
@@ -194,13 +194,13 @@ pub(super) async fn end(
     Json(end): Json<End>,
 ) -> Result<NoContent, Problem> {
     let instance = app.instance(&stream, end.instance)?;
-    let ending = Ending::new(end.outcome, end.message.as_deref())?;
+    let (outcome, problem) = end.outcome.with(end.message.as_deref())?.into_parts();
     let hold = end.hold_ms.filter(|hold| *hold > 0);
     let operation = hold.map_or(Operation::Release, |_| Operation::Renew);
     let request = LockRequest {
         report: Some(WorkReport {
-            outcome: ending.outcome.or(Some(Outcome::Stopped)),
-            problem: ending.failure,
+            outcome: outcome.or(Some(Outcome::Stopped)),
+            problem,
             is_minimum_hold: hold.is_some(),
             ..WorkReport::default()
         }),

@@ -20,7 +20,8 @@ use super::{
 };
 use crate::{
     Leadership, StreamName,
-    lock::{Clock, Message, Moment, Outcome, SystemClock, WorkProblem, WorkReport, replica_name},
+    election::Ending,
+    lock::{Clock, Moment, SystemClock, WorkProblem, WorkReport, replica_name},
 };
 
 /// The announcement in a caller's header.
@@ -80,59 +81,18 @@ pub(super) enum WorkOutcome {
     Unknown,
 }
 
-/// A [`WorkOutcome`] with its message.
-#[derive(Debug, Clone)]
-pub(super) struct Ending {
-    pub(super) outcome: Option<Outcome>,
-    pub(super) failure: Option<Message>,
-}
-
-impl Ending {
-    const UNKNOWN: Self = Self {
-        outcome: None,
-        failure: None,
-    };
-    const STOPPED: Self = Self {
-        outcome: Some(Outcome::Stopped),
-        failure: None,
-    };
-
-    pub(super) fn new(outcome: WorkOutcome, message: Option<&str>) -> Result<Self, Problem> {
-        match (outcome, message) {
-            (WorkOutcome::Failed, message) => Ok(Self::failed(message.unwrap_or_default())),
+impl WorkOutcome {
+    pub(super) fn with(self, message: Option<&str>) -> Result<Ending, Problem> {
+        match (self, message) {
+            (Self::Failed, message) => Ok(Ending::failed(message.unwrap_or_default())),
             (_, Some(_)) => Err(Problem::bad_request(
                 "only the outcome \"failed\" has a message. Leave it out",
             )),
-            (WorkOutcome::Finished, None) => Ok(Self {
-                outcome: Some(Outcome::Finished),
-                failure: None,
-            }),
-            (WorkOutcome::Stopped, None) => Ok(Self::STOPPED),
-            (WorkOutcome::Unknown, None) => Ok(Self::UNKNOWN),
+            (Self::Finished, None) => Ok(Ending::Finished),
+            (Self::Stopped, None) => Ok(Ending::Stopped),
+            (Self::Unknown, None) => Ok(Ending::Unknown),
         }
     }
-
-    fn failed(message: &str) -> Self {
-        Self {
-            outcome: Some(Outcome::Failed),
-            failure: Some(Message::new(message)),
-        }
-    }
-}
-
-/// Why a client of `lead` no longer leads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Parting {
-    /// It has closed its connection.
-    Closed,
-    /// It has closed its connection after a request to stop.
-    ClosedOnRequest,
-    /// It has ignored a move for a TTL.
-    Overdue,
-    /// The lock is lost. The election reports that.
-    Lost,
-    /// The watchdog has seen no progress. The election reports that too.
-    Stalled,
 }
 
 /// The work of a client of `lead`. Its outcome counts only when the client stops to lead, so that the watchdog watches until then.
@@ -159,26 +119,18 @@ impl ClientWork {
         self.ending.is_some()
     }
 
-    /// Tells the election how the work has ended. The lock may stay held until `promised`.
-    pub(super) fn end(self, parting: Parting, promised: Moment) {
-        let ending = self.ending.unwrap_or_else(|| match parting {
-            Parting::Overdue => Ending::failed("did not stop within a TTL, for a move or a pause"),
-            Parting::Lost | Parting::Stalled => Ending::UNKNOWN,
-            Parting::Closed if self.options.reports == Reports::Nothing => Ending::UNKNOWN,
-            Parting::Closed if self.has_begun => Ending::failed("closed its connection without an outcome"),
-            Parting::Closed | Parting::ClosedOnRequest => Ending::STOPPED,
-        });
-        if let Some(failure) = ending.failure {
-            self.leadership.fail(failure);
-        }
-        // The election takes a job without an outcome for finished, but this one may have crashed.
-        let is_closed_job =
-            self.options.is_job() && matches!(parting, Parting::Closed | Parting::ClosedOnRequest);
-        match ending.outcome.or(is_closed_job.then_some(Outcome::Stopped)) {
-            Some(outcome) => self.leadership.end_work(outcome),
-            // Work that has ended cannot stall while its lock waits for the release.
-            None => self.leadership.progress_at(promised),
-        }
+    /// Tells the election how the work has ended. `seen` is what the server knows, and `None` if the client has just gone away.
+    pub(super) fn end(self, seen: Option<Ending>) {
+        let ending = match self.ending.or(seen) {
+            Some(ending) => ending,
+            None if self.options.reports == Reports::Nothing => Ending::Unknown,
+            None if self.has_begun => Ending::failed("closed its connection without an outcome"),
+            None => Ending::Stopped,
+        };
+        // A release without an outcome ends the failures before it, but this job may have crashed.
+        let is_doubtful = ending == Ending::Unknown && self.options.is_job() && self.leadership.is_valid();
+        self.leadership
+            .end(if is_doubtful { Ending::Stopped } else { ending });
     }
 }
 
@@ -260,10 +212,10 @@ pub(super) async fn outcome(
     StreamPath(stream): StreamPath,
     Json(report): Json<Report>,
 ) -> Result<NoContent, Problem> {
-    let ending = Ending::new(report.outcome, report.message.as_deref())?;
+    let ending = report.outcome.with(report.message.as_deref())?;
     app.update_work(stream, report.instance, |work| {
         // The first failure stays, as with `Leadership::fail`.
-        if work.ending.as_ref().is_none_or(|first| first.failure.is_none()) {
+        if !matches!(work.ending, Some(Ending::Failed(_))) {
             work.ending = Some(ending);
         }
     })
