@@ -7,21 +7,25 @@ use std::{
 };
 
 use tokio::{sync::oneshot, time::timeout};
-use tokio_util::task::TaskTracker;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     events::{ElectionEvent, Listener},
     instance::{Answer, Instance},
     leadership::Leadership,
+    standby::Stall,
 };
 use crate::{
-    lock::{InstanceId, InvalidInput, LockError, LockService, Moment, StreamName, Ttl},
+    lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
     placement::Replica,
     support::{log::emit, telemetry::ELECTION},
 };
 
 /// A shorter watchdog would stop healthy work whenever the machine is busy. It is most likely meant in another unit.
 const WATCHDOG_MIN: Duration = Duration::from_millis(100);
+
+/// How long a call that gives up waits at least for the release of a lock that it may have acquired.
+const CLEAN_UP: Duration = Duration::from_secs(2);
 
 /// Waits until this process leads a stream, and keeps its lock renewed. Cheap to clone.
 ///
@@ -44,14 +48,20 @@ pub struct LeaderElector {
     pub(super) locks: Arc<dyn LockService>,
     pub(crate) name: String,
     pub(super) ttl: Ttl,
-    min_hold: Duration,
-    grace_period: Duration,
-    waits: bool,
-    crash_takeover: bool,
+    pub(super) min_hold: Duration,
+    /// How long before the end of a grant the work is stopped.
+    pub(super) grace_period: Duration,
+    /// How long to wait while another instance holds the lock.
+    pub(super) wait: Duration,
+    /// How long the store may fail to answer, even if `wait` is over.
+    pub(super) patience: Duration,
+    /// Whether the caller is `try_lead`, and so has a job.
+    pub(super) tries_once: bool,
+    pub(super) crash_takeover: bool,
     pub(super) watchdog: Option<Duration>,
-    reports: bool,
-    /// For each stream whose work has just stalled in this process, until when the standbys go first.
-    stalled: Arc<Mutex<HashMap<StreamName, Moment>>>,
+    /// Whether requests tell the store how the work is doing.
+    pub(super) reports: bool,
+    pub(super) stalls: Arc<Mutex<HashMap<StreamName, Stall>>>,
     pub(super) listener: Listener,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
@@ -68,11 +78,13 @@ impl LeaderElector {
             ttl: Ttl::DEFAULT,
             min_hold: Duration::ZERO,
             grace_period: Duration::ZERO,
-            waits: true,
+            wait: Duration::MAX,
+            patience: Duration::MAX,
+            tries_once: false,
             crash_takeover: false,
             watchdog: None,
             reports: true,
-            stalled: Arc::default(),
+            stalls: Arc::default(),
             listener: Listener::default(),
             replica: None,
             releases: TaskTracker::new(),
@@ -180,9 +192,7 @@ impl LeaderElector {
     /// # Cancellation
     /// You can drop the future at any time. This process then no longer competes, and releases the lock if it has just acquired it.
     pub async fn lead(&self, stream: impl AsRef<str>) -> Result<Leadership, LockError> {
-        let (sender, elected) = oneshot::channel();
-        self.instance(stream.as_ref())?.start(sender);
-        outcome(elected).await
+        outcome(self.instance(stream.as_ref())?.start()).await
     }
 
     /// Leads `stream`, or returns an error if another instance leads it.
@@ -206,7 +216,9 @@ impl LeaderElector {
     /// # Ok(()) }
     /// ```
     pub async fn try_lead(&self, stream: impl AsRef<str>) -> Result<Leadership, LockError> {
-        self.clone().without_waiting().lead(stream).await
+        let mut elector = self.clone().wait_at_most(Duration::ZERO, Duration::MAX);
+        elector.tries_once = true;
+        elector.lead(stream).await
     }
 
     /// For work that is stopped this long before its grant ends. Renewals are earlier by as much, so it survives the same outages.
@@ -255,52 +267,43 @@ impl LeaderElector {
         self
     }
 
-    pub(crate) fn without_waiting(mut self) -> Self {
-        self.waits = false;
+    /// From now on, a call to lead fails with [`LockError::Held`] if another instance still leads after `wait`. A store that does not
+    /// answer gets `patience`, however short `wait` is. Then the call fails with the most useful error since the last answer.
+    pub(crate) fn wait_at_most(mut self, wait: Duration, patience: Duration) -> Self {
+        (self.wait, self.patience) = (wait, patience);
         self
     }
 
-    /// Like [`lead`](Self::lead), but returns `None` after `stop` has completed. By then, a lock that this call acquired is
-    /// released, unless the store does not answer.
+    /// Like [`lead`](Self::lead), but returns `None` after `stop` has completed. Unless it leads, a lock that this call acquired is
+    /// released by then, if the store answers.
     pub(crate) async fn lead_unless(
         &self,
         stream: &StreamName,
         stop: impl Future<Output = ()>,
     ) -> Option<Result<Leadership, LockError>> {
-        let (sender, elected) = oneshot::channel();
-        let released = match self.instance(stream.as_str()) {
-            Ok(instance) => instance.start(sender),
+        let (released, elected) = match self.instance(stream.as_str()) {
+            Ok(instance) => (instance.released.clone(), instance.start()),
             Err(error) => return Some(Err(error)),
         };
-        tokio::select! {
-            biased;
-            leadership = outcome(elected) => return Some(leadership),
-            () = stop => {}
-        }
         // An acquisition without an answer has probably failed, so it is not worth a whole TTL. Its release goes on in the background.
-        let patience = (self.ttl.as_duration() / 8).max(Duration::from_secs(2));
-        let _ = timeout(patience, released.cancelled()).await;
-        None
+        let (answer, limit) = tokio::select! {
+            biased;
+            answer = outcome(elected) => match answer {
+                Err(error) if !error.is_definite() => (Some(Err(error)), CLEAN_UP),
+                answer => return Some(answer),
+            },
+            () = stop => (None, CLEAN_UP.max(self.ttl.as_duration() / 8)),
+        };
+        let _ = timeout(limit, released.cancelled()).await;
+        answer
     }
 
     fn instance(&self, stream: &str) -> Result<Instance, LockError> {
         Ok(Instance {
-            locks: Arc::clone(&self.locks),
+            elector: self.clone(),
             id: InstanceId::unique(&self.name)?,
             stream: StreamName::new(stream)?,
-            ttl: self.ttl,
-            min_hold: self.min_hold,
-            grace_period: self.grace_period,
-            waits: self.waits,
-            is_job: !self.waits || !self.min_hold.is_zero(),
-            // A minimum hold must outlast the process.
-            crash_takeover: self.crash_takeover && self.min_hold.is_zero(),
-            watchdog: self.watchdog,
-            reports: self.reports,
-            stalled: Arc::clone(&self.stalled),
-            listener: self.listener.clone(),
-            replica: self.replica.clone(),
-            releases: self.releases.clone(),
+            released: CancellationToken::new(),
         })
     }
 }

@@ -6,7 +6,7 @@
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
-// Each call of `lead` is one task, in `instance` and `renewal`: it acquires, renews and releases the lock.
+// Each call of `lead` is one task, in `instance`, `standby` and `renewal`: it acquires, renews and releases the lock.
 
 mod control;
 mod coordinator;
@@ -20,6 +20,7 @@ mod schedule;
 mod shutdown;
 #[cfg(test)]
 pub(crate) mod simulation;
+mod standby;
 mod stop;
 mod stream;
 mod validity;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted},
-    support::{log::emit, mutex::lock, telemetry::ELECTION},
+    support::{log::emit, telemetry::ELECTION},
 };
 
 impl Instance {
@@ -27,7 +27,7 @@ impl Instance {
         state: watch::Sender<LeadershipState>,
         work: &Work,
     ) -> Option<Moment> {
-        let now = || self.locks.clock().now();
+        let now = || self.clock().now();
         let mut failures = 0;
         let mut is_last_try = false;
         let mut has_warned = false;
@@ -45,7 +45,7 @@ impl Instance {
                 }
                 answer = async {
                     self.wait_for_next_renewal(&last, failures, is_last_try, work).await;
-                    is_last_try = now() >= last_try(&last, self.ttl, self.grace_period);
+                    is_last_try = now() >= last_try(&last, self.elector.ttl, self.elector.grace_period);
                     // Boxed, so that the task keeps no room for it between renewals.
                     Box::pin(self.renew(&last, is_last_try, self.report(work, &mut has_warned))).await
                 } => answer,
@@ -86,7 +86,7 @@ impl Instance {
             // From this moment on, a contender whose clock runs too fast may take the lock.
             self.warn_unless_closed(&state, now()).await;
         } else {
-            self.listener.notify(|| ElectionEvent::Released {
+            self.elector.listener.notify(|| ElectionEvent::Released {
                 stream: self.stream.clone(),
             });
         }
@@ -97,10 +97,10 @@ impl Instance {
 
     /// Completes when the work has shown no progress for the time of the watchdog, and returns that time. Cancellation safe.
     async fn stall(&self, work: &Work) -> Duration {
-        let Some(watchdog) = self.watchdog else {
+        let Some(watchdog) = self.elector.watchdog else {
             return pending().await;
         };
-        let clock = self.locks.clock();
+        let clock = self.clock();
         loop {
             match work.stalls_at(watchdog) {
                 Moment::NEVER => return pending().await,
@@ -118,7 +118,7 @@ impl Instance {
         work: &Work,
         watchdog: Duration,
     ) -> Option<Moment> {
-        let clock = self.locks.clock();
+        let clock = self.clock();
         work.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
         work.end(Ending::Stalled);
         self.let_standbys_go_first();
@@ -128,7 +128,7 @@ impl Instance {
         let mut valid_until = Some(last.valid_until);
         for failures in 1.. {
             match self
-                .renew(&last, true, work.report(clock.now(), self.watchdog))
+                .renew(&last, true, work.report(clock.now(), self.elector.watchdog))
                 .await
             {
                 Some(Ok(grant)) => valid_until = (grant.token == last.token).then_some(grant.valid_until),
@@ -148,18 +148,11 @@ impl Instance {
         valid_until.filter(|end| clock.now() < *end)
     }
 
-    /// For long enough that a lock which is left to expire is covered. Later takeovers must be as quick as ever.
-    fn let_standbys_go_first(&self) {
-        let (mut stalled, now) = (lock(&self.stalled), self.locks.clock().now());
-        stalled.retain(|_, until| now < *until);
-        stalled.insert(self.stream.clone(), now + self.ttl.as_duration() * 2);
-    }
-
     /// The report for the next renewal. `has_warned` says whether the log already has a move that waits.
     fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
-        let (now, ttl) = (self.locks.clock().now(), self.ttl);
-        let mut report = work.report(now, self.watchdog);
-        let blocks_move = work.blocks_move(now, ttl.as_duration(), self.watchdog.is_some());
+        let (now, ttl) = (self.clock().now(), self.elector.ttl);
+        let mut report = work.report(now, self.elector.watchdog);
+        let blocks_move = work.blocks_move(now, ttl.as_duration(), self.elector.watchdog.is_some());
         if blocks_move {
             report.has_recovered = false;
             report.problem.get_or_insert_with(|| {
@@ -183,29 +176,29 @@ impl Instance {
         if is_last_try {
             last.valid_until
         } else {
-            last_try(last, self.ttl, self.grace_period)
+            last_try(last, self.elector.ttl, self.elector.grace_period)
         }
     }
 
     /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since,
     /// and `is_last_try` is about the latest of them.
     async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool, work: &Work) {
-        let clock = self.locks.clock();
+        let clock = self.clock();
         if failures > 0 {
-            let due = clock.now() + retry_after(self.ttl, failures);
+            let due = clock.now() + retry_after(self.elector.ttl, failures);
             return clock
                 .sleep_until(due.min(self.end_of_try(last, is_last_try)))
                 .await;
         }
-        let due = first_try(last, self.ttl, self.grace_period);
+        let due = first_try(last, self.elector.ttl, self.elector.grace_period);
         tokio::select! {
             () = clock.sleep_until(due.min(last.valid_until)) => {}
             () = work.urgent.notified() => {}
             // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
             () = async {
-                self.locks.changed(&self.stream, &self.id, true).await;
+                self.elector.locks.changed(&self.stream, &self.id, true).await;
                 // A webhook that changes each of our writes would otherwise keep us renewing without a pause.
-                clock.sleep_until(last.sent + retry_after(self.ttl, 1)).await;
+                clock.sleep_until(last.sent + retry_after(self.elector.ttl, 1)).await;
             } => {}
         }
     }
@@ -220,14 +213,14 @@ impl Instance {
         let began = Instant::now();
         let answer = tokio::select! {
             biased;
-            () = self.locks.clock().sleep_until(self.end_of_try(last, is_last_try)) => {
-                if self.locks.clock().now() >= last.valid_until {
+            () = self.clock().sleep_until(self.end_of_try(last, is_last_try)) => {
+                if self.clock().now() >= last.valid_until {
                     return None;
                 }
                 // A request that was sent during an outage may never get a reply.
                 Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
             }
-            answer = self.locks.lock_request(self.request(Operation::Renew, report)) => granted(answer),
+            answer = self.elector.locks.lock_request(self.request(Operation::Renew, report)) => granted(answer),
         };
         self.report_request(Operation::Renew, began, answer.as_ref().err());
         Some(answer)
@@ -235,17 +228,17 @@ impl Instance {
 
     fn report_lost(&self, state: &watch::Sender<LeadershipState>) {
         let lost = state.borrow().why_lost(&self.stream);
-        self.listener.notify(|| ElectionEvent::Lost(lost.clone()));
+        self.elector.listener.notify(|| ElectionEvent::Lost(lost.clone()));
         let (stream, instance) = (self.stream.clone(), self.id.clone());
         emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));
     }
 
     /// Logs an error if the work outlasts the grant that ends at `valid_until`.
     async fn warn_unless_closed(&self, state: &watch::Sender<LeadershipState>, valid_until: Moment) {
-        let late = valid_until + self.ttl.as_duration() / 21;
+        let late = valid_until + self.ttl() / 21;
         tokio::select! {
             () = state.closed() => {}
-            () = self.locks.clock().sleep_until(late) => {
+            () = self.clock().sleep_until(late) => {
                 let stream = self.stream.clone();
                 emit(move || tracing::error!(
                     target: ELECTION, %stream,

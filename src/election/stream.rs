@@ -14,8 +14,8 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    elector::LeaderElector, events::ElectionEvent, leadership::Leadership, shutdown::Shutdown,
-    stop::StopReason, validity::LeadershipLost,
+    elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
+    validity::LeadershipLost,
 };
 use crate::{
     lock::{FencingToken, LockError, StreamName},
@@ -171,26 +171,15 @@ impl RegisteredStream {
             return Some(Ok(Leadership::of_all_instances(self.name.clone())));
         }
         self.set_role(Role::Standby, None);
-        let (mut elector, solved) = (Arc::clone(&self.elector), CancellationToken::new());
         if self.status.borrow().problem.is_some() {
-            let (listener, is_solved) = (elector.listener.clone(), solved.clone());
-            let on_event = move |event: ElectionEvent| {
-                if matches!(&event, ElectionEvent::Request { error: Some(error), .. } if error.is_definite())
-                {
-                    is_solved.cancel();
-                }
-                listener.notify(|| event);
-            };
-            elector = Arc::new(LeaderElector::clone(&elector).on_event_immediately(on_event));
+            // Only an answer shows that the problem is solved, and a call that waits would not tell of one.
+            let elector = LeaderElector::clone(&self.elector).wait_at_most(Duration::ZERO, Duration::MAX);
+            match elector.lead_unless(&self.name, stop.cancelled()).await? {
+                Err(error) if error.is_definite() => self.status.send_modify(|status| status.problem = None),
+                answer => return Some(answer),
+            }
         }
-        let mut leading = pin!(elector.lead_unless(&self.name, stop.cancelled()));
-        tokio::select! {
-            leadership = &mut leading => return leadership,
-            () = solved.cancelled() => {}
-        }
-        // Not in the listener, because a reader of the status could then block all renewals.
-        self.status.send_modify(|status| status.problem = None);
-        leading.await
+        self.elector.lead_unless(&self.name, stop.cancelled()).await
     }
 
     /// Runs the work until it ends or leadership is lost. If the stream is stopped or the leadership is released, the work may finish

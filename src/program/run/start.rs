@@ -14,7 +14,7 @@ use super::{
     probe::Probe,
     processes,
     signals::Signals,
-    standby::{EXIT_TIMEOUT, LastError, Standby},
+    standby::{EXIT_TIMEOUT, stand_by},
 };
 use crate::{
     LeaderElector,
@@ -100,7 +100,7 @@ async fn lead(
         }
     };
     warn_of_typo("stream name", args.stream.as_str());
-    let mut elector = LeaderElector::new(locks.clone())
+    let mut elector = LeaderElector::new(locks)
         .ttl(args.ttl)
         .grace_period(grace_period)
         .crash_takeover(args.crash_takeover)
@@ -119,13 +119,10 @@ async fn lead(
             );
         });
     }
-    let (metrics, last_error) = (Metrics::default(), LastError::default());
+    let metrics = Metrics::default();
     elector = elector.on_event_immediately({
-        let (metrics, last_error) = (metrics.clone(), last_error.clone());
-        move |event| {
-            metrics.count_error(&event);
-            last_error.record(&event);
-        }
+        let metrics = metrics.clone();
+        move |event| metrics.count_error(&event)
     });
     if let Some(address) = &args.metrics_bind_address {
         metrics
@@ -133,23 +130,8 @@ async fn lead(
             .serve(address, &args.stream, StandbysMetric(elector.replica.clone()))
             .await?;
     }
-    let mut wait = args.wait;
-    if args.no_wait {
-        elector = elector.without_waiting();
-        // If the API server does not answer.
-        wait = Some(args.ttl.as_duration());
-    }
-    let standby = Standby {
-        elector,
-        last_error,
-        locks,
-        stream: args.stream.clone(),
-        wait,
-        retries_refusals: args.restart,
-        conflict_exit_code: args.conflict_exit_code,
-    };
-    let code = take_turns(&args, grace_period, probe, &standby, &metrics, &mut signals).await;
-    standby.elector.leave(EXIT_TIMEOUT).await;
+    let code = take_turns(&args, grace_period, probe, &elector, &metrics, &mut signals).await;
+    elector.leave(EXIT_TIMEOUT).await;
     code
 }
 
@@ -158,13 +140,13 @@ async fn take_turns(
     args: &Args,
     grace_period: Duration,
     probe: Option<&Probe>,
-    standby: &Standby,
+    elector: &LeaderElector,
     metrics: &Metrics,
     signals: &mut Signals,
 ) -> Result<u8, Box<dyn Error>> {
     let mut restarts = 0;
     loop {
-        let leadership = match standby.lead(signals).await {
+        let leadership = match stand_by(args, elector, signals).await {
             Ok(leadership) => leadership,
             Err(code) => return Ok(code),
         };

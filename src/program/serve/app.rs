@@ -45,8 +45,6 @@ pub(super) struct App {
     pub(super) elector: LeaderElector,
     pub(super) held: Held,
     pub(super) led: Mutex<Led>,
-    /// Until when the lock of a client that has stalled stays held.
-    pub(super) stalled: Mutex<HashMap<StreamName, Moment>>,
     /// The instances that may have left a minimum hold with `end`, and the end of each hold.
     pub(super) holds: Mutex<Expiring<Vec<(InstanceId, Moment)>>>,
     /// Whether all callers run on this machine.
@@ -65,7 +63,6 @@ impl App {
             locks,
             held: Held::default(),
             led: Mutex::default(),
-            stalled: Mutex::default(),
             holds: Mutex::default(),
             is_local,
             leaders: Mutex::default(),

@@ -25,7 +25,6 @@ use crate::{
     Leadership, StreamName,
     election::{Ending, StopReason},
     lock::{Clock, Moment, SystemClock},
-    support::mutex::lock,
 };
 
 /// A release that waits for longer may never be sent, because the server exits 20 s after SIGTERM. Then a renewal carries the outcome.
@@ -135,9 +134,6 @@ impl App {
             }
             SystemClock.sleep_until(promised).await;
         }
-        if has_stalled {
-            lock(&self.stalled).remove(stream);
-        }
         leadership.release().await;
         self.led().remove(&key);
     }
@@ -184,9 +180,6 @@ impl App {
             select! {
                 () = tell.closed() => break stopping.then_some(Ending::Stopped),
                 lost = leadership.lost() => {
-                    if lost.is_stall() {
-                        lock(&self.stalled).insert(stream.clone(), promised);
-                    }
                     tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }

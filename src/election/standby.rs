@@ -1,0 +1,174 @@
+//! The part of an [`Instance`] that stands by: it waits for the lock without a limit, for a limited time, or not at all.
+
+use std::time::Duration;
+
+use tokio::{
+    select,
+    time::{Instant, sleep},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{instance::Instance, schedule::bounded};
+use crate::{
+    lock::{Grant, LockError, Moment, Operation, StreamName, WorkReport, granted},
+    placement::Seat,
+    support::{
+        last_logged::{LOG_AGAIN, LastLogged},
+        log::emit,
+        mutex::lock,
+        telemetry::ELECTION,
+    },
+};
+
+/// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
+#[derive(Clone)]
+pub(super) struct Stall {
+    /// When its lock expires, unless it is `released` earlier.
+    expires: Moment,
+    released: CancellationToken,
+    /// Later takeovers must be as quick as ever.
+    forgotten: Moment,
+}
+
+/// What the log has last said about a standby: the holder, or `None` for a problem, whose text may differ each time.
+type Logged = LastLogged<Option<String>>;
+
+impl Instance {
+    /// Waits for the lock. Whenever this ends or is dropped, `was_refused` says whether the latest request has shown that this instance
+    /// does not hold the lock.
+    pub(super) async fn acquire(
+        &self,
+        seat: Option<&Seat>,
+        was_refused: &mut bool,
+    ) -> Result<Grant, LockError> {
+        let clock = self.clock();
+        let deadline = clock.now() + self.elector.wait;
+        let (mut logged, mut has_asked) = (Logged::default(), false);
+        loop {
+            if clock.now() < deadline {
+                *was_refused = true;
+                // A standby sends nothing, so it could mistake an outage for another leader. Only a last try may say `Held`.
+                select! {
+                    // Boxed, so that the task keeps no room for it while it leads.
+                    () = Box::pin(self.wait_for_turn(seat, has_asked)) => {}
+                    () = clock.sleep_until(deadline) => {}
+                }
+            }
+            match Box::pin(self.ask(deadline, was_refused, &mut logged)).await {
+                Err(error) if error.is_definite() && clock.now() < deadline => {
+                    log_standby(&mut logged, &self.stream, &error);
+                }
+                answer => return answer,
+            }
+            has_asked = true;
+        }
+    }
+
+    async fn wait_for_turn(&self, seat: Option<&Seat>, has_asked: bool) {
+        if has_asked {
+            self.elector.locks.changed(&self.stream, &self.id, false).await;
+        }
+        let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
+        if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forgotten) {
+            // The head start must not be over before the lock is free.
+            let expiry = self.clock().sleep_until(stall.expires);
+            stall.released.run_until_cancelled(expiry).await;
+            sleep(bounded(self.ttl() / 3)).await;
+        }
+        if let Some(seat) = seat {
+            seat.wait_for_turn(&self.stream, &self.id).await;
+        }
+    }
+
+    /// Call this when the work has stalled.
+    pub(super) fn let_standbys_go_first(&self) {
+        let (mut stalls, now) = (lock(&self.elector.stalls), self.clock().now());
+        stalls.retain(|_, stall| now < stall.forgotten);
+        let stall = Stall {
+            expires: now + self.ttl(),
+            released: self.released.clone(),
+            forgotten: now + self.ttl() * 2,
+        };
+        stalls.insert(self.stream.clone(), stall);
+    }
+
+    /// Sends requests until one has a definite answer. Gives up with the most useful error if a person must solve a problem, or if
+    /// the `deadline` has passed and the store has had its time.
+    async fn ask(
+        &self,
+        deadline: Moment,
+        was_refused: &mut bool,
+        logged: &mut Logged,
+    ) -> Result<Grant, LockError> {
+        let limit = deadline.max(self.clock().now() + self.elector.patience);
+        // It has a limit of its own, so that a closed connection does not keep a refusal out of the log.
+        let mut logged_action = Logged::default();
+        let (mut standing, mut action_required_since, mut failures) = (None, None, 0);
+        let tries = async {
+            loop {
+                let asked = Instant::now();
+                *was_refused = false;
+                let report = WorkReport {
+                    watchdog: self.elector.watchdog,
+                    ..WorkReport::default()
+                };
+                let answer = granted(
+                    self.elector
+                        .locks
+                        .lock_request(self.request(Operation::Acquire, report))
+                        .await,
+                );
+                self.report_request(Operation::Acquire, asked, answer.as_ref().err());
+                let Err(error) = answer else { return answer };
+                if error.is_definite() {
+                    *was_refused = true;
+                    if action_required_since.is_some() {
+                        // The log must show that the problem is solved, even if the holder is the same.
+                        *logged = Logged::default();
+                    }
+                    return Err(error);
+                }
+                if matches!(error, LockError::ActionRequired(_)) {
+                    log_standby(&mut logged_action, &self.stream, &error);
+                    // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an
+                    // answer neither resets this time nor ends the wait: the problem may or may not be solved.
+                    if asked - *action_required_since.get_or_insert(asked) >= self.ttl() {
+                        return Err(error);
+                    }
+                } else {
+                    log_standby(logged, &self.stream, &error);
+                }
+                standing = Some(error.after(standing.take()));
+                failures += 1;
+                sleep(self.pause(failures)).await;
+            }
+        };
+        select! {
+            biased;
+            answer = tries => return answer,
+            () = self.clock().sleep_until(limit) => {}
+        }
+        let silence = "the API server or other store does not respond. On Kubernetes, `leasewarden doctor` looks for the reason";
+        Err(standing.unwrap_or_else(|| LockError::Unknown(silence.to_owned())))
+    }
+}
+
+/// Logs why a standby does not lead: once for each holder, and every 30 s for a problem that lasts.
+fn log_standby(last: &mut Logged, stream: &StreamName, error: &LockError) {
+    let (holder, every) = match error {
+        LockError::Held { holder, .. } => (Some(holder.clone()), Duration::MAX),
+        _ => (None, LOG_AGAIN),
+    };
+    let held = holder.is_some();
+    if !last.is_due(holder, every) {
+        return;
+    }
+    let (stream, error) = (stream.clone(), error.clone());
+    emit(move || {
+        if held {
+            tracing::info!(target: ELECTION, %stream, "standing by: {stream} is {error}");
+        } else {
+            tracing::warn!(target: ELECTION, %stream, %error, "cannot lead yet, trying again");
+        }
+    });
+}
