@@ -10,14 +10,8 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{
-    expiring::Expiring,
-    held::{Held, until_now},
-    work::ClientWork,
-};
-use crate::{
-    FencingToken, InstanceId, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock,
-};
+use super::{expiring::Expiring, held::Held, work::ClientWork};
+use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
 
 /// How many callers may lead or wait at the same time.
 const CALLERS: usize = 1000;
@@ -32,9 +26,7 @@ pub(super) struct Leader {
     #[schemars(with = "Option<i64>")]
     pub(super) token: Option<FencingToken>,
     /// How old this answer is, in milliseconds.
-    #[serde(rename = "age_ms", serialize_with = "until_now")]
-    #[schemars(with = "u64")]
-    pub(super) seen: Moment,
+    pub(super) age_ms: u64,
 }
 
 /// The locks that `lead` holds, by stream and instance id. One whose client no longer leads has no work.
@@ -45,12 +37,10 @@ pub(super) struct App {
     pub(super) elector: LeaderElector,
     pub(super) held: Held,
     pub(super) led: Mutex<Led>,
-    /// The instances that may have left a minimum hold with `end`, and the end of each hold.
-    pub(super) holds: Mutex<Expiring<Vec<(InstanceId, Moment)>>>,
     /// Whether all callers run on this machine.
     pub(super) is_local: bool,
-    /// The last known leader of each stream.
-    pub(super) leaders: Mutex<Expiring<Leader>>,
+    /// The last known leader of each stream, and when it was seen.
+    pub(super) leaders: Mutex<Expiring<(Leader, Moment)>>,
     pub(super) callers: Arc<Semaphore>,
     pub(super) leads: TaskTracker,
     pub(super) stop: CancellationToken,
@@ -60,16 +50,19 @@ impl App {
     pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
         Self {
             elector: LeaderElector::new(locks.clone()).obeying_claims(),
+            held: Held::new(locks.clone()),
             locks,
-            held: Held::default(),
             led: Mutex::default(),
-            holds: Mutex::default(),
             is_local,
             leaders: Mutex::default(),
             callers: Arc::new(Semaphore::new(CALLERS)),
             leads: TaskTracker::new(),
             stop: CancellationToken::new(),
         }
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        self.locks.clock().now()
     }
 
     pub(super) fn led(&self) -> MutexGuard<'_, Led> {

@@ -1,6 +1,6 @@
-//! The locks that callers of this process hold, for probes, metrics and the Pod's label.
+//! The locks that callers of this process hold: for their later requests, probes, metrics and the Pod's label.
 
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use prometheus_client::{
     collector::Collector,
@@ -8,14 +8,11 @@ use prometheus_client::{
     metrics::{MetricType, gauge::ConstGauge},
 };
 use schemars::JsonSchema;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use tokio::sync::watch;
 
 use super::expiring::Expiring;
-use crate::{
-    FencingToken, StreamName,
-    lock::{self, Clock, Moment, SystemClock},
-};
+use crate::{FencingToken, LockService, StreamName, lock::Moment};
 
 /// You hold the lock.
 #[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
@@ -25,76 +22,121 @@ pub(super) struct Grant {
     #[schemars(with = "i64")]
     pub(super) token: Option<FencingToken>,
     /// For how many milliseconds you may act as the holder. Count them from before you sent the request.
-    #[serde(rename = "valid_ms", serialize_with = "from_now")]
-    #[schemars(with = "u64")]
-    pub(super) valid_until: Moment,
+    pub(super) valid_ms: u64,
 }
 
-fn from_now<S: Serializer>(until: &Moment, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u64(millis(until.since(SystemClock.now())))
-}
-
-pub(super) fn until_now<S: Serializer>(from: &Moment, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u64(millis(SystemClock.now().since(*from)))
+impl Grant {
+    pub(super) fn new(token: Option<FencingToken>, left: Duration) -> Self {
+        Self {
+            token,
+            valid_ms: millis(left),
+        }
+    }
 }
 
 pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl From<lock::Grant> for Grant {
-    fn from(grant: lock::Grant) -> Self {
-        Self {
-            token: grant.token,
-            valid_until: grant.valid_until,
-        }
+/// What a caller does with its lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    Works(Option<FencingToken>),
+    /// It has ended its work, and may have left a minimum hold.
+    Holds,
+}
+
+#[derive(Debug)]
+struct Holder {
+    instance: String,
+    activity: Activity,
+    until: Moment,
+}
+
+/// The locks by stream and instance id. A stream can have several, because the reply to a former holder may arrive late. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Held {
+    streams: watch::Sender<Expiring<Vec<Holder>>>,
+    /// For its clock.
+    locks: Arc<dyn LockService>,
+}
+
+/// The grant of the latest holder that may still act.
+fn current(holders: &[Holder], now: Moment) -> Option<Grant> {
+    let grants = holders.iter().filter_map(|holder| match holder.activity {
+        Activity::Works(token) if now < holder.until => Some(Grant::new(token, holder.until.since(now))),
+        _ => None,
+    });
+    grants.max_by_key(|grant| grant.token)
+}
+
+impl Holder {
+    fn is(&self, instance: &str, is_hold: bool) -> bool {
+        self.instance == instance && (self.activity == Activity::Holds) == is_hold
     }
 }
 
-/// The locks by stream and instance id. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Held(watch::Sender<Expiring<Holders>>);
-
-/// A stream can have several, because the reply to a former holder may arrive late.
-type Holders = Vec<(String, Grant)>;
-
-/// The grant of the latest holder that may still act.
-fn current(holders: &Holders, now: Moment) -> Option<Grant> {
-    let grants = holders.iter().map(|(_, grant)| *grant);
-    grants
-        .filter(|grant| now < grant.valid_until)
-        .max_by_key(|grant| grant.token)
-}
-
 impl Held {
-    pub(super) fn insert(&self, stream: &StreamName, instance: &str, grant: Grant) {
-        let now = SystemClock.now();
-        self.0.send_if_modified(|held| {
-            held.sweep(|holders| current(holders, now).is_some());
+    pub(super) fn new(locks: Arc<dyn LockService>) -> Self {
+        let streams = watch::Sender::default();
+        Self { streams, locks }
+    }
+
+    pub(super) fn insert(&self, stream: &StreamName, instance: &str, activity: Activity, until: Moment) {
+        let (now, is_hold) = (self.locks.clock().now(), activity == Activity::Holds);
+        self.streams.send_if_modified(|held| {
+            held.sweep(|holders| holders.iter().any(|holder| now < holder.until));
             let holders = held.entries.entry(stream.clone()).or_default();
             let is_new = current(holders, now).is_none();
-            holders.retain(|(other, grant)| other != instance && now < grant.valid_until);
-            holders.push((instance.to_owned(), grant));
+            holders.retain(|other| !other.is(instance, is_hold) && now < other.until);
+            holders.push(Holder {
+                instance: instance.to_owned(),
+                activity,
+                until,
+            });
             is_new
         });
     }
 
-    pub(super) fn remove(&self, stream: &StreamName, instance: &str) {
-        self.0.send_if_modified(|held| {
+    /// The instance may no longer act. Its minimum hold stays.
+    pub(super) fn end_work(&self, stream: &StreamName, instance: &str) {
+        self.remove(stream, |holder| holder.is(instance, false));
+    }
+
+    pub(super) fn end_hold(&self, stream: &StreamName, instance: &str) {
+        self.remove(stream, |holder| holder.is(instance, true));
+    }
+
+    fn remove(&self, stream: &StreamName, is_meant: impl Fn(&Holder) -> bool) {
+        self.streams.send_if_modified(|held| {
             let holders = held.entries.get_mut(stream);
-            holders.is_some_and(|holders| holders.extract_if(.., |(other, _)| other == instance).count() > 0)
+            holders.is_some_and(|holders| holders.extract_if(.., |holder| is_meant(holder)).count() > 0)
         });
+    }
+
+    /// What `instance` does with the lock now.
+    pub(super) fn activity(&self, stream: &StreamName, instance: &str) -> Option<Activity> {
+        let (held, now) = (self.streams.borrow(), self.locks.clock().now());
+        let own = held
+            .entries
+            .get(stream)?
+            .iter()
+            .filter(|holder| holder.instance == instance && now < holder.until);
+        own.map(|holder| holder.activity)
+            .max_by_key(|activity| *activity == Activity::Holds)
     }
 
     /// The grant of the caller that leads `stream` now.
     pub(super) fn get(&self, stream: &StreamName) -> Option<Grant> {
-        current(self.0.borrow().entries.get(stream)?, SystemClock.now())
+        current(
+            self.streams.borrow().entries.get(stream)?,
+            self.locks.clock().now(),
+        )
     }
 
     /// The streams that callers lead now. This scans all locks.
     pub(super) fn now(&self) -> BTreeSet<StreamName> {
-        let now = SystemClock.now();
-        let held = self.0.borrow();
+        let (held, now) = (self.streams.borrow(), self.locks.clock().now());
         let valid = held
             .entries
             .iter()
@@ -104,13 +146,19 @@ impl Held {
 
     /// Notifies of acquisitions and releases, but not of renewals or expiries.
     pub(super) fn changes(&self) -> watch::Receiver<impl Sized> {
-        self.0.subscribe()
+        self.streams.subscribe()
     }
 
     pub(super) async fn all_released(&self) {
         while !self.now().is_empty() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
+    }
+}
+
+impl fmt::Debug for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Held").finish_non_exhaustive()
     }
 }
 
@@ -132,19 +180,17 @@ mod tests {
 
     #[test]
     fn a_renewal_wakes_nobody_and_a_former_holder_changes_nothing() {
-        let (held, stream) = (Held::default(), StreamName::new("orders").unwrap());
-        let grant = |valid_until| Grant {
-            token: None,
-            valid_until,
-        };
-        held.insert(&stream, "former", grant(Moment::ORIGIN));
+        let held = Held::new(Arc::new(crate::lock::NoopLockService));
+        let stream = StreamName::new("orders").unwrap();
+        let insert = |instance, until| held.insert(&stream, instance, Activity::Works(None), until);
+        insert("former", Moment::ORIGIN);
         assert!(held.get(&stream).is_none() && held.now().is_empty());
-        held.insert(&stream, "a", grant(Moment::NEVER));
+        insert("a", Moment::NEVER);
         let changes = held.changes();
-        held.insert(&stream, "a", grant(Moment::NEVER));
-        held.remove(&stream, "former");
+        insert("a", Moment::NEVER);
+        held.end_work(&stream, "former");
         assert!(held.get(&stream).is_some() && !changes.has_changed().unwrap());
-        held.remove(&stream, "a");
+        held.end_work(&stream, "a");
         assert!(held.get(&stream).is_none() && changes.has_changed().unwrap());
     }
 }

@@ -15,7 +15,7 @@ use tokio::{select, sync::watch, time::sleep};
 
 use super::{
     app::App,
-    held::{Grant, millis, until_now},
+    held::{Activity, Grant, millis},
     json::{Json, StreamPath},
     options::{Lead, Options},
     problem::{Code, Problem},
@@ -24,7 +24,7 @@ use super::{
 use crate::{
     Leadership, StreamName,
     election::{Ending, StopReason},
-    lock::{Clock, Moment, SystemClock},
+    lock::Moment,
 };
 
 /// A release that waits for longer may never be sent, because the server exits 20 s after SIGTERM. Then a renewal carries the outcome.
@@ -48,9 +48,7 @@ pub(super) enum Line {
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub(super) struct Term {
     /// When this line was sent, in milliseconds since your request arrived.
-    #[serde(rename = "sent_ms", serialize_with = "until_now")]
-    #[schemars(with = "u64")]
-    asked: Moment,
+    sent_ms: u64,
     #[serde(flatten)]
     grant: Grant,
     /// Your name for /progress and /outcome. It is there if you have announced an outcome, or have a watchdog.
@@ -83,7 +81,7 @@ pub(super) async fn lead(
     reports: Reports,
     Json(lead): Json<Lead>,
 ) -> Result<Lines, Problem> {
-    let asked = SystemClock.now();
+    let asked = app.now();
     app.takes_new_locks()?;
     let options = Options::new(&lead, reports)?;
     let Ok(place) = Arc::clone(&app.callers).try_acquire_owned() else {
@@ -116,7 +114,7 @@ impl App {
         let work = ClientWork::new(leadership.clone(), options);
         self.led().insert(key.clone(), Some(work));
         let (seen, promised) = self.send_terms(&leadership, options, asked, tell).await;
-        self.held.remove(stream, leadership.instance());
+        self.held.end_work(stream, leadership.instance());
         let work = self.led().get_mut(&key).and_then(Option::take);
         // Otherwise, a job that runs more often than once in a TTL would be skipped.
         let is_done = options.is_job() && work.as_ref().is_some_and(ClientWork::has_ended);
@@ -129,10 +127,10 @@ impl App {
         }
         // A remote caller may still work when its connection has closed. So may one that does not read its lines.
         if !(self.is_local || is_done) || has_stalled || is_overdue {
-            if !has_stalled && options.has_reports() && SystemClock.now() + EXIT_MARGIN < promised {
+            if !has_stalled && options.has_reports() && self.now() + EXIT_MARGIN < promised {
                 leadership.report_now();
             }
-            SystemClock.sleep_until(promised).await;
+            self.locks.clock().sleep_until(promised).await;
         }
         leadership.release().await;
         self.led().remove(&key);
@@ -155,19 +153,21 @@ impl App {
         let mut promised = Moment::ORIGIN;
         let ending = loop {
             let seen = leadership.renewed(None).await;
-            let grant = Grant {
-                token: leadership.token(),
-                valid_until: SystemClock.now() + leadership.remaining(),
-            };
+            let (now, left) = (self.now(), leadership.remaining());
             // A stall may just have ended the leadership. The caller may still rely on the line before.
-            promised = promised.max(grant.valid_until);
-            self.held.insert(stream, leadership.instance(), grant);
+            promised = promised.max(now + left);
+            self.held.insert(
+                stream,
+                leadership.instance(),
+                Activity::Works(leadership.token()),
+                now + left,
+            );
             if self.stop.is_cancelled() {
                 stop.request(StopReason::Shutdown);
             }
             let term = Term {
-                asked,
-                grant,
+                sent_ms: millis(now.since(asked)),
+                grant: Grant::new(leadership.token(), left),
                 instance: options.has_reports().then(|| leadership.instance().to_owned()),
                 progress_ms: options.progress_pause().map(millis),
             };

@@ -7,15 +7,11 @@ use tokio::time::timeout;
 
 use super::{
     app::{App, Leader},
-    held::Grant,
+    held::{Grant, millis},
     json::{Json, StreamPath},
     problem::{Code, Problem},
 };
-use crate::{
-    LockService,
-    lock::{Clock, SystemClock, pause_reason},
-    support::mutex::lock,
-};
+use crate::{LockService, lock::pause_reason, support::mutex::lock};
 
 /// How long an answer is used again without asking the API server.
 const FRESH: Duration = Duration::from_secs(1);
@@ -28,9 +24,13 @@ pub(super) async fn leader(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
 ) -> Result<Json<Leader>, Problem> {
-    let asked = SystemClock.now();
+    let asked = app.now();
     let known = lock(&app.leaders).entries.get(&stream).cloned();
-    let known_for = |limit| known.clone().filter(|leader| asked.since(leader.seen) < limit);
+    let known_for = |limit| {
+        let (leader, seen) = known.clone().filter(|(_, seen)| asked.since(*seen) < limit)?;
+        let age_ms = millis(app.now().since(seen));
+        Some(Leader { age_ms, ..leader })
+    };
     if let Some(leader) = known_for(FRESH) {
         return Ok(Json(leader));
     }
@@ -40,11 +40,11 @@ pub(super) async fn leader(
             let leader = Leader {
                 token: state.as_ref().and_then(|state| state.token),
                 holder: state.map(|state| state.holder),
-                seen: asked,
+                age_ms: millis(app.now().since(asked)),
             };
             let mut leaders = lock(&app.leaders);
-            leaders.sweep(|leader| asked.since(leader.seen) < TRUSTED);
-            leaders.entries.insert(stream, leader.clone());
+            leaders.sweep(|(_, seen)| asked.since(*seen) < TRUSTED);
+            leaders.entries.insert(stream, (leader.clone(), asked));
             return Ok(Json(leader));
         }
         Ok(Err(error)) => error.to_string(),

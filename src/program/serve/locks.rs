@@ -9,15 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     app::App,
-    held::Grant,
+    held::{Activity, Grant},
     json::{Json, StreamPath},
     problem::{Code, Problem},
     work::{Reports, WorkOutcome},
 };
 use crate::{
     FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
-    lock::{self, Clock, LockRequest, Moment, Operation, Outcome, SystemClock, WorkReport, granted},
-    support::mutex,
+    lock::{self, LockRequest, Operation, Outcome, WorkReport, granted},
 };
 
 /// The instance that asks for a lock, and its TTL.
@@ -98,32 +97,13 @@ impl App {
     /// Refuses an instance during its own minimum hold. The lock would go on saying that no work runs, and a pause would trust that.
     fn working_instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = self.instance(stream, name)?;
-        let is_own = |(holder, end): &(InstanceId, Moment)| *holder == instance && SystemClock.now() < *end;
-        if mutex::lock(&self.holds)
-            .entries
-            .get(stream)
-            .is_some_and(|holds| holds.iter().any(is_own))
-        {
+        if self.held.activity(stream, instance.as_str()) == Some(Activity::Holds) {
             let text = format!(
                 "{instance} has ended its work, and left a minimum hold. Choose a new instance for each run"
             );
             return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
         }
         Ok(instance)
-    }
-
-    fn remember_hold(&self, stream: &StreamName, instance: &InstanceId, length: Ttl) {
-        let (mut all, now) = (mutex::lock(&self.holds), SystemClock.now());
-        all.sweep(|holds| holds.iter().any(|(_, end)| now < *end));
-        let holds = all.entries.entry(stream.clone()).or_default();
-        holds.retain(|(holder, end)| holder != instance && now < *end);
-        holds.push((instance.clone(), now + length.as_duration()));
-    }
-
-    fn forget_hold(&self, stream: &StreamName, instance: &InstanceId) {
-        if let Some(holds) = mutex::lock(&self.holds).entries.get_mut(stream) {
-            holds.retain(|(holder, _)| holder != instance);
-        }
     }
 
     /// Remembers what the lock service has answered.
@@ -135,13 +115,17 @@ impl App {
     ) -> Result<Json<Grant>, Problem> {
         match answer {
             Ok(grant) => {
-                let grant = Grant::from(grant);
-                self.held.insert(stream, instance.as_str(), grant);
-                Ok(Json(grant))
+                self.held.insert(
+                    stream,
+                    instance.as_str(),
+                    Activity::Works(grant.token),
+                    grant.valid_until,
+                );
+                Ok(Json(Grant::new(grant.token, grant.valid_until.since(self.now()))))
             }
             Err(error) => {
                 if error.is_definite() {
-                    self.held.remove(stream, instance.as_str());
+                    self.held.end_work(stream, instance.as_str());
                 }
                 Err(error.into())
             }
@@ -181,9 +165,9 @@ pub(super) async fn release(
     Json(release): Json<Release>,
 ) -> Result<NoContent, Problem> {
     let instance = app.instance(&stream, release.instance)?;
-    app.held.remove(&stream, instance.as_str());
+    app.held.end_work(&stream, instance.as_str());
     app.locks.release(&stream, &instance).await?;
-    app.forget_hold(&stream, &instance);
+    app.held.end_hold(&stream, instance.as_str());
     Ok(NoContent)
 }
 
@@ -206,17 +190,22 @@ pub(super) async fn end(
         }),
         ..LockRequest::new(operation, &stream, &instance, ttl(hold)?)
     };
-    app.held.remove(&stream, instance.as_str());
+    app.held.end_work(&stream, instance.as_str());
     // Before the request, because it may be applied even if the client goes away and this call is dropped.
     if hold.is_some() {
-        app.remember_hold(&stream, &instance, request.ttl);
+        app.held.insert(
+            &stream,
+            instance.as_str(),
+            Activity::Holds,
+            app.now() + request.ttl.as_duration(),
+        );
     }
     let answer = app.locks.lock_request(request).await;
     if answer
         .as_ref()
         .map_or_else(LockError::is_definite, Option::is_none)
     {
-        app.forget_hold(&stream, &instance);
+        app.held.end_hold(&stream, instance.as_str());
     }
     answer?;
     Ok(NoContent)

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     Leadership, StreamName,
     election::Ending,
-    lock::{Clock, Moment, SystemClock, WorkProblem, WorkReport, replica_name},
+    lock::{Moment, WorkProblem, WorkReport, replica_name},
 };
 
 /// The announcement in a caller's header.
@@ -196,7 +196,7 @@ pub(super) async fn progress(
     Json(progress): Json<Progress>,
 ) -> Result<NoContent, Problem> {
     let age = Duration::from_millis(progress.age_ms.unwrap_or(0));
-    let at = Moment::from_origin(SystemClock.now().since_origin().saturating_sub(age));
+    let at = Moment::from_origin(app.now().since_origin().saturating_sub(age));
     app.update_work(stream, progress.instance, |work| {
         work.has_begun = true;
         work.leadership.progress_at(at);
