@@ -35,4 +35,4 @@ pub use leadership::Leadership;
 pub(crate) use stop::StopReason;
 pub use stream::{DeploymentMode, Role, StreamStatus, WorkEnd};
 pub use validity::LeadershipLost;
-pub(crate) use work::Ending;
+pub(crate) use work::{Ending, RECOVERY};

@@ -18,7 +18,7 @@ use crate::{
 
 /// Work that has gone well for this long ends the failures before it. With less, work that fails after 20 s each time would look
 /// healthy in between. With more, one lost node would look like a lasting fault.
-const RECOVERY: Duration = Duration::from_secs(60);
+pub(crate) const RECOVERY: Duration = Duration::from_secs(60);
 /// A problem is reported once it has lasted this long. A retry or a new primary is no reason to show a stream as failing.
 const LASTING: Duration = Duration::from_secs(10);
 

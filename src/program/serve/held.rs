@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use super::expiring::Expiring;
+use super::{expiring::Expiring, work::Reports};
 use crate::{FencingToken, LockService, StreamName, lock::Moment};
 
 /// You hold the lock.
@@ -38,10 +38,18 @@ pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// One leadership of a caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Tenure {
+    pub(super) token: Option<FencingToken>,
+    pub(super) began: Moment,
+    pub(super) reports: Reports,
+}
+
 /// What a caller does with its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
-    Works(Option<FencingToken>),
+    Works(Tenure),
     /// It has ended its work, and may have left a minimum hold.
     Holds,
 }
@@ -64,7 +72,9 @@ pub(super) struct Held {
 /// The grant of the latest holder that may still act.
 fn current(holders: &[Holder], now: Moment) -> Option<Grant> {
     let grants = holders.iter().filter_map(|holder| match holder.activity {
-        Activity::Works(token) if now < holder.until => Some(Grant::new(token, holder.until.since(now))),
+        Activity::Works(tenure) if now < holder.until => {
+            Some(Grant::new(tenure.token, holder.until.since(now)))
+        }
         _ => None,
     });
     grants.max_by_key(|grant| grant.token)
@@ -182,7 +192,12 @@ mod tests {
     fn a_renewal_wakes_nobody_and_a_former_holder_changes_nothing() {
         let held = Held::new(Arc::new(crate::lock::NoopLockService));
         let stream = StreamName::new("orders").unwrap();
-        let insert = |instance, until| held.insert(&stream, instance, Activity::Works(None), until);
+        let tenure = Tenure {
+            token: None,
+            began: Moment::ORIGIN,
+            reports: Reports::Nothing,
+        };
+        let insert = |instance, until| held.insert(&stream, instance, Activity::Works(tenure), until);
         insert("former", Moment::ORIGIN);
         assert!(held.get(&stream).is_none() && held.now().is_empty());
         insert("a", Moment::NEVER);

@@ -15,7 +15,7 @@ use tokio::{select, sync::watch, time::sleep};
 
 use super::{
     app::App,
-    held::{Activity, Grant, millis},
+    held::{Activity, Grant, Tenure, millis},
     json::{Json, StreamPath},
     options::{Lead, Options},
     problem::{Code, Problem},
@@ -150,18 +150,19 @@ impl App {
             stop.requested_for(StopReason::Moved).await;
             sleep(options.ttl.as_duration()).await;
         });
+        let tenure = Tenure {
+            token: leadership.token(),
+            began: self.now(),
+            reports: options.reports,
+        };
         let mut promised = Moment::ORIGIN;
         let ending = loop {
             let seen = leadership.renewed(None).await;
             let (now, left) = (self.now(), leadership.remaining());
             // A stall may just have ended the leadership. The caller may still rely on the line before.
             promised = promised.max(now + left);
-            self.held.insert(
-                stream,
-                leadership.instance(),
-                Activity::Works(leadership.token()),
-                now + left,
-            );
+            self.held
+                .insert(stream, leadership.instance(), Activity::Works(tenure), now + left);
             if self.stop.is_cancelled() {
                 stop.request(StopReason::Shutdown);
             }

@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     app::App,
-    held::{Activity, Grant},
+    held::{Activity, Grant, Tenure},
     json::{Json, StreamPath},
     problem::{Code, Problem},
     work::{Reports, WorkOutcome},
 };
 use crate::{
     FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
-    lock::{self, LockRequest, Operation, Outcome, WorkReport, granted},
+    election::RECOVERY,
+    lock::{LockRequest, Operation, Outcome, WorkReport, granted},
 };
 
 /// The instance that asks for a lock, and its TTL.
@@ -94,42 +95,50 @@ impl App {
         Ok(instance)
     }
 
-    /// Refuses an instance during its own minimum hold. The lock would go on saying that no work runs, and a pause would trust that.
-    fn working_instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
-        let instance = self.instance(stream, name)?;
-        if self.held.activity(stream, instance.as_str()) == Some(Activity::Holds) {
-            let text = format!(
-                "{instance} has ended its work, and left a minimum hold. Choose a new instance for each run"
-            );
-            return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
-        }
-        Ok(instance)
-    }
-
-    /// Remembers what the lock service has answered.
-    fn answer(
+    /// Acquires or renews a lock. An announcement counts for the whole leadership, so its renewals can end the failures before it.
+    async fn claim(
         &self,
+        operation: Operation,
         stream: &StreamName,
-        instance: &InstanceId,
-        answer: Result<lock::Grant, LockError>,
+        claim: Claim,
+        announced: Reports,
     ) -> Result<Json<Grant>, Problem> {
-        match answer {
-            Ok(grant) => {
-                self.held.insert(
-                    stream,
-                    instance.as_str(),
-                    Activity::Works(grant.token),
-                    grant.valid_until,
+        let instance = self.instance(stream, claim.instance)?;
+        let so_far = match self.held.activity(stream, instance.as_str()) {
+            // The lock would go on saying that no work runs, and a pause would trust that.
+            Some(Activity::Holds) => {
+                let text = format!(
+                    "{instance} has ended its work, and left a minimum hold. Choose a new instance for each run"
                 );
-                Ok(Json(Grant::new(grant.token, grant.valid_until.since(self.now()))))
+                return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
             }
-            Err(error) => {
-                if error.is_definite() {
-                    self.held.end_work(stream, instance.as_str());
-                }
-                Err(error.into())
+            Some(Activity::Works(tenure)) => Some(tenure),
+            None => None,
+        };
+        let reports = so_far
+            .filter(|_| announced == Reports::Nothing)
+            .map_or(announced, |tenure| tenure.reports);
+        let request = LockRequest {
+            report: reports.report(so_far.is_some_and(|tenure| self.now().since(tenure.began) >= RECOVERY)),
+            ..LockRequest::new(operation, stream, &instance, ttl(claim.ttl_ms)?)
+        };
+        let grant = granted(self.locks.lock_request(request).await).inspect_err(|error| {
+            if error.is_definite() {
+                self.held.end_work(stream, instance.as_str());
             }
-        }
+        })?;
+        let (token, now) = (grant.token, self.now());
+        let began = so_far
+            .filter(|tenure| tenure.token == token)
+            .map_or(now, |tenure| tenure.began);
+        let works = Activity::Works(Tenure {
+            token,
+            began,
+            reports,
+        });
+        self.held
+            .insert(stream, instance.as_str(), works, grant.valid_until);
+        Ok(Json(Grant::new(token, grant.valid_until.since(now))))
     }
 }
 
@@ -140,13 +149,7 @@ pub(super) async fn acquire(
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     app.takes_new_locks()?;
-    let (instance, ttl) = (app.working_instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
-    let request = LockRequest {
-        report: reports.first(),
-        ..LockRequest::new(Operation::Acquire, &stream, &instance, ttl)
-    };
-    let answer = granted(app.locks.lock_request(request).await);
-    app.answer(&stream, &instance, answer)
+    app.claim(Operation::Acquire, &stream, claim, reports).await
 }
 
 pub(super) async fn renew(
@@ -154,9 +157,8 @@ pub(super) async fn renew(
     StreamPath(stream): StreamPath,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    let (instance, ttl) = (app.working_instance(&stream, claim.instance)?, ttl(claim.ttl_ms)?);
-    let answer = app.locks.renew(&stream, &instance, ttl).await;
-    app.answer(&stream, &instance, answer)
+    app.claim(Operation::Renew, &stream, claim, Reports::Nothing)
+        .await
 }
 
 pub(super) async fn release(

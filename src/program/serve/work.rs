@@ -40,9 +40,10 @@ impl Reports {
         ("outcome, never-renews", Self::OutcomeWithoutRenewals),
     ];
 
-    /// The report for an acquisition.
-    pub(super) fn first(self) -> Option<WorkReport> {
+    /// The report for a request of a caller that acquires and renews by itself.
+    pub(super) fn report(self, has_recovered: bool) -> Option<WorkReport> {
         (self != Self::Nothing).then(|| WorkReport {
+            has_recovered,
             never_renews: self == Self::OutcomeWithoutRenewals,
             ..WorkReport::default()
         })
