@@ -46,7 +46,7 @@ use leasewarden::{StreamName, lock::InMemoryLockService};
 
 #[cfg(test)]
 // [test]
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_work_ends_when_another_replica_leads() -> Result<(), Box<dyn Error>> {
     let locks = InMemoryLockService::new();
     let leadership = LeaderElector::new(locks.clone()).lead("orders").await?;

@@ -12,12 +12,18 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
-    lock::{Clock, InMemoryLockService, Moment, TokioClock},
+    lock::{Clock, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport},
     support::mutex::lock,
 };
 
 pub(crate) fn secs(seconds: f64) -> Duration {
     Duration::from_secs_f64(seconds)
+}
+
+#[track_caller]
+pub(crate) fn assert_took(since: Instant, seconds: f64) {
+    let took = since.elapsed();
+    assert!((secs(seconds)..secs(seconds + 0.1)).contains(&took), "{took:?}");
 }
 
 /// The fate of a request during an outage.
@@ -28,6 +34,8 @@ pub(crate) enum Outage {
     Waits,
     /// It is never answered.
     Vanishes,
+    /// It is refused, as with an expired token.
+    Refuses,
 }
 
 impl Outage {
@@ -48,7 +56,10 @@ pub(crate) struct State {
     pub(crate) service_time: Duration,
     /// An outage that begins at the worst moment, which is with the next request.
     pub(crate) next_outage: Option<(Outage, Duration)>,
+    pub(crate) reads_hang: bool,
     pub(crate) requests: u32,
+    /// The reports of the requests that have succeeded.
+    pub(crate) reports: Vec<(Operation, WorkReport)>,
     /// How many acquisitions have asked for crash takeover.
     pub(crate) crash_takeovers: u32,
     /// The end of the latest grant.
@@ -86,6 +97,28 @@ impl Store {
             .clone()
     }
 
+    pub(crate) fn last(&self, operation: Operation) -> WorkReport {
+        let state = self.state();
+        state
+            .reports
+            .iter()
+            .rfind(|(sent, _)| *sent == operation)
+            .unwrap()
+            .1
+            .clone()
+    }
+
+    /// The outcome and the failure of the last release.
+    pub(crate) fn end(&self) -> (Option<Outcome>, Option<String>) {
+        let report = self.last(Operation::Release);
+        (report.outcome, report.problem.map(String::from))
+    }
+
+    /// Begins an outage with the next request, and ends the present one.
+    pub(crate) fn fail(&self, outage: Outage, seconds: f64) {
+        self.state().next_outage = Some((outage, secs(seconds)));
+    }
+
     async fn request(&self) -> Result<(), LockError> {
         let (outage, latency, service_time) = {
             let mut state = self.state();
@@ -97,6 +130,7 @@ impl Store {
         };
         match outage.filter(|(_, end)| Instant::now() < *end) {
             Some((Outage::Fails, _)) => return Err(LockError::Unknown("503".to_owned())),
+            Some((Outage::Refuses, _)) => return Err(LockError::ActionRequired("401".to_owned())),
             Some((Outage::Waits, end)) => sleep_until(end).await,
             Some((Outage::Vanishes, _)) => pending().await,
             None => {}
@@ -117,21 +151,26 @@ impl Store {
 
 #[async_trait]
 impl LockService for Store {
+    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        let (stream, id, ttl) = (request.stream, request.instance, request.ttl);
+        self.state().crash_takeovers +=
+            u32::from(request.crash_takeover && request.operation == Operation::Acquire);
+        let grant = match request.operation {
+            Operation::Acquire => Some(self.try_acquire(stream, id, ttl).await?),
+            Operation::Renew => Some(self.renew(stream, id, ttl).await?),
+            Operation::Release => self.release(stream, id).await.map(|()| None)?,
+        };
+        self.state()
+            .reports
+            .extend(request.report.map(|report| (request.operation, report)));
+        Ok(grant)
+    }
+
     async fn try_acquire(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
         let sent = self.clock.now();
         self.request().await?;
         let token = self.locks(stream).try_acquire(stream, id, ttl).await?.token;
         Ok(self.granted(Grant::new(sent, ttl, token)))
-    }
-
-    async fn try_acquire_with_crash_takeover(
-        &self,
-        stream: &StreamName,
-        id: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        self.state().crash_takeovers += 1;
-        self.try_acquire(stream, id, ttl).await
     }
 
     async fn renew(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
@@ -152,6 +191,9 @@ impl LockService for Store {
     }
 
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+        if self.state().reads_hang {
+            pending::<()>().await;
+        }
         self.locks(stream).record(stream).await
     }
 

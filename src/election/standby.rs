@@ -172,3 +172,6 @@ fn log_standby(last: &mut Logged, stream: &StreamName, error: &LockError) {
         }
     });
 }
+
+#[cfg(test)]
+mod tests;

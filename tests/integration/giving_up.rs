@@ -1,12 +1,17 @@
 //! Standbys and leaders that stop.
 
-use std::future::pending;
+use std::{future::pending, time::Duration};
 
-use leasewarden::election::{DeploymentMode, LeaderElectionCoordinator};
+use leasewarden::{
+    LeaderElector,
+    election::{DeploymentMode, LeaderElectionCoordinator},
+    lock::InMemoryLockService,
+};
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::log;
+use tokio::time::sleep;
 
-use crate::support::{LIMIT, Namespace, Replica, eventually};
+use crate::support::{LIMIT, Namespace, Replica};
 
 #[tokio::test]
 async fn a_standby_that_has_written_nothing_stops_without_the_api_server() {
@@ -31,18 +36,14 @@ async fn a_standby_that_has_written_nothing_stops_without_the_api_server() {
     coordinator.shutdown(LIMIT).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_that_waits_for_a_clone_logs_why() {
     log::begin();
-    let ns = Namespace::new("forgotten").await;
-    let leadership = Replica::of("forgotten-clone", ns.locks(), "a", 3600)
-        .leads()
-        .await;
+    let elector = LeaderElector::new(InMemoryLockService::new());
+    let leadership = elector.lead("forgotten-clone").await.unwrap();
     let released = tokio::spawn(leadership.clone().release());
-    eventually("the warning", || async {
-        log::lines(&["forgotten-clone", "waits for a clone"]).pop()
-    })
-    .await;
+    sleep(Duration::from_secs(6)).await;
     drop(leadership);
     released.await.unwrap();
+    assert_eq!(log::lines(&["forgotten-clone", "waits for a clone"]).len(), 1);
 }

@@ -2,14 +2,11 @@
 //! requests fail without an answer.
 
 use http::StatusCode;
-use leasewarden::{
-    LockError,
-    election::{DeploymentMode, LeaderElectionCoordinator},
-};
+use leasewarden::LockError;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Rule};
 use leasewarden_harness::{log, within};
 
-use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, acquire, eventually, granted, secs};
+use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, acquire, eventually, secs};
 
 /// With a TTL of 1 s, a standby needs more than two TTLs for this many tries.
 const MANY: u64 = 40;
@@ -53,21 +50,6 @@ async fn a_standby_logs_a_refusal_outlasts_an_outage_and_gives_up_at_the_next_re
 }
 
 #[tokio::test]
-async fn a_leader_names_the_refusal_that_has_cost_its_lock() {
-    let ns = Namespace::new("refused-leader").await;
-    let proxy = ns.proxy();
-    let leadership = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL)
-        .leads()
-        .await;
-    refuse_once(&proxy, Match::put(ns.path("orders")), 0);
-    let lost = within("the loss", leadership.lost()).await;
-    assert!(
-        matches!(lost.last_error, Some(LockError::ActionRequired(_))),
-        "{lost}"
-    );
-}
-
-#[tokio::test]
 async fn a_silent_connection_does_not_hide_the_refusal_on_another() {
     let ns = Namespace::new("refused-copy").await;
     let proxy = ns.proxy();
@@ -75,28 +57,4 @@ async fn a_silent_connection_does_not_hide_the_refusal_on_another() {
     proxy.rule(Match::get(ns.path("orders")), unauthorized());
     let answer = acquire(&ns.locks_behind(&proxy), "orders", "a", secs(STEADY_TTL)).await;
     assert!(matches!(answer, Err(LockError::ActionRequired(_))), "{answer:?}");
-}
-
-#[tokio::test]
-async fn a_coordinator_shows_a_refusal_until_the_next_answer() {
-    let ns = Namespace::new("refused-status").await;
-    granted(&ns.locks(), "orders", "other", secs(600)).await;
-    let proxy = ns.proxy();
-    let refusal = proxy.rule(Match::get(ns.path("orders")), unauthorized());
-    let outage = proxy.rule(Match::get(ns.path("orders")), Fault::Cut);
-    let replica = Replica::new(ns.locks_behind(&proxy), "a", 1);
-    let coordinator = LeaderElectionCoordinator::new(replica.elector.clone());
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, |_| std::future::pending())
-        .unwrap();
-    coordinator.start("orders").unwrap();
-    let status = coordinator.watch("orders").unwrap();
-    let has_problem = || status.borrow().problem.is_some();
-    eventually("it shows the problem", async || has_problem()).await;
-    refusal.remove();
-    outage.wait_fired(MANY, LIMIT).await.unwrap();
-    assert!(has_problem());
-    outage.remove();
-    eventually("the problem is solved", async || !has_problem()).await;
-    replica.was_refused().await;
 }

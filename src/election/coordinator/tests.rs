@@ -1,6 +1,6 @@
 use std::{
     future::pending,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
 use async_trait::async_trait;
@@ -13,7 +13,6 @@ use crate::{
     lock::{Grant, InMemoryLockService},
 };
 
-/// Longer than anything here takes, even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn coordinator(ttl: u64) -> LeaderElectionCoordinator {
@@ -21,7 +20,7 @@ fn coordinator(ttl: u64) -> LeaderElectionCoordinator {
     LeaderElectionCoordinator::new(LeaderElector::new(InMemoryLockService::new()).ttl(ttl))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_that_panics_before_its_future_exists_is_started_again() {
     let coordinator = coordinator(3000);
     let (starts, mut seen) = watch::channel(0);
@@ -40,7 +39,7 @@ async fn work_that_panics_before_its_future_exists_is_started_again() {
     assert_eq!(end, Some(WorkEnd::Panicked("on purpose".to_owned())));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restart_whose_future_is_dropped_still_starts_the_stream_again() {
     let coordinator = coordinator(15_000);
     let (starts, mut seen) = watch::channel(0);
@@ -107,7 +106,7 @@ async fn a_lock_service_that_panics_is_not_called_again_without_a_pause() {
         .unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restart_without_a_runtime_does_not_stop_the_stream() {
     let coordinator = coordinator(15_000);
     coordinator
@@ -121,39 +120,6 @@ async fn a_restart_without_a_runtime_does_not_stop_the_stream() {
     assert_eq!(restarted, Some(Err(CoordinatorError::NoRuntime)));
     let run = coordinator.streams().entry("orders").unwrap().run.clone();
     assert!(run.unwrap().is_active());
-}
-
-#[tokio::test]
-async fn a_solved_problem_is_no_longer_shown_while_another_instance_leads() {
-    let allowed = Arc::<AtomicBool>::default();
-    let is_allowed = Arc::clone(&allowed);
-    let elector = LeaderElector::new(Refuses(move || {
-        if is_allowed.load(Relaxed) {
-            LockError::Held {
-                holder: "other".to_owned(),
-                acquired_at: None,
-                expires_at: None,
-            }
-        } else {
-            LockError::ActionRequired("missing permission".to_owned())
-        }
-    }));
-    let coordinator =
-        LeaderElectionCoordinator::new(elector.ttl(Ttl::new(Duration::from_millis(300)).unwrap()));
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, |_| pending())
-        .unwrap();
-    let mut status = coordinator.watch("orders").unwrap();
-    coordinator.start_all().unwrap();
-    for is_solved in [false, true] {
-        allowed.store(is_solved, Relaxed);
-        let shown = timeout(
-            LIMIT,
-            status.wait_for(|status| status.problem.is_none() == is_solved),
-        )
-        .await;
-        drop(shown.expect("the status shows it").unwrap());
-    }
 }
 
 /// Waits until both streams of [`leading`] have this role.
@@ -185,7 +151,7 @@ where
     coordinator
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_keeps_its_leader_until_the_one_before_it_is_released() {
     let (sender, seen) = watch::channel(None);
     let coordinator = leading(move |coordinator, leadership| {
@@ -203,7 +169,7 @@ async fn a_stream_keeps_its_leader_until_the_one_before_it_is_released() {
     assert_eq!(*seen.borrow(), Some(Ok(None)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_that_ends_slowly_does_not_keep_other_streams_from_stopping() {
     let (sender, seen) = watch::channel(false);
     let coordinator = leading(move |_, leadership| {
@@ -220,14 +186,14 @@ async fn work_that_ends_slowly_does_not_keep_other_streams_from_stopping() {
     coordinator.shutdown(LIMIT / 3).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_whose_future_is_dropped_still_stops_all_streams() {
     let coordinator = leading(|_, leadership| async move { leadership.stop_requested().await }).await;
     assert!(coordinator.shutdown(LIMIT).now_or_never().is_none());
     both_are(Role::Stopped, &coordinator).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_that_restarts_during_a_shutdown_does_not_work_again() {
     let (end, ended) = watch::channel(false);
     let starts = Arc::<AtomicUsize>::default();

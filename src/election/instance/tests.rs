@@ -37,7 +37,7 @@ async fn a_leadership_that_expired_is_never_reported_as_released() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leadership_does_not_go_on_under_the_token_of_another() {
     let locks = InMemoryLockService::new();
     let ttl = Ttl::from_secs(1).unwrap();
@@ -116,7 +116,7 @@ async fn a_release_without_a_reply_ends_when_the_lock_has_expired() {
     end.expect("it ends").unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_does_not_wait_for_the_minimum_hold_if_no_request_succeeds() {
     let locks = InMemoryLockService::new();
     let elector = LeaderElector::new(locks.clone())
@@ -128,7 +128,7 @@ async fn a_release_does_not_wait_for_the_minimum_hold_if_no_request_succeeds() {
     released.expect("it gives up");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_minimum_hold_is_not_undone_if_the_reply_to_its_renewal_is_lost() {
     let (count, releases) = watch::channel(0);
     let elector = LeaderElector::new(Unreachable(InMemoryLockService::new(), count))
@@ -140,7 +140,7 @@ async fn a_minimum_hold_is_not_undone_if_the_reply_to_its_renewal_is_lost() {
     assert_eq!(*releases.borrow(), 0, "the lock stays held");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_leadership() {
     let locks = InMemoryLockService::new();
     locks.fail_requests(true);
@@ -150,10 +150,8 @@ async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_l
     let mut call = Box::pin(holding.lead("orders"));
     assert!(futures_util::poll!(&mut call).is_pending());
     locks.fail_requests(false);
-    while locks.record(&stream).await.unwrap().is_none() {
-        tokio::task::yield_now().await;
-    }
-    tokio::time::sleep(Duration::from_millis(100)).await; // now the Leadership is on its way
+    tokio::time::sleep(Duration::from_secs(1)).await; // now the Leadership is on its way
+    assert!(locks.record(&stream).await.unwrap().is_some());
     drop(call);
     let next = tokio::time::timeout(Duration::from_secs(60), elector.lead("orders")).await;
     drop(next.expect("the lock is free").unwrap());

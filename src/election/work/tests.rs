@@ -1,94 +1,20 @@
 //! The watchdog and the reports, on paused time.
 
-use std::{
-    future::pending,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{future::pending, sync::Arc, time::Duration};
 
-use async_trait::async_trait;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Grant, InstanceId, LeaderElector, Leadership, LockError, LockService, LockState, StreamName, Ttl,
+    LeaderElector, Leadership, LockService,
     election::{
-        StopReason,
-        simulation::{Outage, Store, secs},
+        Ending, StopReason,
+        simulation::{Outage, Store, assert_took, secs},
     },
-    lock::{Clock, LockRequest, Operation, Outcome, WorkReport},
-    support::mutex::lock,
+    lock::{Operation, Outcome},
 };
 
-/// A store that remembers the reports of the requests that succeeded.
-struct Reported {
-    store: Arc<Store>,
-    reports: Mutex<Vec<(Operation, WorkReport)>>,
-}
-
-impl Reported {
-    fn new() -> Arc<Self> {
-        Arc::new(Self {
-            store: Store::new(),
-            reports: Mutex::default(),
-        })
-    }
-
-    /// It has the default TTL of 15 s.
-    fn elector(self: &Arc<Self>) -> LeaderElector {
-        LeaderElector::new(Arc::clone(self))
-    }
-
-    fn watching(self: &Arc<Self>, watchdog: f64) -> LeaderElector {
-        self.elector().watchdog(secs(watchdog)).unwrap()
-    }
-
-    fn last(&self, operation: Operation) -> WorkReport {
-        let reports = lock(&self.reports);
-        reports
-            .iter()
-            .rfind(|(sent, _)| *sent == operation)
-            .unwrap()
-            .1
-            .clone()
-    }
-
-    fn end(&self) -> (Option<Outcome>, Option<String>) {
-        let report = self.last(Operation::Release);
-        (report.outcome, report.problem.map(String::from))
-    }
-}
-
-#[async_trait]
-impl LockService for Reported {
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        let grant = self.store.lock_request(request.clone()).await?;
-        lock(&self.reports).push((request.operation, request.report.unwrap()));
-        Ok(grant)
-    }
-
-    async fn try_acquire(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
-        unreachable!()
-    }
-
-    async fn renew(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
-        unreachable!()
-    }
-
-    async fn release(&self, _: &StreamName, _: &InstanceId) -> Result<(), LockError> {
-        unreachable!()
-    }
-
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        self.store.record(stream).await
-    }
-
-    async fn changed(&self, stream: &StreamName, id: &InstanceId, held: bool) {
-        self.store.changed(stream, id, held).await;
-    }
-
-    fn clock(&self) -> &dyn Clock {
-        self.store.clock()
-    }
+fn watching(locks: &Arc<Store>, watchdog: f64) -> LeaderElector {
+    locks.elector(15).watchdog(secs(watchdog)).unwrap()
 }
 
 async fn work_for(leadership: &Leadership, rounds: u32, each: f64) {
@@ -98,15 +24,10 @@ async fn work_for(leadership: &Leadership, rounds: u32, each: f64) {
     }
 }
 
-fn assert_took(since: Instant, seconds: f64) {
-    let took = since.elapsed();
-    assert!((secs(seconds)..secs(seconds + 0.1)).contains(&took), "{took:?}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn w6_hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_standby_go_first() {
-    let locks = Reported::new();
-    let elector = locks.watching(15.0);
+    let locks = Store::new();
+    let elector = watching(&locks, 15.0);
     let leadership = elector.lead("orders").await.unwrap();
     work_for(&leadership, 3, 7.0).await;
     let hung = Instant::now();
@@ -118,7 +39,7 @@ async fn w6_hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_stand
     });
     // Later than a standby on a store that it has to poll.
     sleep(secs(17.0)).await;
-    let standby = locks.elector().try_lead("orders").await.unwrap();
+    let standby = locks.elector(15).try_lead("orders").await.unwrap();
     let stall = Some("stalled: no progress for 15s".to_owned());
     assert_eq!(locks.end(), (Some(Outcome::Stalled), stall));
     standby.release().await;
@@ -128,10 +49,10 @@ async fn w6_hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_stand
 
 #[tokio::test(start_paused = true)]
 async fn w6_the_lock_of_a_blocked_thread_expires_a_ttl_after_the_stall_is_reported() {
-    let locks = Reported::new();
-    let blocked = locks.watching(15.0).lead("orders").await.unwrap();
+    let locks = Store::new();
+    let blocked = watching(&locks, 15.0).lead("orders").await.unwrap();
     let hung = Instant::now();
-    let standby = locks.elector().lead("orders").await.unwrap();
+    let standby = locks.elector(15).lead("orders").await.unwrap();
     assert_took(hung, 30.0);
     assert_eq!(locks.last(Operation::Renew).outcome, Some(Outcome::Stalled));
     blocked.progress();
@@ -143,12 +64,12 @@ async fn w6_the_lock_of_a_blocked_thread_expires_a_ttl_after_the_stall_is_report
 
 #[tokio::test(start_paused = true)]
 async fn long_after_a_stall_its_replica_takes_over_as_quickly_as_any() {
-    let locks = Reported::new();
-    let elector = locks.watching(1.0);
+    let locks = Store::new();
+    let elector = watching(&locks, 1.0);
     let stalled = elector.lead("orders").await.unwrap();
     stalled.lost().await;
     stalled.release().await;
-    let leader = locks.elector().lead("orders").await.unwrap();
+    let leader = locks.elector(15).lead("orders").await.unwrap();
     let again = tokio::spawn(async move { elector.lead("orders").await.unwrap() });
     sleep(secs(40.0)).await;
     let released = Instant::now();
@@ -159,8 +80,8 @@ async fn long_after_a_stall_its_replica_takes_over_as_quickly_as_any() {
 
 #[tokio::test(start_paused = true)]
 async fn the_lag_grows_while_the_work_does_not_get_on() {
-    let locks = Reported::new();
-    let leadership = locks.elector().lead("orders").await.unwrap();
+    let locks = Store::new();
+    let leadership = locks.elector(15).lead("orders").await.unwrap();
     leadership.set_lag(secs(30.0));
     sleep(secs(600.0)).await;
     leadership.report_now();
@@ -171,23 +92,23 @@ async fn the_lag_grows_while_the_work_does_not_get_on() {
 #[tokio::test(start_paused = true)]
 async fn a_stall_during_an_outage_ends_the_work_and_its_retries() {
     for outage in Outage::ALL {
-        let locks = Reported::new();
-        let blocked = locks.watching(2.0).lead("orders").await.unwrap();
+        let locks = Store::new();
+        let blocked = watching(&locks, 2.0).lead("orders").await.unwrap();
         let hung = Instant::now();
-        locks.store.state().next_outage = Some((outage, secs(600.0)));
+        locks.state().next_outage = Some((outage, secs(600.0)));
         assert!(blocked.lost().await.is_stall());
         assert_took(hung, 2.0);
         sleep(secs(15.0)).await;
-        let requests = locks.store.state().requests;
+        let requests = locks.state().requests;
         sleep(secs(900.0)).await;
-        assert_eq!(locks.store.state().requests, requests, "{outage:?}");
+        assert_eq!(locks.state().requests, requests, "{outage:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn w7_slow_work_and_a_long_drain_that_show_progress_are_never_stopped() {
-    let locks = Reported::new();
-    let leadership = locks.watching(60.0).lead("orders").await.unwrap();
+    let locks = Store::new();
+    let leadership = watching(&locks, 60.0).lead("orders").await.unwrap();
     work_for(&leadership, 20, 59.0).await;
     ask_to_move(&locks, &leadership);
     leadership.progress();
@@ -197,21 +118,23 @@ async fn w7_slow_work_and_a_long_drain_that_show_progress_are_never_stopped() {
     leadership.release().await;
     assert_eq!(locks.end(), (Some(Outcome::Stopped), None));
     assert!(
-        lock(&locks.reports)
+        locks
+            .state()
+            .reports
             .iter()
             .all(|(_, report)| report.problem.is_none())
     );
 }
 
-fn ask_to_move(locks: &Reported, leadership: &Leadership) {
+fn ask_to_move(locks: &Store, leadership: &Leadership) {
     leadership.work().moved(locks.clock().now());
     leadership.stop().request(StopReason::Moved);
 }
 
 #[tokio::test(start_paused = true)]
 async fn w10_a_move_that_waits_for_a_ttl_without_progress_is_a_problem() {
-    let locks = Reported::new();
-    let leadership = locks.elector().lead("orders").await.unwrap();
+    let locks = Store::new();
+    let leadership = locks.elector(15).lead("orders").await.unwrap();
     sleep(secs(100.0)).await;
     ask_to_move(&locks, &leadership);
     sleep(secs(14.0)).await;
@@ -225,11 +148,11 @@ async fn w10_a_move_that_waits_for_a_ttl_without_progress_is_a_problem() {
 #[tokio::test(start_paused = true)]
 async fn work_recovers_after_a_minute_and_under_a_watchdog_only_if_it_then_shows_progress() {
     for is_watched in [false, true] {
-        let locks = Reported::new();
+        let locks = Store::new();
         let elector = if is_watched {
-            locks.watching(600.0)
+            watching(&locks, 600.0)
         } else {
-            locks.elector()
+            locks.elector(15)
         };
         let leadership = elector.lead("orders").await.unwrap();
         let has_recovered = || locks.last(Operation::Renew).has_recovered;
@@ -244,18 +167,28 @@ async fn work_recovers_after_a_minute_and_under_a_watchdog_only_if_it_then_shows
 
 #[tokio::test(start_paused = true)]
 async fn a_job_finishes_but_a_plain_release_may_be_a_shutdown() {
-    let locks = Reported::new();
-    locks.elector().try_lead("job").await.unwrap().release().await;
+    let locks = Store::new();
+    locks.elector(15).try_lead("job").await.unwrap().release().await;
     assert_eq!(locks.end(), (Some(Outcome::Finished), None));
-    locks.elector().lead("orders").await.unwrap().release().await;
+    locks.elector(15).lead("orders").await.unwrap().release().await;
     assert_eq!(locks.end(), (None, None));
     assert!(locks.last(Operation::Release).has_recovered);
 }
 
 #[tokio::test(start_paused = true)]
+async fn work_that_has_ended_in_an_unknown_way_neither_stalls_nor_counts_as_finished() {
+    let locks = Store::new();
+    let job = watching(&locks, 1.0).try_lead("job").await.unwrap();
+    job.end(Ending::Unknown);
+    sleep(secs(100.0)).await;
+    job.release().await;
+    assert_eq!(locks.end(), (None, None));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_is_a_problem_until_the_work_has_ended() {
-    let locks = Reported::new();
-    let leadership = locks.elector().lead("orders").await.unwrap();
+    let locks = Store::new();
+    let leadership = locks.elector(15).lead("orders").await.unwrap();
     leadership.fail("first");
     leadership.fail("second");
     assert!(leadership.is_stop_requested() && leadership.is_valid());
@@ -269,8 +202,8 @@ async fn a_failure_is_a_problem_until_the_work_has_ended() {
 #[tokio::test(start_paused = true)]
 async fn w3_a_panic_is_a_failure_without_its_text_unless_the_work_goes_on() {
     for (later, progress, is_failure) in [(1.0, false, true), (1.0, true, false), (61.0, false, false)] {
-        let locks = Reported::new();
-        let leadership = locks.elector().lead("orders").await.unwrap();
+        let locks = Store::new();
+        let leadership = locks.elector(15).lead("orders").await.unwrap();
         let task = tokio::spawn(leadership.guard(async { panic!("the card of kim") }));
         assert!(task.await.unwrap_err().is_panic());
         sleep(secs(later)).await;
@@ -285,8 +218,8 @@ async fn w3_a_panic_is_a_failure_without_its_text_unless_the_work_goes_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minimum_hold_carries_the_outcome_and_outlasts_a_stall() {
-    let locks = Reported::new();
-    let elector = locks.watching(10.0).min_hold(secs(50.0));
+    let locks = Store::new();
+    let elector = watching(&locks, 10.0).min_hold(secs(50.0));
     elector.lead("finishes").await.unwrap().release().await;
     assert_eq!(locks.last(Operation::Renew).outcome, Some(Outcome::Finished));
 
@@ -294,16 +227,16 @@ async fn a_minimum_hold_carries_the_outcome_and_outlasts_a_stall() {
     job.lost().await;
     job.release().await;
     assert_eq!(locks.last(Operation::Renew).outcome, Some(Outcome::Stalled));
-    let _next = locks.elector().lead("hangs").await.unwrap();
+    let _next = locks.elector(15).lead("hangs").await.unwrap();
     assert_took(began, 50.0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_watchdog_of_zero_is_refused_and_the_longest_one_works() {
-    let locks = Reported::new();
-    let error = locks.elector().watchdog(Duration::ZERO).unwrap_err();
+    let locks = Store::new();
+    let error = locks.elector(15).watchdog(Duration::ZERO).unwrap_err();
     assert!(error.to_string().contains("at least 100ms"), "{error}");
-    let elector = locks.elector().watchdog(Duration::MAX).unwrap();
+    let elector = locks.elector(15).watchdog(Duration::MAX).unwrap();
     let leadership = elector.lead("orders").await.unwrap();
     sleep(secs(3600.0)).await;
     assert!(leadership.is_valid());

@@ -200,6 +200,3 @@ impl App {
         (ending, promised)
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -29,6 +29,8 @@ mod options;
 mod problem;
 mod routes;
 mod start;
+#[cfg(test)]
+mod tests;
 mod work;
 
 pub(super) use start::run;

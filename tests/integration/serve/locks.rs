@@ -1,7 +1,5 @@
 //! Acquire, renew, release, read, and the description of all that.
 
-use leasewarden_faultproxy::{Fault, Match};
-
 use super::*;
 
 #[tokio::test]
@@ -70,22 +68,6 @@ async fn a_lock_is_taken_extended_and_freed() {
     ] {
         assert!(page.contains(series), "{series} is missing:\n{page}");
     }
-}
-
-#[tokio::test]
-async fn the_leader_is_unknown_after_a_long_outage() {
-    let mut ns = Namespace::new("http-unknown").await;
-    let proxy = ns.behind_proxy();
-    let server = Server::start(&ns, &[]).await;
-    assert_eq!(server.leader("orders", None).await["leader"], json!(null));
-
-    let _fault = proxy.rule(Match::get("/leases/orders"), Fault::Hold);
-    let problem = eventually("it is unknown", || async {
-        let (code, answer) = server.get("/leader/orders").await;
-        (code == 503).then_some(answer)
-    })
-    .await;
-    assert_eq!(problem["code"], "unknown", "{problem}");
 }
 
 /// Checks that a value has the fields that the description gives its type.

@@ -202,32 +202,6 @@ async fn w6_after_a_stall_the_lock_stays_for_the_promised_time_and_another_repli
 }
 
 #[tokio::test]
-async fn w7_a_drain_that_shows_progress_may_take_longer_than_a_ttl() {
-    let ns = Namespace::new("http-drain").await;
-    let server = Server::start(&ns, &[]).await;
-    // The drain outlasts both times. With shorter ones, a busy machine would end it.
-    let (mut drains, instance) = server
-        .lead_with_reports(json!({"ttl_ms": 7500, "watchdog_ms": 8000}))
-        .await;
-    let mut pause = Process::start(&mut ns.command(&["pause", "orders", "--reason=test", "--timeout=60s"]));
-    let drain = async {
-        let mut asked_to_stop = None;
-        while asked_to_stop.is_none_or(|at: Instant| at.elapsed() < Duration::from_secs(10)) {
-            server.report("progress", json!({"instance": instance})).await;
-            let line = drains.next().await.unwrap();
-            assert_ne!(line["event"], "ended", "{line}");
-            if line["event"] == "stopping" {
-                asked_to_stop.get_or_insert_with(Instant::now);
-            }
-        }
-    };
-    within("the drain has taken longer than a TTL", drain).await;
-    assert_eq!(work(&ns).await, json!({"watchdog_ms": 8000}));
-    drop(drains);
-    pause.output().await.success();
-}
-
-#[tokio::test]
 async fn a_wrong_report_gets_a_clear_error_and_costs_no_lock() {
     let ns = Namespace::new("http-reports").await;
     let server = Server::start(&ns, &[]).await;

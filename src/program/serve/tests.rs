@@ -1,0 +1,202 @@
+//! The routes on paused time, without a socket.
+
+use std::sync::Arc;
+
+use axum::{
+    body::{Body, BodyDataStream},
+    extract::Request,
+};
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tower::ServiceExt;
+
+use super::{app::App, guard::Guard, routes::routes, work::Reports};
+use crate::{
+    LeaderElector, LockService,
+    election::simulation::{Fault, Store, assert_took, secs},
+    lock::{InMemoryLockService, Operation},
+};
+
+struct Server(axum::Router);
+
+/// The JSON of a reply, line by line. Dropping it closes the connection.
+struct Reply(BodyDataStream);
+
+impl Server {
+    fn new(locks: impl LockService + 'static) -> Self {
+        Self(routes(
+            &Arc::new(App::new(Arc::new(locks), true)),
+            Guard::new(None).unwrap(),
+        ))
+    }
+
+    async fn send(&self, request: http::request::Builder, body: Value) -> Reply {
+        let reply = self
+            .0
+            .clone()
+            .oneshot(request.body(Body::from(body.to_string())).unwrap());
+        Reply(reply.await.unwrap().into_body().into_data_stream())
+    }
+
+    async fn post(&self, action: &str, body: Value) -> Reply {
+        let request = Request::post(format!("/v1/streams/orders/{action}"));
+        self.send(request.header(Reports::HEADER, "outcome"), body).await
+    }
+}
+
+impl Reply {
+    async fn next(&mut self) -> Value {
+        let line = timeout(secs(3.0), self.0.next())
+            .await
+            .expect("each line comes well within 5 s");
+        serde_json::from_slice(&line.unwrap().unwrap()).unwrap()
+    }
+
+    /// Skips lines until this event. Returns its line, and until when the lines before it have promised the lock.
+    async fn hears(&mut self, event: &str) -> (Value, Instant) {
+        let (mut promised, limit) = (Instant::now(), Instant::now() + secs(3600.0));
+        loop {
+            let line = self.next().await;
+            if line["event"] == event {
+                return (line, promised);
+            }
+            assert!(Instant::now() < limit, "no {event}");
+            promised = promised.max(valid_until(&line));
+        }
+    }
+}
+
+fn valid_until(line: &Value) -> Instant {
+    Instant::now() + secs(line["valid_ms"].as_f64().unwrap_or(0.0) / 1000.0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_survives_what_the_docs_say() {
+    fastrand::seed(1);
+    for (ttl, fault) in Fault::documented("`serve`").repeat(20) {
+        let store = Store::new();
+        let mut client = Server::new(store.clone())
+            .post("lead", json!({"ttl_ms": ttl * 1000}))
+            .await;
+        let mut until = valid_until(&client.hears("leading").await.0);
+        fault.begin(&store);
+        let began = Instant::now();
+        while began.elapsed().as_secs() < ttl * 2 {
+            let line = client.next().await;
+            // A client stops unless the next line comes before the grant of this one ends.
+            assert!(
+                line["event"] == "leading" && Instant::now() < until,
+                "TTL {ttl}: {fault:?}"
+            );
+            until = valid_until(&line);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_line_comes_well_within_five_seconds_whatever_the_ttl() {
+    for ttl in [15_000, 600_000, 86_400_000] {
+        let (server, mut clients) = (Server::new(Store::new()), Vec::new());
+        for event in ["leading", "waiting"] {
+            let mut client = server.post("lead", json!({"ttl_ms": ttl})).await;
+            client.hears(event).await;
+            for _ in 0..200 {
+                assert_eq!(client.next().await["event"], event, "TTL {ttl}");
+            }
+            clients.push(client);
+        }
+    }
+}
+
+fn pause(locks: InMemoryLockService) -> tokio::task::JoinHandle<Instant> {
+    tokio::spawn(async move {
+        LeaderElector::new(locks)
+            .pause("orders", "why", None, secs(3000.0))
+            .await
+            .unwrap();
+        Instant::now()
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
+    let locks = InMemoryLockService::new();
+    let mut client = Server::new(locks.clone()).post("lead", json!({})).await;
+    client.hears("leading").await;
+    let paused = pause(locks);
+    let (end, promised) = client.hears("ended").await;
+    assert!(end["code"] == "moved" && promised > Instant::now());
+    assert!(paused.await.unwrap() >= promised);
+}
+
+#[tokio::test(start_paused = true)]
+async fn w7_a_drain_that_shows_progress_may_take_longer_than_a_ttl() {
+    let locks = InMemoryLockService::new();
+    let server = Server::new(locks.clone());
+    let mut client = server.post("lead", json!({"watchdog_ms": 30_000})).await;
+    let instance = client.hears("leading").await.0["instance"].take();
+    let paused = pause(locks);
+    client.hears("stopping").await;
+    for _ in 0..200 {
+        server.post("progress", json!({"instance": instance})).await;
+        assert_eq!(client.next().await["event"], "stopping");
+    }
+    assert!(!paused.is_finished());
+    drop(client);
+    paused.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn w6_after_a_stall_the_lock_stays_for_the_promised_time_and_other_replicas_get_a_head_start() {
+    let store = Store::new();
+    let server = Server::new(store.clone());
+    let mut hangs = server.post("lead", json!({"watchdog_ms": 8000})).await;
+    let (end, promised) = hangs.hears("ended").await;
+    assert_eq!(end["code"], "stalled");
+    sleep_until(promised - secs(1.0)).await;
+    server.post("lead", json!({})).await.hears("leading").await;
+    assert_took(promised, 5.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_renews_by_itself_recovers_after_a_minute() {
+    for action in ["renew", "acquire"] {
+        let (store, claim) = (Store::new(), json!({"instance": "a"}));
+        let server = Server::new(store.clone());
+        server.post("acquire", claim.clone()).await;
+        for seconds in (5..=70).step_by(5) {
+            sleep(secs(5.0)).await;
+            server
+                .send(
+                    Request::post(format!("/v1/streams/orders/{action}")),
+                    claim.clone(),
+                )
+                .await;
+            let (operation, report) = store.state().reports.pop().unwrap();
+            assert_eq!(
+                (operation == Operation::Renew, report.has_recovered),
+                (action == "renew", seconds >= 60)
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_is_remembered_for_fifteen_seconds_of_an_outage() {
+    let store = Store::new();
+    let server = Server::new(store.clone());
+    let ask = async || {
+        server
+            .send(Request::get("/leader/orders"), json!({}))
+            .await
+            .next()
+            .await
+    };
+    server.post("acquire", json!({"instance": "a"})).await;
+    assert_eq!(ask().await["age_ms"], 0);
+    store.state().reads_hang = true;
+    sleep(secs(14.5)).await;
+    assert_eq!(ask().await, json!({"leader": "a", "token": 1, "age_ms": 15_300}));
+    assert_eq!(ask().await["code"], "unknown");
+}
