@@ -199,15 +199,10 @@ impl LeaseReader {
         everywhere: bool,
         rows: &mut [ObservedStream],
     ) -> Result<(), String> {
-        let mut params = ListParams::default();
-        if let [row] = &*rows {
-            let name = row
-                .name
-                .replace('\\', r"\\")
-                .replace(',', r"\,")
-                .replace('=', r"\=");
-            params = params.fields(&format!("spec.streamName={name}"));
-        }
+        let params = match &*rows {
+            [row] => resource::of_stream(&row.name),
+            _ => ListParams::default(),
+        };
         let key = |row: &ObservedStream| {
             Some((
                 row.namespace()?.to_owned(),

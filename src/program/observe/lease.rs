@@ -1,14 +1,9 @@
 //! A Lease as an observer sees it: the [`Observation`] of its lock, and what else the operator needs.
 
-use std::{
-    borrow::Cow,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use k8s_openapi::{
-    NamespaceResourceScope, api::coordination::v1::Lease, apimachinery::pkg::apis::meta::v1::ObjectMeta,
-};
+use k8s_openapi::{api::coordination::v1::Lease, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::Resource;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -34,7 +29,8 @@ pub(crate) const LONGEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 const STREAM_KEPT: usize = 1100;
 
 /// The parts of a Lease that its observers need. Thousands of them are kept in memory, so each text has a limit.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, Resource)]
+#[resource(inherit = "Lease")]
 #[serde(try_from = "wire::Lease")]
 pub(crate) struct ObservedLease {
     /// Only name, namespace, uid and resourceVersion.
@@ -184,36 +180,6 @@ impl ObservedLease {
             ..work.clone()
         });
         (names, self.lock.holding, times, &self.token, flags, work)
-    }
-}
-
-/// Lets kube watch and read Leases as this type.
-impl Resource for ObservedLease {
-    type DynamicType = ();
-    type Scope = NamespaceResourceScope;
-
-    fn kind((): &()) -> Cow<'_, str> {
-        Lease::kind(&())
-    }
-
-    fn group((): &()) -> Cow<'_, str> {
-        Lease::group(&())
-    }
-
-    fn version((): &()) -> Cow<'_, str> {
-        Lease::version(&())
-    }
-
-    fn plural((): &()) -> Cow<'_, str> {
-        Lease::plural(&())
-    }
-
-    fn meta(&self) -> &ObjectMeta {
-        &self.metadata
-    }
-
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        &mut self.metadata
     }
 }
 

@@ -193,13 +193,6 @@ impl End {
             failure: None,
         }
     }
-
-    /// Takes the outcome from another account of the same end, unless this one has it.
-    pub(super) fn complete(&mut self, other: Option<&Self>) {
-        if let Some(other) = other.filter(|_| self.outcome.is_none()) {
-            (self.outcome, self.failure) = (other.outcome, other.failure.clone());
-        }
-    }
 }
 
 impl fmt::Display for End {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, Time};
-use kube::ResourceExt;
+use kube::{ResourceExt, api::ListParams};
 use serde::{
     Deserialize,
     de::value::{Error, StrDeserializer},
@@ -70,6 +70,12 @@ pub(crate) fn lease_name_of(spec: &ChangeStreamLeaderSpec) -> String {
     spec.lease_name
         .clone()
         .unwrap_or_else(|| crate::lease::lease_name(&spec.stream_name))
+}
+
+/// Lists only the objects of this stream.
+pub(crate) fn of_stream(name: &str) -> ListParams {
+    let name = name.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\=");
+    ListParams::default().fields(&format!("spec.streamName={name}"))
 }
 
 /// The stream as the status of its object shows it. Let it [observe](ObservedStream::observe_lease) the Lease next.

@@ -243,10 +243,10 @@ impl Timeline {
     }
 }
 
-/// `term`, with the outcome that `other` knows of the same leadership.
+/// `term`, with the outcome that `other` knows of the same leadership, unless it has one.
 fn completed(mut term: Term, other: &Term) -> Term {
-    if let Some(end) = &mut term.end {
-        end.complete(other.end.as_ref());
+    if let (Some(end @ End { outcome: None, .. }), Some(other)) = (&mut term.end, &other.end) {
+        (end.outcome, end.failure) = (other.outcome, other.failure.clone());
     }
     term
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use kube::{Api, api::ListParams};
+use kube::Api;
 use tokio::{
     select,
     sync::Semaphore,
@@ -33,7 +33,7 @@ use crate::{
     program::{
         observe::{
             lease::ObservedLease,
-            resource::lease_name_of,
+            resource::{lease_name_of, of_stream},
             state::{Condition, Reason},
         },
         targets,
@@ -226,14 +226,8 @@ async fn carry_out(
 
 /// Asks the API server, because work must not start only because this replica's watch is late.
 async fn is_wanted(scope: &Scope, key: &Key, stream: &StreamName) -> Result<bool, LockError> {
-    let escaped = stream
-        .as_str()
-        .replace('\\', r"\\")
-        .replace(',', r"\,")
-        .replace('=', r"\=");
-    let params = ListParams::default().fields(&format!("spec.streamName={escaped}"));
     let objects = Api::<ChangeStreamLeader>::namespaced(scope.operator.client.clone(), &key.namespace);
-    match objects.list(&params).await {
+    match objects.list(&of_stream(stream.as_str())).await {
         Ok(objects) => Ok(objects
             .iter()
             .any(|object| object.spec.paused.is_some() && lease_name_of(&object.spec) == *key.name)),
