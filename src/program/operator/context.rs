@@ -7,7 +7,9 @@ use std::{
 
 use kube::{Client, Config, api::PostParams};
 
-use super::{events::Events, exits::Exits, limiter::Limiter, metrics::Metrics, requests::Requests};
+use super::{
+    crash_takeover::Takeover, events::Events, limiter::Limiter, metrics::Metrics, requests::Requests,
+};
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const MANAGER: &str = "leasewarden-operator";
@@ -20,12 +22,12 @@ pub(crate) struct Operator {
     pub(crate) connection: Arc<Connection>,
     pub(crate) args: Args,
     pub(crate) requests: Arc<Requests>,
-    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) metrics: Metrics,
     /// `None` if the operator sends no Events.
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
     /// For each namespace with crash takeover.
-    pub(crate) exits: HashMap<String, Mutex<Exits>>,
+    pub(crate) takeovers: HashMap<String, Takeover>,
 }
 
 /// The operator's writes own their fields under its name.

@@ -2,6 +2,7 @@
 
 use std::{
     future::{pending, ready},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -18,9 +19,10 @@ use kube::{
 use super::{
     change::Change,
     context::Operator,
-    exits::{Exit, ObservedPod},
+    exits::{Exit, Exits, ObservedPod},
     queue::Key,
     scope::Scope,
+    selected_pods::SelectedPods,
 };
 use crate::{
     lease::release_crashed,
@@ -41,15 +43,25 @@ const PAGE: u32 = 100;
 /// How soon the statuses show that the API server refuses a request.
 const CHECK_REFUSALS: Duration = Duration::from_secs(2);
 
+/// What is known about a namespace with crash takeover. Only one scope has that namespace.
+#[derive(Default)]
+pub(crate) struct Takeover {
+    exits: Mutex<Exits>,
+    /// Empty if there is no selector.
+    selected: Mutex<SelectedPods>,
+    /// Why it does not work, as the statuses show it.
+    refusal: Mutex<Option<String>>,
+}
+
 /// Watches the Pods of this scope's namespaces with crash takeover, until dropped.
 pub(crate) async fn watch_pods(scope: &Scope) {
-    let namespaces = scope
-        .operator
-        .exits
+    let operator = &scope.operator;
+    let is_own = |namespace| scope.namespace.as_ref().is_none_or(|own| own == namespace);
+    let namespaces = operator
+        .takeovers
         .iter()
-        .filter(|(namespace, _)| scope.namespace.as_ref().is_none_or(|own| own == *namespace));
-    join_all(namespaces.map(|(namespace, exits)| async move {
-        let operator = &scope.operator;
+        .filter(|(namespace, _)| is_own(*namespace));
+    join_all(namespaces.map(|(namespace, takeover)| async move {
         let mut config = Config::default().page_size(PAGE);
         config
             .label_selector
@@ -58,10 +70,10 @@ pub(crate) async fn watch_pods(scope: &Scope) {
         let api = Api::namespaced(operator.client.clone(), namespace);
         let watching = watch(api, config, Recovery::Resume, no_pods).for_each(|event| {
             let Ok(event) = event else { return ready(()) };
-            if operator.args.crash_takeover_pod_selector.is_some() {
+            if operator.args.crash_takeover_pod_selector.is_some() && lock(&takeover.selected).apply(&event) {
                 show_selected(scope, namespace, &event);
             }
-            if lock(exits).apply(&event, Instant::now()) {
+            if lock(&takeover.exits).apply(&event, Instant::now()) {
                 for lease in scope.leases.locks.state() {
                     if exit_of_holder(operator, &lease).is_some() {
                         scope.lease_queue.add(Key::of(&*lease));
@@ -70,7 +82,7 @@ pub(crate) async fn watch_pods(scope: &Scope) {
             }
             ready(())
         });
-        tokio::join!(watching, show_refusals(scope, namespace));
+        tokio::join!(watching, show_refusals(scope, namespace, takeover));
     }))
     .await;
     pending::<()>().await;
@@ -78,13 +90,6 @@ pub(crate) async fn watch_pods(scope: &Scope) {
 
 /// Keeps the [`condition`] up to date when a Pod begins or ceases to match the selector.
 fn show_selected(scope: &Scope, namespace: &str, event: &Event<ObservedPod>) {
-    if !lock(&scope.selected_pods)
-        .entry(namespace.to_owned())
-        .or_default()
-        .apply(event)
-    {
-        return;
-    }
     let changed = match event {
         Event::Apply(pod) | Event::Delete(pod) => Some(pod.name_any()),
         _ => None,
@@ -104,28 +109,29 @@ fn leaders_pod(lease: &ObservedLease) -> Option<&str> {
 }
 
 /// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
-async fn show_refusals(scope: &Scope, namespace: &str) {
+async fn show_refusals(scope: &Scope, namespace: &str, takeover: &Takeover) {
     loop {
         tokio::time::sleep(CHECK_REFUSALS).await;
-        refusal(scope, namespace);
+        refusal(scope, namespace, takeover);
     }
 }
 
 /// Each caller that finds a new answer updates all statuses. If only the timer did, a status would keep a refusal that began and
 /// ended between two of its checks.
-fn refusal(scope: &Scope, namespace: &str) -> Option<String> {
-    let mut shown = lock(&scope.refusals);
+fn refusal(scope: &Scope, namespace: &str, takeover: &Takeover) -> Option<String> {
+    let mut shown = lock(&takeover.refusal);
     let resources = ["pods", "leases.coordination.k8s.io"];
     let refusal = scope.operator.requests.refusal(namespace, &resources);
-    if shown.insert(namespace.to_owned(), refusal.clone()).flatten() != refusal {
+    if *shown != refusal {
+        shown.clone_from(&refusal);
         scope.reconcile_all();
     }
     refusal
 }
 
 fn exit_of_holder(operator: &Operator, lease: &ObservedLease) -> Option<Exit> {
-    let exits = operator.exits.get(lease.meta().namespace.as_ref()?)?;
-    lock(exits).get(lease.container.as_ref()?).cloned()
+    let takeover = operator.takeovers.get(lease.meta().namespace.as_ref()?)?;
+    lock(&takeover.exits).get(lease.container.as_ref()?).cloned()
 }
 
 /// Releases the lock if its holder has crashed.
@@ -165,18 +171,12 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
 /// The condition `CrashTakeover`. `None` if the Lease's namespace has no crash takeover.
 pub(crate) fn condition(scope: &Scope, lease: &ObservedLease, now: Timestamp) -> Option<Condition> {
     let operator = &scope.operator;
-    let namespace = lease
-        .meta()
-        .namespace
-        .as_ref()
-        .filter(|namespace| operator.exits.contains_key(*namespace))?;
+    let (namespace, takeover) = operator
+        .takeovers
+        .get_key_value(lease.meta().namespace.as_ref()?)?;
     let selector = operator.args.crash_takeover_pod_selector.as_ref();
-    let is_missing = |pod: &&str| {
-        lock(&scope.selected_pods)
-            .get(namespace)
-            .is_some_and(|pods| pods.lacks(pod))
-    };
-    Some(if let Some(refusal) = refusal(scope, namespace) {
+    let is_missing = |pod: &&str| lock(&takeover.selected).lacks(pod);
+    Some(if let Some(refusal) = refusal(scope, namespace, takeover) {
         Condition::new(Reason::RequestRefused, refusal, now)
     } else if lease.container.is_none() {
         Condition::new(

@@ -3,7 +3,6 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use kube::Config;
 use tokio::time::timeout;
 
 use super::{context::Operator, reconcile::Stopping};
@@ -18,13 +17,12 @@ const RELEASE_LIMIT: Duration = Duration::from_secs(15);
 
 /// Competes for the lock of the replicas until `shutdown`. Whenever this replica leads, it runs `write`.
 pub(super) async fn elect<W: Future>(
-    config: Config,
     operator: &Operator,
     name: &str,
     shutdown: Stopping,
     write: impl Fn(Stopping) -> W,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let args = &operator.args;
+    let (args, config) = (&operator.args, operator.config.clone());
     let namespace = args.leader_election_namespace.clone();
     let namespace = &namespace
         .or_else(|| std::env::var("POD_NAMESPACE").ok())

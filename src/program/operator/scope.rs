@@ -3,7 +3,7 @@
 //! Both watches run on every replica, so that each can take over at once. Only the replica that writes runs the queues.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     pin::pin,
     sync::{Arc, Mutex},
 };
@@ -28,7 +28,6 @@ use super::{
     entry::Entry,
     pause::Pauses,
     queue::{Key, Queue},
-    selected_pods::SelectedPods,
 };
 use crate::{
     lease::wire::LOCK_AND_NOTE_SELECTOR,
@@ -53,10 +52,6 @@ pub(crate) struct Scope {
     pub(crate) objects: Store<Entry>,
     pub(crate) lease_queue: Queue,
     pub(crate) object_queue: Queue,
-    /// Why crash takeover does not work in a namespace, as the statuses show it.
-    pub(crate) refusals: Mutex<HashMap<String, Option<String>>>,
-    /// By namespace. Empty if crash takeover has no selector.
-    pub(crate) selected_pods: Mutex<HashMap<String, SelectedPods>>,
     pub(crate) pauses: Pauses,
     /// The Lease and the object, for those objects that are not named after their Lease.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
@@ -76,8 +71,6 @@ impl Scope {
             namespace,
             leases,
             objects,
-            refusals: Mutex::default(),
-            selected_pods: Mutex::default(),
             by_lease: Mutex::default(),
             listed: Sender::default(),
             lease_queue: Queue::default(),

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use super::{
     collector::StreamMetrics,
     context::{MANAGER, Operator},
+    crash_takeover::Takeover,
     election::elect,
     events::Events,
     limiter::Limiter,
@@ -47,21 +48,21 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     // Outside a Pod, the log and the Events still need a name.
     let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
     let name = name.unwrap_or_else(|| MANAGER.to_owned());
-    let (requests, metrics) = (Arc::<Requests>::default(), Arc::<Metrics>::default());
+    let requests = Arc::<Requests>::default();
     let connection = Connection::new(config.clone())?;
     let client = requests.client(&connection);
     let operator = Arc::new(Operator {
         events: args.events.then(|| Events::new(client.clone(), &name)),
         client,
-        config: config.clone(),
+        config,
         connection,
         limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
         requests: Arc::clone(&requests),
-        metrics: Arc::clone(&metrics),
-        exits: args
+        metrics: Metrics::default(),
+        takeovers: args
             .crash_takeover_namespace
             .iter()
-            .map(|namespace| (namespace.clone(), Mutex::default()))
+            .map(|namespace| (namespace.clone(), Takeover::default()))
             .collect(),
         args,
     });
@@ -98,7 +99,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
             operator: Arc::clone(&operator),
             scopes: Arc::clone(&scopes),
         };
-        let routes = http::metrics(metrics.registry(&requests, streams));
+        let routes = http::metrics(operator.metrics.registry(&requests, streams));
         if args.metrics_secure {
             let (cert_dir, client) = (args.metrics_cert_dir.clone(), operator.client.clone());
             tasks.spawn(http::serve_securely(listener, routes, cert_dir, client).await?);
@@ -109,7 +110,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
 
     tracing::info!(
         target: targets::OPERATOR_RUN, version = env!("CARGO_PKG_VERSION"),
-        server = %config.cluster_url,
+        server = %operator.config.cluster_url,
         namespaces = if args.namespace.is_empty() { "all".to_owned() } else { args.namespace.join(", ") },
         "started"
     );
@@ -117,7 +118,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let stop = stop.boxed().shared();
     let write = |stop: Stopping| join_all(scopes.iter().map(|scope| reconcile::run(scope, stop.clone())));
     if args.leader_election {
-        elect(config, &operator, &name, stop, write).await?;
+        elect(&operator, &name, stop, write).await?;
     } else {
         write(stop).await;
     }
