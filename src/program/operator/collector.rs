@@ -29,7 +29,6 @@ const REVISION: &str = match option_env!("LEASEWARDEN_REVISION") {
 };
 
 /// The metrics that are read from the present state.
-#[derive(Clone)]
 pub(crate) struct StreamMetrics {
     pub(crate) operator: Arc<Operator>,
     pub(crate) scopes: Arc<[Arc<Scope>]>,
@@ -43,41 +42,28 @@ impl fmt::Debug for StreamMetrics {
 
 impl Collector for StreamMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut gauge = |name, help, series: Vec<(Vec<(&'static str, String)>, i64)>| {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (labels, value) in series {
-                if labels.is_empty() {
-                    return ConstGauge::new(value).encode(family);
-                }
-                ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
-            }
-            fmt::Result::Ok(())
-        };
+        let help = "The build of the operator";
+        let mut family = encoder.encode_descriptor("build_info", help, None, MetricType::Gauge)?;
         let version = [("version", env!("CARGO_PKG_VERSION")), ("revision", REVISION)];
-        let version = version.map(|(name, value)| (name, value.to_owned())).to_vec();
-        gauge("build_info", "The build of the operator", vec![(version, 1)])?;
+        ConstGauge::new(1_i64).encode(family.encode_family(&version)?)?;
 
         let failing = self.operator.requests.failing().into_iter();
         let mut failing: Vec<_> = failing
             .map(|(action, _)| (action.verb, action.resource))
             .collect();
         failing.dedup();
-        let failing = failing
-            .into_iter()
-            .map(|(verb, resource)| (vec![("verb", verb.to_owned()), ("resource", resource)], 1));
-        gauge(
-            "request_failing",
-            "1 if the last request of this kind failed",
-            failing.collect(),
-        )?;
+        let help = "1 if the last request of this kind failed";
+        let mut family = encoder.encode_descriptor("request_failing", help, None, MetricType::Gauge)?;
+        for (verb, resource) in failing {
+            let labels = [("verb", verb), ("resource", resource.as_str())];
+            ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)?;
+        }
 
         let scopes = &self.scopes;
         let is_writing = scopes.iter().any(|scope| scope.is_writing());
-        gauge(
-            "operator_leader",
-            "1 if this replica writes the statuses",
-            vec![(vec![], i64::from(is_writing))],
-        )?;
+        let help = "1 if this replica writes the statuses";
+        let family = encoder.encode_descriptor("operator_leader", help, None, MetricType::Gauge)?;
+        ConstGauge::new(i64::from(is_writing)).encode(family)?;
         if !is_writing {
             return Ok(());
         }
