@@ -57,16 +57,7 @@ pub(crate) struct Args {
     pub(crate) namespace: Vec<String>,
 
     /// Create a ChangeStreamLeader for every Lease that has none. With =false, the operator only updates those that you create.
-    #[arg(
-        long,
-        env = "LEASEWARDEN_DISCOVERY",
-        value_name = "BOOL",
-        default_value_t = true,
-        action = clap::ArgAction::Set,
-        num_args = 0..=1,
-        default_missing_value = "true",
-        require_equals = true
-    )]
+    #[arg(long, env = "LEASEWARDEN_DISCOVERY", default_value_t = true, switch())]
     pub(crate) discovery: bool,
 
     /// When to write the status of objects without a spec.statusPolicy. Full: on every change of leadership, and in between to
@@ -125,16 +116,7 @@ pub(crate) struct Args {
     pub(crate) pause_namespace: Vec<String>,
 
     /// Let several replicas elect the one that writes. With =false, run only one replica.
-    #[arg(
-        long,
-        env = "LEASEWARDEN_LEADER_ELECTION",
-        value_name = "BOOL",
-        default_value_t = true,
-        action = clap::ArgAction::Set,
-        num_args = 0..=1,
-        default_missing_value = "true",
-        require_equals = true
-    )]
+    #[arg(long, env = "LEASEWARDEN_LEADER_ELECTION", default_value_t = true, switch())]
     pub(crate) leader_election: bool,
 
     /// The namespace of the Lease for that election. Default: $POD_NAMESPACE, or else the namespace of the kubeconfig or the service
@@ -174,16 +156,7 @@ pub(crate) struct Args {
     /// Serve the metrics over TLS, and only to authorized clients. A client sends a bearer token, which needs the verb get on the
     /// nonResourceURL /metrics. The operator asks the API server to check that. For this it needs the ClusterRole
     /// system:auth-delegator. You cannot combine this with --namespace.
-    #[arg(
-        long,
-        env = "LEASEWARDEN_METRICS_SECURE",
-        value_name = "BOOL",
-        default_value_t = false,
-        action = clap::ArgAction::Set,
-        num_args = 0..=1,
-        default_missing_value = "true",
-        require_equals = true
-    )]
+    #[arg(long, env = "LEASEWARDEN_METRICS_SECURE", default_value_t = false, switch())]
     pub(crate) metrics_secure: bool,
 
     /// The folder with tls.crt and tls.key for --metrics-secure. The operator reads them again every minute. Default: a
@@ -202,16 +175,7 @@ pub(crate) struct Args {
     pub(crate) health_probe_bind_address: Bind,
 
     /// Send a Kubernetes Event for each change of leadership.
-    #[arg(
-        long,
-        env = "LEASEWARDEN_EVENTS",
-        value_name = "BOOL",
-        default_value_t = true,
-        action = clap::ArgAction::Set,
-        num_args = 0..=1,
-        default_missing_value = "true",
-        require_equals = true
-    )]
+    #[arg(long, env = "LEASEWARDEN_EVENTS", default_value_t = true, switch())]
     pub(crate) events: bool,
 
     #[command(flatten)]
@@ -219,6 +183,22 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     pub(crate) log: Log,
+}
+
+/// A trait, because the attribute `arg` can only call methods.
+trait Switch {
+    /// Accepts `--name`, `--name=true` and `--name=false`.
+    fn switch(self) -> Self;
+}
+
+impl Switch for clap::Arg {
+    fn switch(self) -> Self {
+        self.value_name("BOOL")
+            .action(clap::ArgAction::Set)
+            .num_args(0..=1)
+            .default_missing_value("true")
+            .require_equals(true)
+    }
 }
 
 /// The values of `spec.statusPolicy`.
