@@ -1,6 +1,9 @@
 //! The targets of the program's log events. Filters such as `--log leasewarden::operator=debug` and the field `target` of the JSON log
 //! depend on them, so they do not follow the paths of the modules.
 
+// `run` and `serve` do not exist on all systems.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
 pub(crate) const CLI_CONFIG: &str = "leasewarden::cli::config";
 pub(crate) const CLI_LOG: &str = "leasewarden::cli::log";
 pub(crate) const CLI_OPERATOR: &str = "leasewarden::cli::operator";
@@ -15,17 +18,10 @@ pub(crate) const OPERATOR_RECONCILE: &str = "leasewarden::operator::reconcile";
 pub(crate) const OPERATOR_REQUESTS: &str = "leasewarden::streams::requests";
 pub(crate) const OPERATOR_RUN: &str = "leasewarden::operator::run";
 pub(crate) const OPERATOR_WATCH: &str = "leasewarden::operator::watch";
-#[cfg(target_os = "linux")]
 pub(crate) const RUN: &str = "leasewarden::cli::run";
-#[cfg(target_os = "linux")]
 pub(crate) const RUN_STANDBY: &str = "leasewarden::cli::run::standby";
-#[cfg(target_os = "linux")]
 pub(crate) const RUN_SUPERVISOR: &str = "leasewarden::cli::run::supervisor";
-#[cfg(unix)]
 pub(crate) const SERVE: &str = "leasewarden::serve";
-#[cfg(unix)]
 pub(crate) const SERVE_GUARD: &str = "leasewarden::serve::guard";
-#[cfg(unix)]
 pub(crate) const SERVE_LABEL: &str = "leasewarden::serve::label";
-#[cfg(unix)]
 pub(crate) const SERVE_LISTEN: &str = "leasewarden::serve::listen";

@@ -230,31 +230,8 @@ async fn operator(streams: &LeaseReader) -> Vec<Finding> {
 async fn webhooks(client: &Client, ttl: Ttl) -> Vec<Finding> {
     let mut findings = Vec::new();
     for kind in ["mutating", "validating"] {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-        let request = http::Request::get(path)
-            .body(Vec::new())
-            .map_err(kube::Error::HttpError);
-        // Both kinds have the same fields.
-        let list = match request {
-            Ok(request) => {
-                client
-                    .request::<ObjectList<ValidatingWebhookConfiguration>>(request)
-                    .await
-            }
-            Err(error) => Err(error),
-        };
-        match list {
-            Ok(list) => {
-                let webhooks = list
-                    .items
-                    .into_iter()
-                    .flat_map(|item| item.webhooks.unwrap_or_default());
-                findings.extend(
-                    webhooks
-                        .filter(sees_leases)
-                        .map(|webhook| judge(&webhook, kind, ttl)),
-                );
-            }
+        match webhooks_of(client, kind).await {
+            Ok(webhooks) => findings.extend(webhooks.map(|webhook| judge(&webhook, kind, ttl))),
             Err(error) => findings.push(Hint(format!("cannot check {kind} webhooks: {}", explain(error)))),
         }
     }
@@ -262,6 +239,17 @@ async fn webhooks(client: &Client, ttl: Ttl) -> Vec<Finding> {
         findings.push(Fine("no webhook can delay or reject a renewal".to_owned()));
     }
     findings
+}
+
+/// The webhooks of this kind that see Leases.
+async fn webhooks_of(client: &Client, kind: &str) -> kube::Result<impl Iterator<Item = ValidatingWebhook>> {
+    let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+    let request = http::Request::get(path).body(Vec::new());
+    // Both kinds have the same fields.
+    let list: ObjectList<ValidatingWebhookConfiguration> =
+        client.request(request.map_err(kube::Error::HttpError)?).await?;
+    let webhooks = list.items.into_iter().filter_map(|item| item.webhooks);
+    Ok(webhooks.flatten().filter(sees_leases))
 }
 
 fn sees_leases(webhook: &ValidatingWebhook) -> bool {

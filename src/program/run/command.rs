@@ -181,7 +181,7 @@ impl Supervisor {
         let mut command = Command::new("/proc/self/exe");
         inherit::export(&args.store, command.as_std_mut());
         command.arg0("leasewarden").arg("supervise");
-        if let Some(folder) = progress.folder() {
+        if let Some(folder) = &progress.folder {
             command.arg("--remove").arg(folder);
         }
         let process = command
@@ -206,7 +206,7 @@ impl Supervisor {
                 "LEASEWARDEN_EXPIRES_FILE",
                 format!("/proc/{}/fd/{}", std::process::id(), expires.as_raw_fd()),
             )
-            .env(progress::VARIABLE, progress.file())
+            .env(progress::VARIABLE, &progress.file)
             .process_group(0)
             .spawn()?;
         let _ = fcntl(&failure, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));

@@ -33,20 +33,15 @@ pub(super) const VARIABLE: &str = "LEASEWARDEN_PROGRESS_FILE";
 
 /// The progress of one run of the command.
 pub(super) struct Progress<'a> {
-    file: PathBuf,
-    place: Place,
+    pub(super) file: PathBuf,
+    /// The temporary folder of the file, to be removed at the end. There, the command may replace it, and may run as another user.
+    pub(super) folder: Option<PathBuf>,
+    /// Without a folder, the file is under `/proc`, which needs no file system, and leaves nothing behind after a crash.
+    _memory: Option<File>,
     /// The time between two checks of the file.
     interval: Duration,
     probe: Option<&'a Probe>,
     probe_error: RefCell<Option<String>>,
-}
-
-/// Where the progress file is.
-enum Place {
-    /// In a temporary folder. There, the command may replace it, and may run as another user.
-    Folder(PathBuf),
-    /// Under `/proc`, which needs no file system, and leaves nothing behind after a crash.
-    Memory { _open: File },
 }
 
 impl<'a> Progress<'a> {
@@ -58,35 +53,24 @@ impl<'a> Progress<'a> {
                 .iter()
                 .find_map(|parent| create_in(parent))
         };
-        let (file, place) = match watchdog.and_then(in_folder) {
-            Some(created) => created,
+        let (file, folder, memory) = match watchdog.and_then(in_folder) {
+            Some((file, folder)) => (file, Some(folder), None),
             None => {
                 let open = File::from(memfd_create(c"progress", MFdFlags::MFD_CLOEXEC)?);
                 let file = format!("/proc/{}/fd/{}", std::process::id(), open.as_raw_fd());
-                (file.into(), Place::Memory { _open: open })
+                (file.into(), None, Some(open))
             }
         };
         // A touch counts when it is seen, so at most 2 % of the watchdog late.
         let interval = watchdog.map_or(Duration::MAX, |watchdog| watchdog / 50);
         Ok(Self {
             file,
-            place,
+            folder,
+            _memory: memory,
             interval: interval.min(Duration::from_secs(1)),
             probe,
             probe_error: RefCell::default(),
         })
-    }
-
-    pub(super) fn file(&self) -> &Path {
-        &self.file
-    }
-
-    /// The folder to remove when the command has ended.
-    pub(super) fn folder(&self) -> Option<&Path> {
-        match &self.place {
-            Place::Folder(folder) => Some(folder),
-            Place::Memory { .. } => None,
-        }
     }
 
     /// Why the last probe has failed, if it has.
@@ -130,7 +114,7 @@ impl<'a> Progress<'a> {
             // Somebody has cleaned /tmp. Without its folder, the command could never touch the file again.
             if version.is_none()
                 && !self.file.parent().is_some_and(Path::exists)
-                && self.folder().is_some_and(|folder| {
+                && self.folder.as_ref().is_some_and(|folder| {
                     let _ = fs::remove_dir(folder);
                     create(folder, &self.file).is_ok()
                 })
@@ -144,7 +128,7 @@ impl<'a> Progress<'a> {
 
 impl Drop for Progress<'_> {
     fn drop(&mut self) {
-        if let Some(folder) = self.folder() {
+        if let Some(folder) = &self.folder {
             let _ = fs::remove_dir_all(folder);
         }
     }
@@ -162,7 +146,8 @@ fn version_of(file: &Path) -> Option<impl PartialEq + use<>> {
     ))
 }
 
-fn create_in(parent: &Path) -> Option<(PathBuf, Place)> {
+/// Returns the file and its folder.
+fn create_in(parent: &Path) -> Option<(PathBuf, PathBuf)> {
     let random = || Uuid::new_v4().simple().to_string();
     // Absolute, because the command may change its directory.
     let folder = path::absolute(parent)
@@ -173,7 +158,7 @@ fn create_in(parent: &Path) -> Option<(PathBuf, Place)> {
         let _ = fs::remove_dir_all(&folder);
         return None;
     }
-    Some((file, Place::Folder(folder)))
+    Some((file, folder))
 }
 
 /// Any user who knows the path of `file` may write or replace it. Others cannot learn the path, because they may not list `folder`.
