@@ -36,17 +36,8 @@ fn planned(before: &ChangeStreamLeaderStatus, lease: Option<&ObservedLease>, now
     plan_with(before.clone(), lease, now, Facts::default())
 }
 
-/// The status that follows another one.
-fn after(
-    before: ChangeStreamLeaderStatus,
-    lease: Option<&ObservedLease>,
-    now: i64,
-) -> ChangeStreamLeaderStatus {
-    plan_with(before, lease, now, Facts::default()).status
-}
-
 fn first(lease: &ObservedLease, now: i64) -> ChangeStreamLeaderStatus {
-    after(ChangeStreamLeaderStatus::default(), Some(lease), now)
+    planned(&ChangeStreamLeaderStatus::default(), Some(lease), now).status
 }
 
 /// In one line: the leader, the condition `Held`, `expirationTime`, and the history.
@@ -98,7 +89,7 @@ fn a_status_follows_from_the_lease_and_the_time() {
         assert_eq!(brief(&status), expected);
         assert_eq!(planned(&status, Some(&lease), now).priority, None, "{expected}");
     }
-    let missing = after(ChangeStreamLeaderStatus::default(), None, 100);
+    let missing = planned(&ChangeStreamLeaderStatus::default(), None, 100).status;
     assert_eq!(brief(&missing), "- False LeaseNotFound -1");
 }
 
@@ -131,7 +122,7 @@ fn the_next_status_remembers_the_last_leader() {
         (None, "- False LeaseNotFound -1 a Deleted -1"),
     ];
     for (lease, expected) in table {
-        let next = after(held.clone(), lease.as_ref(), 121);
+        let next = planned(&held, lease.as_ref(), 121).status;
         assert_eq!(brief(&next), expected);
         // The answer is stable, so it is written once.
         assert_eq!(planned(&next, lease.as_ref(), 122).priority, None, "{expected}");
@@ -141,7 +132,7 @@ fn the_next_status_remembers_the_last_leader() {
 #[test]
 fn a_leader_that_renewed_late_still_leads() {
     let expired = first(&lease("a", 1, 100), 116);
-    let late = after(expired, Some(&lease("a", 1, 117)), 118);
+    let late = planned(&expired, Some(&lease("a", 1, 117)), 118).status;
     assert_eq!(brief(&late), "a True LeaseHeld 132");
 }
 
@@ -157,9 +148,9 @@ fn the_history_is_bounded_and_has_each_leadership_once() {
     let mut status = ChangeStreamLeaderStatus::default();
     for transitions in 1..30 {
         let at = 100 + transitions;
-        status = after(status, Some(&lease("a", transitions, at)), at);
-        status = after(status, Some(&lease("", transitions, at)), at);
-        status = after(status, Some(&lease("", transitions, at)), at);
+        status = planned(&status, Some(&lease("a", transitions, at)), at).status;
+        status = planned(&status, Some(&lease("", transitions, at)), at).status;
+        status = planned(&status, Some(&lease("", transitions, at)), at).status;
     }
     let transitions: Vec<_> = status
         .history
