@@ -60,8 +60,8 @@ pub(crate) struct State {
     pub(crate) requests: u32,
     /// The reports of the requests that have succeeded.
     pub(crate) reports: Vec<(Operation, WorkReport)>,
-    /// How many acquisitions have asked for crash takeover.
-    pub(crate) crash_takeovers: u32,
+    /// The grace period of each request, and whether it has asked for crash takeover.
+    pub(crate) hints: Vec<(Operation, Duration, bool)>,
     /// The end of the latest grant.
     pub(crate) valid_until: Option<Moment>,
     outage: Option<(Outage, Instant)>,
@@ -153,8 +153,9 @@ impl Store {
 impl LockService for Store {
     async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
         let (stream, id, ttl) = (request.stream, request.instance, request.ttl);
-        self.state().crash_takeovers +=
-            u32::from(request.crash_takeover && request.operation == Operation::Acquire);
+        self.state()
+            .hints
+            .push((request.operation, request.grace_period, request.crash_takeover));
         let grant = match request.operation {
             Operation::Acquire => Some(self.try_acquire(stream, id, ttl).await?),
             Operation::Renew => Some(self.renew(stream, id, ttl).await?),

@@ -11,6 +11,7 @@ use crate::election::{
     StopReason, WorkEnd,
     simulation::{Outage, Store, secs},
 };
+use crate::lock::Operation;
 
 fn coordinator() -> LeaderElectionCoordinator {
     fastrand::seed(1);
@@ -150,7 +151,11 @@ async fn a_coordinator_inherits_crash_takeover_unless_there_is_a_minimum_hold() 
         coordinator.start_all().unwrap();
         sleep(secs(1.0)).await;
         assert_eq!(coordinator.status("a").unwrap().role, Role::Leader);
-        assert_eq!(store.state().crash_takeovers, expected);
+        let hints = store.state().hints.clone();
+        let asks = hints
+            .iter()
+            .filter(|(operation, _, asks)| *operation == Operation::Acquire && *asks);
+        assert_eq!(asks.count(), expected);
     }
 }
 

@@ -1,18 +1,15 @@
-use std::{
-    sync::{Arc, mpsc},
-    time::Duration,
-};
+use std::{sync::mpsc, time::Duration};
 
-use async_trait::async_trait;
-use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     InstanceId, LeaderElector, StreamName, Ttl,
-    election::{ElectionEvent, schedule::retry_after},
-    lock::{
-        Clock, Grant, InMemoryLockService, LockError, LockRequest, LockService, LockState, ManualClock,
-        Operation,
+    election::{
+        ElectionEvent,
+        schedule::retry_after,
+        simulation::{Outage, Store, secs},
     },
+    lock::{InMemoryLockService, LockService, ManualClock, Operation},
 };
 
 #[tokio::test]
@@ -68,76 +65,37 @@ fn a_leader_sends_at_most_ten_requests_per_ttl_while_all_fail() {
     }
 }
 
-/// Counts the releases. Each fails after 14 s. A renewal for more than an hour is applied, but its reply is lost.
-struct Unreachable(InMemoryLockService, watch::Sender<usize>);
-
-#[async_trait]
-impl LockService for Unreachable {
-    async fn try_acquire(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        self.0.try_acquire(stream, id, ttl).await
-    }
-
-    async fn renew(&self, stream: &StreamName, id: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        let grant = self.0.renew(stream, id, ttl).await?;
-        if ttl.as_duration() > Duration::from_secs(3600) {
-            return Err(LockError::Unknown("no reply".to_owned()));
-        }
-        Ok(grant)
-    }
-
-    async fn release(&self, _: &StreamName, _: &InstanceId) -> Result<(), LockError> {
-        let end = self.clock().now() + Duration::from_secs(14);
-        self.1.send_modify(|releases| *releases += 1);
-        self.clock().sleep_until(end).await;
-        Err(LockError::Unknown("no reply".to_owned()))
-    }
-
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        self.0.record(stream).await
-    }
-
-    fn clock(&self) -> &dyn Clock {
-        self.0.clock()
-    }
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_without_a_reply_ends_when_the_lock_has_expired() {
-    let clock = ManualClock::new();
-    let (count, mut releases) = watch::channel(0);
-    let locks = Unreachable(InMemoryLockService::with_clock(clock.clone()), count);
-    let leadership = LeaderElector::new(locks).lead("orders").await.unwrap();
-    let end = tokio::spawn(leadership.release());
-    releases.wait_for(|releases| *releases == 1).await.unwrap();
-    clock.advance(Duration::from_secs(14));
-    releases.wait_for(|releases| *releases == 2).await.unwrap();
-    clock.advance(Duration::from_secs(1));
-    let end = tokio::time::timeout(Duration::from_secs(60), end).await;
-    end.expect("it ends").unwrap();
+    for outage in Outage::ALL {
+        let (store, began) = (Store::new(), Instant::now());
+        let leadership = store.elector(15).lead("orders").await.unwrap();
+        store.fail(outage, 600.0);
+        leadership.release().await;
+        assert!((secs(15.0)..secs(18.0)).contains(&began.elapsed()), "{outage:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_does_not_wait_for_the_minimum_hold_if_no_request_succeeds() {
-    let locks = InMemoryLockService::new();
-    let elector = LeaderElector::new(locks.clone())
-        .ttl(Ttl::from_secs(3).unwrap())
-        .min_hold(Duration::from_secs(3600));
-    let leadership = elector.lead("orders").await.unwrap();
-    locks.fail_requests(true);
-    let released = tokio::time::timeout(Duration::from_secs(60), leadership.release()).await;
-    released.expect("it gives up");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_minimum_hold_is_not_undone_if_the_reply_to_its_renewal_is_lost() {
-    let (count, releases) = watch::channel(0);
-    let elector = LeaderElector::new(Unreachable(InMemoryLockService::new(), count))
-        .ttl(Ttl::from_secs(3).unwrap())
-        .min_hold(Duration::MAX);
-    let leadership = elector.lead("orders").await.unwrap();
-    let end = tokio::time::timeout(Duration::from_secs(60), leadership.release()).await;
-    end.expect("it ends");
-    assert_eq!(*releases.borrow(), 0, "the lock stays held");
+async fn a_minimum_hold_without_a_reply_is_neither_waited_for_nor_undone() {
+    let (store, began) = (Store::new(), Instant::now());
+    let leadership = store
+        .elector(15)
+        .min_hold(Duration::MAX)
+        .lead("orders")
+        .await
+        .unwrap();
+    store.fail(Outage::Fails, 600.0);
+    leadership.release().await;
+    assert!(began.elapsed() < secs(18.0));
+    // Any of its renewals may have been applied.
+    assert!(
+        store
+            .state()
+            .hints
+            .iter()
+            .all(|(operation, ..)| *operation != Operation::Release)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,7 +108,7 @@ async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_l
     let mut call = Box::pin(holding.lead("orders"));
     assert!(futures_util::poll!(&mut call).is_pending());
     locks.fail_requests(false);
-    tokio::time::sleep(Duration::from_secs(1)).await; // now the Leadership is on its way
+    sleep(Duration::from_secs(1)).await; // now the Leadership is on its way
     assert!(locks.record(&stream).await.unwrap().is_some());
     drop(call);
     let next = tokio::time::timeout(Duration::from_secs(60), elector.lead("orders")).await;
@@ -162,55 +120,16 @@ fn an_empty_name_is_refused() {
     assert!(LeaderElector::new(InMemoryLockService::new()).name("").is_err());
 }
 
-/// A wrapper that passes requests on, and records their hints.
-struct Recording(InMemoryLockService, mpsc::Sender<(Operation, Duration, bool)>);
-
-#[async_trait]
-impl LockService for Recording {
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        let _ = self
-            .1
-            .send((request.operation, request.grace_period, request.crash_takeover));
-        self.0.lock_request(request).await
-    }
-
-    async fn try_acquire(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
-        panic!("this acquisition has no hints")
-    }
-
-    async fn renew(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
-        panic!("this renewal has no hints")
-    }
-
-    async fn release(&self, _: &StreamName, _: &InstanceId) -> Result<(), LockError> {
-        panic!("this release has no hints")
-    }
-
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        self.0.record(stream).await
-    }
-
-    fn clock(&self) -> &dyn Clock {
-        self.0.clock()
-    }
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_change_of_the_lock_is_a_request_with_all_hints() {
-    let (clock, (record, recorded)) = (ManualClock::new(), mpsc::channel());
-    let locks = Arc::new(Recording(InMemoryLockService::with_clock(clock.clone()), record));
-    let grace_period = Duration::from_secs(1);
-    let is_next = |operation| {
-        let next = recorded.recv_timeout(Duration::from_secs(60));
-        assert_eq!(next, Ok((operation, grace_period, true)));
-    };
-    let elector = LeaderElector::new(locks)
-        .grace_period(grace_period)
-        .crash_takeover(true);
+    let store = Store::new();
+    let elector = store.elector(15).grace_period(secs(1.0)).crash_takeover(true);
     let leadership = elector.lead("orders").await.unwrap();
-    is_next(Operation::Acquire);
-    clock.advance(Duration::from_secs(6));
-    is_next(Operation::Renew);
+    sleep(secs(6.0)).await;
     leadership.release().await;
-    is_next(Operation::Release);
+    let operations = [Operation::Acquire, Operation::Renew, Operation::Release];
+    assert_eq!(
+        store.state().hints,
+        operations.map(|operation| (operation, secs(1.0), true))
+    );
 }
