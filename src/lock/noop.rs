@@ -1,6 +1,9 @@
 //! A lock service that grants every lock.
 
+use std::time::SystemTime;
+
 use async_trait::async_trait;
+use tokio::runtime::Handle;
 
 use super::{
     clock::{Clock, Moment, SystemClock},
@@ -8,6 +11,7 @@ use super::{
     service::{Grant, LockService, LockState},
     types::{InstanceId, StreamName, Ttl},
 };
+use crate::support::runtime::paused;
 
 /// A lock service that grants every lock to everybody. It protects nothing. Use it for a program that runs as a single
 /// instance, or in tests that are not about locks. Its grants have no token and never expire.
@@ -43,5 +47,27 @@ impl LockService for NoopLockService {
 
     async fn record(&self, _: &StreamName) -> Result<Option<LockState>, LockError> {
         Ok(None)
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        &AnyTime
+    }
+}
+
+/// No lock expires, so any time will do. But a test on paused time cannot wait for another thread.
+#[derive(Debug)]
+struct AnyTime;
+
+impl Clock for AnyTime {
+    fn now(&self) -> Moment {
+        SystemClock.now()
+    }
+
+    fn wall(&self) -> SystemTime {
+        SystemClock.wall()
+    }
+
+    fn runtime(&self) -> Handle {
+        paused().unwrap_or_else(|| SystemClock.runtime())
     }
 }

@@ -1,6 +1,6 @@
 use std::{sync::mpsc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     InstanceId, LeaderElector, StreamName, Ttl,
@@ -9,7 +9,7 @@ use crate::{
         schedule::retry_after,
         simulation::{Outage, Store, secs},
     },
-    lock::{InMemoryLockService, LockService, ManualClock, Operation},
+    lock::{InMemoryLockService, LockService, ManualClock, NoopLockService, Operation},
 };
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_leadership_does_not_go_on_under_the_token_of_another() {
         .await
         .unwrap();
     assert!(other.token > leadership.token());
-    let lost = tokio::time::timeout(Duration::from_secs(60), leadership.lost()).await;
+    let lost = timeout(Duration::from_secs(60), leadership.lost()).await;
     lost.expect("it ends");
 }
 
@@ -111,8 +111,24 @@ async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_l
     sleep(Duration::from_secs(1)).await; // now the Leadership is on its way
     assert!(locks.record(&stream).await.unwrap().is_some());
     drop(call);
-    let next = tokio::time::timeout(Duration::from_secs(60), elector.lead("orders")).await;
+    let next = timeout(Duration::from_secs(60), elector.lead("orders")).await;
     drop(next.expect("the lock is free").unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_locks_for_tests_need_none_of_a_tests_paused_time() {
+    let began = Instant::now();
+    for elector in [
+        LeaderElector::new(InMemoryLockService::new()),
+        LeaderElector::new(InMemoryLockService::with_clock(ManualClock::new())),
+        LeaderElector::new(NoopLockService),
+    ] {
+        for _ in 0..20 {
+            let once = async { elector.lead("orders").await.unwrap().release().await };
+            timeout(secs(1.0), once).await.unwrap();
+        }
+    }
+    assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 #[test]
