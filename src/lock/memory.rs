@@ -3,7 +3,7 @@
 use std::{
     collections::HashMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
 
@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::{
-    backend::{Backend, NOTE_LIFE, Notes, StoredNote},
+    backend::{Backend, NOTE_LIFE, StoredNote, lock_service},
     clock::{Clock, Moment, SystemClock, TokioClock},
     error::{LockError, NotHeld},
     request::{LockRequest, Operation},
@@ -99,7 +99,7 @@ impl InMemoryLockService {
     /// Creates a service that shares these locks, but stands for another process. Use it to let several replicas compete.
     #[must_use]
     pub fn peer(&self) -> Self {
-        let mut locks = self.store.locks();
+        let mut locks = lock(&self.store.locks);
         locks.processes += 1;
         Self {
             store: Arc::clone(&self.store),
@@ -123,42 +123,40 @@ impl InMemoryLockService {
         self.change(|locks| locks.failing = failing);
     }
 
-    fn acquire(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-        replaces: Option<FencingToken>,
-    ) -> Result<Grant, LockError> {
-        let (clock, process) = (&*self.store.clock, self.process);
-        self.change(|locks| {
-            locks.check()?;
-            match locks.records.get_mut(stream) {
-                Some(record) if replaces.is_some() && record.grant.token == replaces => {}
-                Some(record) if record.holder != instance.as_str() && clock.now() < record.expires => {
-                    return Err(record.held());
+    fn answer(&self, locks: &mut Locks, request: &LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+        use Operation::{Acquire, Release, Renew};
+        let (stream, holder, ttl) = (request.stream, request.instance.as_str(), request.ttl);
+        let (clock, process, replaces) = (&*self.store.clock, self.process, request.replaces);
+        locks.check()?;
+        match (request.operation, locks.records.get_mut(stream)) {
+            (Release, record) => {
+                if record.is_some_and(|record| record.holder == holder) {
+                    locks.records.remove(stream);
                 }
-                Some(record)
-                    if record.holder == instance.as_str() && record.continues(process, clock.now()) =>
-                {
-                    return Ok(record.renew(ttl, clock));
-                }
-                _ => {}
+                return Ok(None);
             }
-            Ok(locks.acquire(stream, instance.as_str(), ttl, process, clock))
-        })
+            (Acquire, Some(record)) if replaces.is_some() && record.grant.token == replaces => {}
+            (_, Some(record)) if record.holder == holder && record.continues(process, clock.now()) => {
+                return Ok(Some(record.renew(ttl, clock)));
+            }
+            (Acquire, Some(record)) if record.holder != holder && clock.now() < record.expires => {
+                return Err(record.held());
+            }
+            (Renew, None) => return Err(LockError::NotHeld(NotHeld::Released)),
+            (Renew, Some(record)) if record.holder != holder => return Err(record.held()),
+            (Renew, Some(record)) if record.process == process || clock.now() >= record.expires => {
+                return Err(LockError::NotHeld(NotHeld::Expired));
+            }
+            // A renewal gets here if another process acquired the lock under this id.
+            _ => {}
+        }
+        Ok(Some(locks.acquire(stream, holder, ttl, process, clock)))
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Locks) -> T) -> T {
-        let answer = change(&mut self.store.locks());
+        let answer = change(&mut lock(&self.store.locks));
         self.store.changes.send_replace(());
         answer
-    }
-}
-
-impl Store {
-    fn locks(&self) -> MutexGuard<'_, Locks> {
-        lock(&self.locks)
     }
 }
 
@@ -216,104 +214,52 @@ impl Record {
     }
 }
 
-#[async_trait]
-impl LockService for InMemoryLockService {
-    async fn try_acquire(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        self.acquire(stream, instance, ttl, None)
-    }
-
-    async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
-        let (clock, process) = (&*self.store.clock, self.process);
-        self.change(|locks| {
-            locks.check()?;
-            let Some(record) = locks.records.get_mut(stream) else {
-                return Err(LockError::NotHeld(NotHeld::Released));
-            };
-            if record.holder != instance.as_str() {
-                return Err(record.held());
-            }
-            if record.continues(process, clock.now()) {
-                return Ok(record.renew(ttl, clock));
-            }
-            if record.process == process || clock.now() >= record.expires {
-                return Err(LockError::NotHeld(NotHeld::Expired));
-            }
-            // Another process acquired it under this id.
-            Ok(locks.acquire(stream, instance.as_str(), ttl, process, clock))
-        })
-    }
-
-    async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
-        self.change(|locks| {
-            locks.check()?;
-            if locks
-                .records
-                .get(stream)
-                .is_some_and(|record| record.holder == instance.as_str())
-            {
-                locks.records.remove(stream);
-            }
-            Ok(())
-        })
-    }
-
-    async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        let (stream, instance, ttl) = (request.stream, request.instance, request.ttl);
-        match request.operation {
-            Operation::Acquire => self.acquire(stream, instance, ttl, request.replaces).map(Some),
-            Operation::Renew => self.renew(stream, instance, ttl).await.map(Some),
-            Operation::Release => self.release(stream, instance).await.map(|()| None),
+lock_service!(
+    impl LockService for InMemoryLockService {
+        async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+            self.change(|locks| self.answer(locks, &request))
         }
-    }
 
-    async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
-        let locks = self.store.locks();
-        locks.check()?;
-        Ok(locks.records.get(stream).map(|record| LockState {
-            holder: record.holder.clone(),
-            acquired_at: Some(record.acquired_at),
-            expires_at: record.expires_at,
-            token: record.grant.token,
-            expired: self.store.clock.now() >= record.expires,
-        }))
-    }
+        async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+            let locks = lock(&self.store.locks);
+            locks.check()?;
+            Ok(locks.records.get(stream).map(|record| LockState {
+                holder: record.holder.clone(),
+                acquired_at: Some(record.acquired_at),
+                expires_at: record.expires_at,
+                token: record.grant.token,
+                expired: self.store.clock.now() >= record.expires,
+            }))
+        }
 
-    async fn changed(&self, stream: &StreamName, instance: &InstanceId, held: bool) {
-        let mut changes = self.store.changes.subscribe();
-        loop {
-            let due = match self.store.locks().records.get(stream) {
-                Some(record) if held && record.holder == instance.as_str() => Moment::NEVER,
-                Some(record) if !held && record.holder != instance.as_str() => record.expires,
-                _ => Moment::ORIGIN,
-            };
-            if due <= self.store.clock.now() {
-                return;
-            }
-            tokio::select! {
-                _ = changes.changed() => {}
-                () = self.store.clock.sleep_until(due) => {}
+        async fn changed(&self, stream: &StreamName, instance: &InstanceId, held: bool) {
+            let mut changes = self.store.changes.subscribe();
+            loop {
+                let due = match lock(&self.store.locks).records.get(stream) {
+                    Some(record) if held && record.holder == instance.as_str() => Moment::NEVER,
+                    Some(record) if !held && record.holder != instance.as_str() => record.expires,
+                    _ => Moment::ORIGIN,
+                };
+                if due <= self.store.clock.now() {
+                    return;
+                }
+                tokio::select! {
+                    _ = changes.changed() => {}
+                    () = self.store.clock.sleep_until(due) => {}
+                }
             }
         }
-    }
 
-    fn clock(&self) -> &dyn Clock {
-        &*self.store.clock
+        fn clock(&self) -> &dyn Clock {
+            &*self.store.clock
+        }
     }
-
-    fn notes(&self) -> Option<Notes> {
-        Some(Notes(Arc::new(self.clone())))
-    }
-}
+);
 
 #[async_trait]
 impl Backend for InMemoryLockService {
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
-        let (locks, now) = (self.store.locks(), self.store.clock.now());
+        let (locks, now) = (lock(&self.store.locks), self.store.clock.now());
         locks.check()?;
         let notes = locks.notes.iter().map(|(&slot, (_, written, text))| StoredNote {
             slot,
@@ -324,7 +270,7 @@ impl Backend for InMemoryLockService {
     }
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
-        let (mut locks, now) = (self.store.locks(), self.store.clock.now());
+        let (mut locks, now) = (lock(&self.store.locks), self.store.clock.now());
         locks.check()?;
         let last = locks.notes.get(&slot);
         let may_write =
