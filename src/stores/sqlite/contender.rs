@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use super::{
     holders::Holders,
     process_lock::{ProcessLock, remove_ended},
-    table::{Record, Request, Table},
+    table::{Record, Table},
 };
 use crate::{
-    lock::{FencingToken, Grant, LockError, NotHeld},
+    lock::{FencingToken, Grant, LockError, LockRequest, Moment, NotHeld},
     support::{log::emit, telemetry::LOCK},
 };
 
@@ -41,15 +41,15 @@ impl Contender {
     pub(super) fn acquire(
         &mut self,
         table: &mut Table<'_>,
-        request: &Request,
-        crash_takeover: bool,
+        request: &LockRequest<'_>,
+        sent: Moment,
     ) -> Decision {
-        let earlier = match self.holders.current(table, &request.stream)? {
+        let earlier = match self.holders.current(table, request.stream)? {
             Some(record) if request.replaces.map(FencingToken::get) == Some(record.token) => None,
             Some(record) if record.holder != request.instance.as_str() => return Ok(Err(record.held())),
             // An expired grant is not extended, not even for the same holder: it gets a new token.
             Some(_) => table
-                .read(&request.stream)?
+                .read(request.stream)?
                 .filter(|record| self.wrote(record) && record.is_before(record.valid_until)),
             None => None,
         };
@@ -57,26 +57,26 @@ impl Contender {
             self.next_clean_up = Instant::now() + CLEAN_UP_INTERVAL;
             table.delete_expired()?;
         }
-        if crash_takeover && self.process_lock.is_none() {
+        if request.crash_takeover && self.process_lock.is_none() {
             self.lock_process(table);
         }
         let process = match &self.process_lock {
-            Some(lock) if crash_takeover => &lock.id,
+            Some(lock) if request.crash_takeover => &lock.id,
             _ => &self.id,
         };
-        table.grant(request, process, earlier.as_ref()).map(Ok)
+        table.grant(request, sent, process, earlier.as_ref()).map(Ok)
     }
 
-    pub(super) fn renew(&self, table: &mut Table<'_>, request: &Request) -> Decision {
-        Ok(match table.read(&request.stream)? {
+    pub(super) fn renew(&self, table: &mut Table<'_>, request: &LockRequest<'_>, sent: Moment) -> Decision {
+        Ok(match table.read(request.stream)? {
             None => Err(LockError::NotHeld(NotHeld::Released)),
             Some(record) if record.holder != request.instance.as_str() => Err(record.held()),
             // Another process acquired it under the same id.
             Some(record) if !self.wrote(&record) && record.is_before(record.expires) => {
-                Ok(table.grant(request, &self.id, None)?)
+                Ok(table.grant(request, sent, &self.id, None)?)
             }
             Some(record) if record.is_before(record.valid_until) => {
-                Ok(table.grant(request, &record.process, Some(&record))?)
+                Ok(table.grant(request, sent, &record.process, Some(&record))?)
             }
             // A standby has restored it.
             Some(record) if record.valid_until == record.written => Err(LockError::NotHeld(NotHeld::Deleted)),

@@ -2,11 +2,11 @@
 
 use std::{path::Path, sync::Arc};
 
-use super::{file::locate, queue::Queue, table::Request};
+use super::{file::locate, queue::Queue};
 use crate::{
     lock::{
-        Grant, InstanceId, LockError, LockRequest, LockService, LockState, Operation, StreamName, Ttl,
-        lock_service,
+        Clock, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Operation, StreamName,
+        SystemClock, Ttl, lock_service,
     },
     stores::StoredLock,
 };
@@ -57,18 +57,21 @@ impl SqliteLockService {
 lock_service!(
     impl LockService for SqliteLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-            let (operation, crash_takeover) = (request.operation, request.crash_takeover);
-            let request = Request::new(request);
+            let (stream, instance) = (request.stream.clone(), request.instance.clone());
+            let sent = SystemClock.now();
             let answer = self.queue.call(move |contender, table| {
-                Ok(match operation {
-                    Operation::Acquire => contender.acquire(table, &request, crash_takeover)?.map(Some),
-                    Operation::Renew => contender.renew(table, &request)?.map(Some),
+                // The thread cannot borrow from the caller.
+                let request = LockRequest {
+                    crash_takeover: request.crash_takeover,
+                    report: request.report,
+                    replaces: request.replaces,
+                    ..LockRequest::new(request.operation, &stream, &instance, request.ttl)
+                };
+                Ok(match request.operation {
+                    Operation::Acquire => contender.acquire(table, &request, sent)?.map(Some),
+                    Operation::Renew => contender.renew(table, &request, sent)?.map(Some),
                     Operation::Release => {
-                        table.release(
-                            &request.stream,
-                            request.instance.as_str(),
-                            request.report.as_ref(),
-                        )?;
+                        table.release(&stream, instance.as_str(), request.report.as_ref())?;
                         Ok(None)
                     }
                 })

@@ -9,8 +9,8 @@ use rusqlite::{Connection, OptionalExtension, Result, Statement, ToSql};
 use super::process_lock::has_ended;
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockState, Moment, StreamName,
-        SystemClock, Ttl, WorkRecord, WorkReport, pause_reason,
+        Clock, FencingToken, Grant, LockError, LockRequest, LockState, Moment, StreamName, SystemClock,
+        WorkRecord, WorkReport, pause_reason,
     },
     stores::{
         StoredLock, micros, millis, time,
@@ -101,29 +101,6 @@ impl Record {
     }
 }
 
-/// A [`LockRequest`] for the thread that works on the file.
-pub(super) struct Request {
-    pub(super) stream: StreamName,
-    pub(super) instance: InstanceId,
-    pub(super) report: Option<WorkReport>,
-    pub(super) replaces: Option<FencingToken>,
-    ttl: Ttl,
-    sent: Moment,
-}
-
-impl Request {
-    pub(super) fn new(request: LockRequest<'_>) -> Self {
-        Self {
-            stream: request.stream.clone(),
-            instance: request.instance.clone(),
-            report: request.report,
-            replaces: request.replaces,
-            ttl: request.ttl,
-            sent: SystemClock.now(),
-        }
-    }
-}
-
 pub(crate) struct Table<'a> {
     pub(crate) file: &'a Path,
     pub(crate) connection: &'a Connection,
@@ -205,7 +182,8 @@ impl<'a> Table<'a> {
     /// Acquires the lock, or extends it if there is an earlier record.
     pub(super) fn grant(
         &mut self,
-        request: &Request,
+        request: &LockRequest<'_>,
+        sent: Moment,
         process: &str,
         earlier: Option<&Record>,
     ) -> Result<Grant> {
@@ -217,7 +195,7 @@ impl<'a> Table<'a> {
         let work = if let Some(own) = earlier {
             WorkRecord::next(own.work().as_ref(), report)
         } else {
-            let last = self.row(&request.stream)?;
+            let last = self.row(request.stream)?;
             let expired = last.as_ref().filter(|last| !last.is_released());
             WorkRecord::begin(
                 last.as_ref().and_then(Record::work).as_ref(),
@@ -226,7 +204,7 @@ impl<'a> Table<'a> {
                 report,
             )
         };
-        let grant = Grant::new(request.sent, request.ttl, None);
+        let grant = Grant::new(sent, request.ttl, None);
         let (now, ttl) = (SystemClock.now(), request.ttl.as_duration());
         let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let token = self.connection.query_row(
