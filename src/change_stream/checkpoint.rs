@@ -10,21 +10,22 @@ use mongodb::{
 };
 
 use super::{
-    error::{FollowError, WRITE_DEADLINE, code, within},
+    error::{FollowError, WRITE_DEADLINE, within},
     event::Event,
     position::Position,
 };
-use crate::{Leadership, lock::WorkProblem, support::telemetry::CHANGE_STREAM};
+use crate::{
+    Leadership,
+    lock::WorkProblem,
+    stores::mongodb::error::{DUPLICATE_KEY, MAX_TIME_EXPIRED, UNAUTHORIZED, code},
+    support::telemetry::CHANGE_STREAM,
+};
 
 pub(crate) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 
 /// A claim that waits for this long is taken to be blocked by a transaction.
 const CLAIM_LIMIT: Duration = Duration::from_secs(2);
 const PRIMARY: SelectionCriteria = SelectionCriteria::ReadPreference(ReadPreference::Primary);
-
-const UNAUTHORIZED: i32 = 13;
-const MAX_TIME_EXPIRED: i32 = 50;
-const DUPLICATE_KEY: i32 = 11000;
 
 /// One of our own collections. Its settings do not depend on those that the user's client has.
 pub(super) fn own_collection(database: &Database, name: &str) -> Collection<Document> {

@@ -11,6 +11,7 @@ use super::advice::command;
 use crate::{
     election::LeadershipLost,
     lock::WorkProblem,
+    stores::mongodb::error::code,
     support::text::{printable, shorten},
 };
 
@@ -180,14 +181,6 @@ impl FollowError {
             ErrorKind::Command(ref refusal) if INTERRUPTIONS.contains(&refusal.code) => true,
             _ => labels.iter().any(|label| error.contains_label(label)),
         }
-    }
-}
-
-/// The code with which the server has refused a command.
-pub(super) fn code(error: &Error) -> Option<i32> {
-    match &*error.kind {
-        ErrorKind::Command(error) => Some(error.code),
-        _ => None,
     }
 }
 

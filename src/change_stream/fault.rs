@@ -10,8 +10,9 @@ use serde::de::Error as _;
 
 use super::{
     advice::command,
-    error::{FollowError, HandlerError, code, summarize},
+    error::{FollowError, HandlerError, summarize},
 };
+use crate::stores::mongodb::error::code;
 
 const NO_SUCH_TRANSACTION: i32 = 251;
 const TOO_LARGE: i32 = 10334;

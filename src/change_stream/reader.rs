@@ -7,11 +7,12 @@
 use std::time::{Duration, Instant};
 
 use super::{
-    error::{FollowError, code},
+    error::FollowError,
     event::{Event, Fragments, Joined},
     position::Position,
     source::{Batch, Cursor, Source, Span, event},
 };
+use crate::stores::mongodb::error::code;
 
 /// The server does not find the position, or the pipeline changes `_id`.
 const CHANGE_STREAM_FATAL_ERROR: i32 = 280;

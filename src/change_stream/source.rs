@@ -17,12 +17,16 @@ use mongodb::{
 use super::{
     checkpoint::CHECKPOINTS,
     dead_letters::DEAD_LETTERS,
-    error::{FollowError, code, within},
+    error::{FollowError, within},
     event::Event,
     position::Position,
 };
+use crate::stores::mongodb::{
+    error::code,
+    record::{LOCKS, TOKENS},
+};
 
-const OWN_COLLECTIONS: [&str; 4] = [CHECKPOINTS, DEAD_LETTERS, "_leasewarden_tokens", "_fw_locks"];
+const OWN_COLLECTIONS: [&str; 4] = [CHECKPOINTS, DEAD_LETTERS, TOKENS, LOCKS];
 const STARTING_POINTS: [&str; 3] = ["startAfter", "resumeAfter", "startAtOperationTime"];
 /// With a longer wait for events, a dead connection would look like a quiet stream, and the checkpoint would not be saved.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);

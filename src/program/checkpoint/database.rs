@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use mongodb::{
     Collection,
     bson::{Document, doc, serialize_to_document},
-    error::{self as driver, ErrorKind},
+    error as driver,
     options::ReturnDocument,
 };
 
@@ -17,7 +17,10 @@ use crate::{
     LockError, StreamName,
     change_stream::{CHECKPOINTS, abort_transaction, origin},
     program::admin::Admin,
-    stores::MongoLockService,
+    stores::{
+        MongoLockService,
+        mongodb::error::{MAX_TIME_EXPIRED, UNAUTHORIZED, code},
+    },
 };
 
 /// A write that waits for this long is taken to be blocked by a transaction.
@@ -27,8 +30,6 @@ const WRITE_ATTEMPTS: usize = 5;
 /// How many streams an error names.
 const NAMES_MAX: u8 = 20;
 
-const UNAUTHORIZED: i32 = 13;
-const MAX_TIME_EXPIRED: i32 = 50;
 const NO_REPLICA_SET: i32 = 40573;
 
 /// The checkpoints in one database.
@@ -98,10 +99,10 @@ impl Checkpoints {
             // Only an empty batch tells the position before the first event.
             match store.database.watch().batch_size(0).await {
                 Ok(events) => Ok(events.resume_token().ok_or("this server does not tell its position")),
-                Err(error) if has_code(&error, NO_REPLICA_SET) => Ok(Err(
+                Err(error) if code(&error) == Some(NO_REPLICA_SET) => Ok(Err(
                     "this server has no change streams, so it cannot tell the current position. Name the followed database with --source",
                 )),
-                Err(error) if has_code(&error, UNAUTHORIZED) => Ok(Err(
+                Err(error) if code(&error) == Some(UNAUTHORIZED) => Ok(Err(
                     "this user may not watch the whole database, so it cannot tell the current position. Give --source a URL whose user \
                      has `find` and `changeStream` on that database",
                 )),
@@ -122,7 +123,7 @@ impl Checkpoints {
                 let update = all.find_one_and_update(read.unmoved(), change.update());
                 let update = update.return_document(ReturnDocument::After);
                 match update.max_time(WRITE_LIMIT).await {
-                    Err(error) if has_code(&error, MAX_TIME_EXPIRED) => Ok(Written::Blocked),
+                    Err(error) if code(&error) == Some(MAX_TIME_EXPIRED) => Ok(Written::Blocked),
                     answer => Ok(answer?.map_or(Written::Moved, Written::Done)),
                 }
             });
@@ -156,8 +157,4 @@ enum Written {
     Done(Document),
     Moved,
     Blocked,
-}
-
-fn has_code(error: &driver::Error, code: i32) -> bool {
-    matches!(&*error.kind, ErrorKind::Command(error) if error.code == code)
 }

@@ -1,6 +1,9 @@
 //! Connects at the first call, and limits the time of each call. The driver finds the primary, and connects again.
 
-use std::{sync::Once, time::Duration};
+use std::{
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use futures_util::StreamExt;
 use mongodb::{
@@ -72,7 +75,7 @@ impl Connection {
 
     /// Sends some requests, with one time limit for all of them.
     pub(crate) async fn call<'a, T, F>(
-        &'a self,
+        self: &'a Arc<Self>,
         requests: impl FnOnce(&'a Store) -> F,
     ) -> Result<T, LockError>
     where
@@ -92,13 +95,8 @@ impl Connection {
         })
     }
 
-    async fn connect(&self) -> Result<Store, LockError> {
-        let store = Store::connect(
-            self.url.clone(),
-            self.freed.clone(),
-            self.has_standby.clone(),
-            self.topology.clone(),
-        );
+    async fn connect(self: &Arc<Self>) -> Result<Store, LockError> {
+        let store = Store::connect(Arc::clone(self));
         // Connect on our own runtime, because connections end with their runtime, and the caller's may end first.
         let connected = AbortOnDropHandle::new(runtime().spawn(store)).await;
         connected.map_err(|error| LockError::Unknown(error.to_string()))?
@@ -106,12 +104,9 @@ impl Connection {
 }
 
 impl Store {
-    async fn connect(
-        url: ConnectionString,
-        freed: broadcast::Sender<String>,
-        has_standby: CancellationToken,
-        topology: watch::Sender<Option<TopologyDescription>>,
-    ) -> Result<Self, LockError> {
+    async fn connect(connection: Arc<Connection>) -> Result<Self, LockError> {
+        let (url, topology) = (connection.url.clone(), connection.topology.clone());
+        let (freed, has_standby) = (connection.freed.clone(), connection.has_standby.clone());
         let mut options = ClientOptions::parse(url).await.map_err(|error| explain(&error))?;
         // A failover loses a write that only one server has.
         let mut majority = WriteConcern::majority();

@@ -10,10 +10,12 @@ use super::record::RIGHTS;
 use crate::LockError;
 
 // The codes of the server's errors.
-pub(super) const DUPLICATE_KEY: i32 = 11000;
-const UNAUTHORIZED: i32 = 13;
+pub(crate) const DUPLICATE_KEY: i32 = 11000;
+pub(crate) const UNAUTHORIZED: i32 = 13;
+pub(crate) const MAX_TIME_EXPIRED: i32 = 50;
 
-pub(super) fn code(error: &Error) -> Option<i32> {
+/// The code with which the server has refused a command.
+pub(crate) fn code(error: &Error) -> Option<i32> {
     match &*error.kind {
         ErrorKind::Command(error) => Some(error.code),
         _ => None,

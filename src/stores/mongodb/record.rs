@@ -1,6 +1,6 @@
 //! The record of a lock, and the rule by which a request changes it. Nothing here sends a request.
 
-use mongodb::bson::{Bson, DateTime, Document, doc};
+use mongodb::bson::{Bson, Document, doc};
 
 use super::work;
 use crate::{
@@ -138,10 +138,5 @@ pub(super) fn holder(lock: &Document) -> String {
 }
 
 pub(crate) fn date(lock: &Document, field: &str) -> Option<std::time::SystemTime> {
-    time(
-        lock.get_datetime(field)
-            .ok()
-            .copied()
-            .map(DateTime::timestamp_millis)?,
-    )
+    time(lock.get_datetime(field).ok()?.timestamp_millis())
 }
