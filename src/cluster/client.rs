@@ -4,13 +4,11 @@
 //! standby finds a dead connection within 6 s, and not after minutes.
 
 use std::{
-    future::Future,
-    pin::Pin,
     sync::{Arc, Mutex},
-    task::{Context, Poll},
     time::Duration,
 };
 
+use futures_util::future::BoxFuture;
 use http::{
     HeaderValue, Request, Response, StatusCode,
     header::{AUTHORIZATION, USER_AGENT},
@@ -25,7 +23,7 @@ use kube::{
     client::{Body, ClientBuilder, ConfigExt},
 };
 use tokio::{runtime::Handle, time::timeout};
-use tower::{BoxError, Service, ServiceBuilder};
+use tower::{BoxError, ServiceBuilder, service_fn};
 use tower_http::timeout::TimeoutBody;
 
 use super::{
@@ -78,23 +76,15 @@ pub(crate) fn clients<const N: usize>(
         .option_layer(config.auth_layer().map_err(invalid)?)
         .layer(config.extra_headers_layer().map_err(invalid)?);
     let namespace = config.default_namespace.clone();
-    let silence = config.read_timeout.unwrap_or(Duration::MAX);
     let state = State::new(config, current)?;
     Ok(std::array::from_fn(|_| {
         let state = Arc::new(Mutex::new(state.clone()));
-        let connections = service.service(Connections { state, silence });
+        let connections = service.service(service_fn(move |request| send(&state, request)));
         ClientBuilder::new(connections, namespace.clone()).build()
     }))
 }
 
 type Connection = Arc<HttpClient<Connector, Body>>;
-
-#[derive(Clone)]
-struct Connections {
-    state: Arc<Mutex<State>>,
-    /// How long to wait for the next part of a reply.
-    silence: Duration,
-}
 
 #[derive(Clone)]
 struct State {
@@ -164,32 +154,26 @@ impl State {
     }
 }
 
-impl Service<Request<Body>> for Connections {
-    type Response = Response<TimeoutBody<Incoming>>;
-    type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
+fn send(
+    state: &Mutex<State>,
+    mut request: Request<Body>,
+) -> BoxFuture<'static, Result<Response<TimeoutBody<Incoming>>, BoxError>> {
+    request.headers_mut().entry(USER_AGENT).or_insert(PRODUCT);
+    let mut state = lock(state);
+    state.update();
+    if let Some(authorization) = &state.credentials.authorization {
+        request
+            .headers_mut()
+            .insert(AUTHORIZATION, HeaderValue::clone(authorization));
     }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        request.headers_mut().entry(USER_AGENT).or_insert(PRODUCT);
-        let mut state = lock(&self.state);
-        state.update();
-        if let Some(authorization) = &state.credentials.authorization {
-            request
-                .headers_mut()
-                .insert(AUTHORIZATION, HeaderValue::clone(authorization));
+    let (client, refused) = (state.connection(), Arc::clone(&state.current.refused));
+    // How long to wait for the next part of a reply.
+    let silence = state.config.read_timeout.unwrap_or(Duration::MAX);
+    Box::pin(async move {
+        let reply = timeout(silence, client.request(request)).await??;
+        if reply.status() == StatusCode::UNAUTHORIZED {
+            refused.notify_one();
         }
-        let (client, refused) = (state.connection(), Arc::clone(&state.current.refused));
-        let silence = self.silence;
-        Box::pin(async move {
-            let reply = timeout(silence, client.request(request)).await??;
-            if reply.status() == StatusCode::UNAUTHORIZED {
-                refused.notify_one();
-            }
-            Ok(reply.map(|body| TimeoutBody::new(silence, body)))
-        })
-    }
+        Ok(reply.map(|body| TimeoutBody::new(silence, body)))
+    })
 }

@@ -80,15 +80,18 @@ pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
 
 /// A source of credentials that may change.
 enum Source {
-    Files {
-        token: Option<String>,
-        /// The token of the kubeconfig itself. That of a file takes precedence.
-        fixed_token: Option<String>,
-        /// A client certificate and its key.
-        certificate: Option<(String, String)>,
-    },
+    Files(Files),
     Plugin(Box<ExecConfig>),
     Oidc(Oidc),
+}
+
+#[derive(Clone)]
+struct Files {
+    token: Option<String>,
+    /// The token of the kubeconfig itself. That of a file takes precedence.
+    fixed_token: Option<String>,
+    /// A client certificate and its key.
+    certificate: Option<(String, String)>,
 }
 
 impl Source {
@@ -111,11 +114,11 @@ impl Source {
         let has_data = user.client_certificate_data.is_some();
         let certificate = certificate.filter(|_| !has_data && user.client_key_data.is_none());
         if user.token_file.is_some() || certificate.is_some() {
-            return Ok(Some(Self::Files {
+            return Ok(Some(Self::Files(Files {
                 token: user.token_file.clone(),
                 fixed_token: user.token.as_ref().map(|token| token.expose_secret().to_owned()),
                 certificate,
-            }));
+            })));
         }
         let has_others = user.token.is_some() || user.username.is_some() || has_data;
         let plugin = user.exec.clone().filter(|_| !has_others);
@@ -130,15 +133,9 @@ impl Source {
                 Ok((credentials, valid.map(replace_after)))
             }
             Self::Oidc(oidc) => oidc.credentials().await,
-            Self::Files {
-                token,
-                fixed_token,
-                certificate,
-            } => {
-                let (token, fixed_token, certificate) =
-                    (token.clone(), fixed_token.clone(), certificate.clone());
-                let read =
-                    spawn_blocking(move || read_files(token.as_deref(), fixed_token, certificate.as_ref()));
+            Self::Files(files) => {
+                let files = files.clone();
+                let read = spawn_blocking(move || read_files(files));
                 let credentials = read.await.map_err(|error| error.to_string())??;
                 Ok((credentials, Some(READ_AGAIN)))
             }
@@ -214,11 +211,7 @@ async fn replace(
     }
 }
 
-fn read_files(
-    token: Option<&str>,
-    fixed_token: Option<String>,
-    certificate: Option<&(String, String)>,
-) -> Result<Credentials, String> {
+fn read_files(files: Files) -> Result<Credentials, String> {
     let read = |file: &str| match std::fs::read_to_string(file) {
         Ok(text) if text.trim().is_empty() => {
             Err(format!("the file {file} should have credentials, but is empty"))
@@ -226,12 +219,12 @@ fn read_files(
         Ok(text) => Ok(text),
         Err(error) => Err(format!("cannot read the credentials in {file}: {error}")),
     };
-    let token = token.map(read).transpose()?.or(fixed_token);
-    let certificate = match certificate {
+    let token = files.token.as_deref().map(read).transpose()?;
+    let certificate = match &files.certificate {
         Some((certificate, key)) => Some((read(certificate)?, read(key)?)),
         None => None,
     };
-    Credentials::new(token.as_deref(), certificate)
+    Credentials::new(token.or(files.fixed_token).as_deref(), certificate)
 }
 
 #[cfg(test)]
