@@ -126,21 +126,17 @@ mod tests {
 
     use super::*;
 
-    fn name(stream: &str) -> String {
-        super::lease_name(stream)
-    }
-
     #[test]
     fn plain_names_stay_readable() {
         for plain in ["orders", "a", "0", "orders-2", &"x".repeat(52), "a-xb"] {
-            assert_eq!(name(plain), plain);
+            assert_eq!(lease_name(plain), plain);
         }
     }
 
     // Otherwise, two versions of a program would lock different Leases.
     #[test]
     fn the_name_of_a_stream_never_changes() {
-        assert_eq!(name("Orders"), "orders-xw7ukzxksfz");
+        assert_eq!(lease_name("Orders"), "orders-xw7ukzxksfz");
     }
 
     #[test]
@@ -168,7 +164,7 @@ mod tests {
             "stream",
             "Stream",
         ];
-        let names: BTreeSet<String> = odd.iter().map(|s| name(s)).collect();
+        let names: BTreeSet<String> = odd.iter().map(|s| lease_name(s)).collect();
         assert_eq!(names.len(), odd.len(), "{names:?}");
         for n in names {
             assert!(is_dns_label(&n, PLAIN_MAX), "{n}");
@@ -177,8 +173,8 @@ mod tests {
 
     #[test]
     fn a_name_that_looks_like_an_encoding_is_encoded_itself() {
-        let encoded = name("Orders");
-        assert_ne!(name(&encoded), encoded);
+        let encoded = lease_name("Orders");
+        assert_ne!(lease_name(&encoded), encoded);
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(crate) fn wall(millis: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(1_700_000_000) + Duration::from_millis(millis)
 }
 
-pub(crate) fn known() -> Known {
+fn known() -> Known {
     Known::new(StreamName::new("orders").unwrap())
 }
 
@@ -42,10 +42,25 @@ pub(crate) fn own(id: &str) -> InstanceState {
     InstanceState::new(InstanceId::new(id).unwrap(), format!("writer-{id}"))
 }
 
-pub(crate) fn seen(spec: &Value) -> Known {
+pub(crate) fn knowing(lease: Lease) -> Known {
     let mut known = known();
-    known.learn(now(0), wall(0), lease(&json!({}), spec)).unwrap();
+    known.learn(now(0), wall(0), lease).unwrap();
     known
+}
+
+pub(crate) fn seen(spec: &Value) -> Known {
+    knowing(lease(&json!({}), spec))
+}
+
+/// A process in which `a` has acquired a free lock at the beginning.
+fn led() -> (Known, InstanceState) {
+    let (mut known, mut a) = (seen(&json!({})), own("a"));
+    acquires(&mut known, &mut a, 0);
+    (known, a)
+}
+
+fn acquires(known: &mut Known, own: &mut InstanceState, millis: u64) -> Grant {
+    ask(known, own, millis, Operation::Acquire).unwrap().unwrap()
 }
 
 /// Makes a call whose writes are applied at once, and returns the answer.
@@ -131,8 +146,7 @@ fn scenario_14_contenders_wait_for_a_wiped_holder_but_not_after_a_release() {
     for free in [json!({"holderIdentity": ""}), json!({}), Value::Null] {
         assert!(takes(&seen(&free), "b", 0), "{free}");
     }
-    let (mut known, mut a) = (seen(&json!({})), own("a"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let (mut known, mut a) = led();
     edit(&mut known, 1000, |lease| {
         lease.spec.holder_identity = None;
     });
@@ -146,8 +160,7 @@ fn scenario_14_contenders_wait_for_a_wiped_holder_but_not_after_a_release() {
 // Reported against kube-lease-manager.
 #[test]
 fn scenario_17_a_former_leaders_late_renewal_writes_nothing() {
-    let (mut known, mut a, mut b) = (seen(&json!({})), own("a"), own("b"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let ((mut known, mut a), mut b) = (led(), own("b"));
     ask(&mut known, &mut b, 15_000, Operation::Acquire).unwrap();
     let version = known.version();
     assert!(
@@ -160,11 +173,9 @@ fn scenario_17_a_former_leaders_late_renewal_writes_nothing() {
 #[test]
 fn scenario_21_the_same_owner_acquires_again_and_keeps_time_transitions_and_token() {
     let (mut known, mut a) = (seen(&json!({})), own("a"));
-    let first = ask(&mut known, &mut a, 0, Operation::Acquire).unwrap().unwrap();
+    let first = acquires(&mut known, &mut a, 0);
     let before = known.lease.clone().unwrap();
-    let second = ask(&mut known, &mut a, 5000, Operation::Acquire)
-        .unwrap()
-        .unwrap();
+    let second = acquires(&mut known, &mut a, 5000);
     let after = known.lease.clone().unwrap();
     assert_eq!(first.token, second.token);
     assert_eq!(
@@ -178,17 +189,11 @@ fn scenario_21_the_same_owner_acquires_again_and_keeps_time_transitions_and_toke
 #[test]
 fn scenario_02_a_leader_that_loses_the_lock_and_gets_it_back_has_a_higher_token() {
     let (mut known, mut a, mut b) = (seen(&json!({})), own("a"), own("b"));
-    let first = ask(&mut known, &mut a, 0, Operation::Acquire).unwrap().unwrap();
+    let first = acquires(&mut known, &mut a, 0);
     edit(&mut known, 1, |lease| lease.spec = Spec::default());
     ask(&mut known, &mut b, 2, Operation::Acquire).unwrap();
     ask(&mut known, &mut b, 3, Operation::Release).unwrap();
-    assert!(
-        ask(&mut known, &mut a, 4, Operation::Acquire)
-            .unwrap()
-            .unwrap()
-            .token
-            > first.token
-    );
+    assert!(acquires(&mut known, &mut a, 4).token > first.token);
 }
 
 #[test]
@@ -228,8 +233,7 @@ fn people_can_shorten_a_duration_that_is_far_too_long() {
 #[test]
 fn contenders_wait_for_the_ttl_that_the_holder_wrote_even_if_somebody_shortens_it() {
     for strip in [false, true] {
-        let (mut known, mut a) = (seen(&json!({})), own("a"));
-        ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+        let (mut known, _) = led();
         for edits in 1..4 {
             edit(&mut known, edits, |lease| {
                 shorten(lease);
@@ -245,8 +249,7 @@ fn contenders_wait_for_the_ttl_that_the_holder_wrote_even_if_somebody_shortens_i
 
 #[test]
 fn contenders_wait_for_the_holder_of_a_deleted_lease_even_if_its_lock_seems_expired() {
-    let (mut known, mut a) = (seen(&json!({})), own("a"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let (mut known, a) = led();
     // The holder may have renewed unseen.
     assert!(known.learn_missing(now(20_000), known.version()));
     assert!(!takes(&known, "b", 34_999));
@@ -258,8 +261,7 @@ fn contenders_wait_for_the_holder_of_a_deleted_lease_even_if_its_lock_seems_expi
 
 #[test]
 fn after_a_second_deletion_the_holder_of_the_first_lease_still_counts() {
-    let (mut known, mut a, mut b) = (seen(&json!({})), own("a"), own("b"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let ((mut known, _), mut b) = (led(), own("b"));
     let mut other = lease(
         &json!({}),
         &json!({"holderIdentity": "b", "leaseDurationSeconds": 1}),
@@ -295,8 +297,7 @@ fn old_versions_are_ignored() {
 
 #[test]
 fn a_contender_is_woken_when_its_answer_may_change_and_not_for_renewals() {
-    let (mut known, mut a) = (seen(&json!({})), own("a"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let (mut known, a) = led();
     let (a, b) = (a.id.clone(), own("b").id);
     assert_eq!(known.may_change(&a, true), Moment::NEVER);
     assert_eq!(known.may_change(&b, false), now(15_000));
@@ -327,10 +328,7 @@ fn a_lease_of_another_stream_or_with_an_unusable_token_says_what_to_do() {
             "Set it to the highest token",
         ),
     ] {
-        let mut known = known();
-        known
-            .learn(now(0), wall(0), lease(&annotation, &json!({})))
-            .unwrap();
+        let known = knowing(lease(&annotation, &json!({})));
         let Step::Done(Err(LockError::ActionRequired(text))) =
             known.decide(now(0), wall(0), &own("a"), Operation::Acquire, true)
         else {
@@ -346,25 +344,15 @@ fn contenders_wait_for_a_whole_second_if_the_ttl_is_shorter() {
         "leasewarden.dev/ttl-ms": "900",
         "leasewarden.dev/term": r#"{"id":"t","holder":"a","transitions":0}"#,
     });
-    let mut known = known();
-    known
-        .learn(
-            now(0),
-            wall(0),
-            lease(
-                &annotations,
-                &json!({"holderIdentity": "a", "leaseDurationSeconds": 1}),
-            ),
-        )
-        .unwrap();
+    let spec = json!({"holderIdentity": "a", "leaseDurationSeconds": 1});
+    let known = knowing(lease(&annotations, &spec));
     assert!(takes(&known, "b", 1000));
     assert!(!takes(&known, "b", 999));
 }
 
 #[test]
 fn server_time_and_a_deletion_count_the_ttl_that_the_holder_wrote_too() {
-    let (mut known, mut a) = (seen(&json!({})), own("a"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let (mut known, _) = led();
     let mut stripped = known.lease.clone().unwrap();
     shorten(&mut stripped);
     stripped.metadata.annotations = Annotations::default();
@@ -434,8 +422,7 @@ fn correcting_a_clock_does_not_end_the_lock_of_a_holder_that_was_seen_to_renew()
 
 #[test]
 fn a_grant_whose_caller_has_crashed_is_forgotten_after_the_lock_expired() {
-    let (mut known, mut a) = (seen(&json!({})), own("a"));
-    ask(&mut known, &mut a, 0, Operation::Acquire).unwrap();
+    let (known, a) = led();
     let version = known.version();
     assert!(!a.is_forgettable(now(15_000), version) && !known.is_forgettable(now(15_000)));
     assert!(a.is_forgettable(now(30_000), version) && known.is_forgettable(now(30_000)));
@@ -443,8 +430,7 @@ fn a_grant_whose_caller_has_crashed_is_forgotten_after_the_lock_expired() {
 
 #[test]
 fn an_expired_lock_is_not_held_by_the_instance_that_renews_it() {
-    let mut known = seen(&json!({}));
-    ask(&mut known, &mut own("a"), 0, Operation::Acquire).unwrap();
+    let (mut known, _) = led();
     // A TTL after its grant has ended, the process forgets an instance.
     let mut forgotten = InstanceState::new(InstanceId::new("a").unwrap(), "new".to_owned());
     let answer = ask(&mut known, &mut forgotten, 30_000, Operation::Renew);

@@ -17,12 +17,11 @@ pub(super) fn writes(process: usize, writes: u8) -> Candidate {
     }
 }
 
-impl Candidate {
-    fn never_releases(self) -> Self {
-        Self {
-            releases: false,
-            ..self
-        }
+/// A contender that never releases the lock.
+fn stays(process: usize, count: u8) -> Candidate {
+    Candidate {
+        releases: false,
+        ..writes(process, count)
     }
 }
 
@@ -31,7 +30,7 @@ fn renewing() -> Bounds {
     Bounds {
         name: "a leader that renews, and a contender",
         processes: vec![SLOW, FAST],
-        contenders: vec![writes(0, 2).never_releases(), writes(1, 1).never_releases()],
+        contenders: vec![stays(0, 2), stays(1, 1)],
         raw: false,
         one_id: false,
         led: true,
@@ -72,11 +71,7 @@ fn watching() -> Bounds {
 fn starting() -> Bounds {
     Bounds {
         name: "no Lease yet",
-        contenders: vec![
-            writes(0, 2).never_releases(),
-            writes(0, 1).never_releases(),
-            writes(1, 1),
-        ],
+        contenders: vec![stays(0, 2), stays(0, 1), writes(1, 1)],
         led: false,
         end: 0,
         faults: 0,
@@ -87,11 +82,7 @@ fn starting() -> Bounds {
 fn neighbours() -> Bounds {
     Bounds {
         name: "two contenders in one process, and a third elsewhere",
-        contenders: vec![
-            writes(0, 0).never_releases(),
-            writes(0, 2).never_releases(),
-            writes(1, 2).never_releases(),
-        ],
+        contenders: vec![stays(0, 0), stays(0, 2), stays(1, 2)],
         end: 4000,
         ..renewing()
     }
@@ -100,7 +91,7 @@ fn neighbours() -> Bounds {
 fn editing() -> Bounds {
     Bounds {
         name: "a leader, a contender, and somebody who edits the Lease",
-        contenders: vec![writes(0, 1).never_releases(), writes(1, 1).never_releases()],
+        contenders: vec![stays(0, 1), stays(1, 1)],
         faults: 0,
         edits: 1,
         editor: &EDITS,
@@ -112,7 +103,7 @@ fn editing() -> Bounds {
 fn calling() -> Bounds {
     Bounds {
         name: "a program that calls the lock service itself, and a contender",
-        contenders: vec![writes(0, 2).never_releases(), writes(1, 1).never_releases()],
+        contenders: vec![stays(0, 2), stays(1, 1)],
         raw: true,
         end: 2000,
         ..renewing()
@@ -122,7 +113,7 @@ fn calling() -> Bounds {
 fn calling_again() -> Bounds {
     Bounds {
         name: "a program that releases the lock and acquires it again with the same id",
-        contenders: vec![writes(0, 2), writes(1, 1).never_releases()],
+        contenders: vec![writes(0, 2), stays(1, 1)],
         raw: true,
         end: 0,
         ..renewing()
@@ -132,7 +123,7 @@ fn calling_again() -> Bounds {
 fn one_id() -> Bounds {
     Bounds {
         name: "two processes with the same id",
-        contenders: vec![writes(0, 2).never_releases(), writes(1, 2).never_releases()],
+        contenders: vec![stays(0, 2), stays(1, 2)],
         raw: true,
         one_id: true,
         led: false,
@@ -156,11 +147,7 @@ fn holding() -> Bounds {
     Bounds {
         name: "a leader that begins a minimum hold, a contender, and a pause",
         processes: vec![SLOW, FAST, FAST],
-        contenders: vec![
-            writes(0, 1),
-            writes(1, 1).never_releases(),
-            writes(2, 2).never_releases(),
-        ],
+        contenders: vec![writes(0, 1), stays(1, 1), stays(2, 2)],
         holds: true,
         end: 0,
         faults: 0,
@@ -177,7 +164,7 @@ fn server_time() -> Bounds {
     Bounds {
         name: "an expiry proven by API servers whose clocks differ by 5 s",
         processes: vec![SLOW, ahead(5000)],
-        contenders: vec![writes(0, 1).never_releases(), writes(1, 1).never_releases()],
+        contenders: vec![stays(0, 1), stays(1, 1)],
         seen: false,
         tick: 2000,
         end: 6000,

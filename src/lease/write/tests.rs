@@ -4,7 +4,7 @@ use super::*;
 use crate::lease::{
     known::{
         Known, Step,
-        tests::{known, now, own, seen, wall},
+        tests::{knowing, now, own, seen, wall},
     },
     read::tests::lease,
 };
@@ -19,10 +19,9 @@ fn write(known: &Known, own: &InstanceState, operation: Operation) -> Write {
 
 /// The Lease after `write` was applied, as a process knows it.
 fn applied(write: &Write) -> Known {
-    let (mut known, mut lease) = (known(), write.body.clone());
+    let mut lease = write.body.clone();
     lease.metadata.resource_version = Some("8".into());
-    known.learn(now(0), wall(0), lease).unwrap();
-    known
+    knowing(lease)
 }
 
 #[test]
@@ -32,8 +31,7 @@ fn an_acquisition_keeps_the_fields_of_others() {
         &json!({"leaseTransitions": 4, "strategy": "X", "preferredHolder": "c"}),
     );
     found.metadata.labels.others.insert("l".to_owned(), json!("1"));
-    let mut known = known();
-    known.learn(now(0), wall(0), found).unwrap();
+    let known = knowing(found);
     let mut own = own("host:app:1");
     own.ttl = Ttl::new(Duration::from_millis(1500)).unwrap();
     let write = write(&known, &own, Operation::Acquire);
@@ -73,14 +71,8 @@ fn a_release_keeps_the_token_and_differs_from_a_wiped_holder() {
 #[test]
 fn tokens_rise_above_versions_and_stored_tokens() {
     for (stored, token) in [("3", 7), ("7", 8), ("1000", 1001)] {
-        let mut known = known();
-        known
-            .learn(
-                now(0),
-                wall(0),
-                lease(&json!({"leasewarden.dev/fencing-token": stored}), &json!({})),
-            )
-            .unwrap();
+        let annotations = json!({"leasewarden.dev/fencing-token": stored});
+        let known = knowing(lease(&annotations, &json!({})));
         let write = write(&known, &own("a"), Operation::Acquire);
         assert_eq!(write.body.shown_token(), FencingToken::new(token));
     }
@@ -109,60 +101,24 @@ fn transitions_never_exceed_what_the_server_stores() {
 
 #[test]
 fn a_renew_time_is_later_than_the_ones_before() {
-    let wall = time::parse("2026-01-01T00:00:05.5Z").unwrap();
+    let at = |time: &str| format!("2026-01-01T{time}Z");
+    let wall = time::parse(&at("00:00:05.5")).unwrap();
     for (stored, sent, step, next) in [
-        (
-            "2026-01-01T00:00:04.9Z",
-            None,
-            SECOND,
-            "2026-01-01T00:00:05.500000Z",
-        ),
-        (
-            "2026-01-01T00:00:05.1Z",
-            None,
-            SECOND,
-            "2026-01-01T00:00:06.100000Z",
-        ),
-        (
-            "2026-01-01T00:00:05.1Z",
-            None,
-            MICROSECOND,
-            "2026-01-01T00:00:05.500000Z",
-        ),
-        (
-            "2026-01-01T00:00:05.5Z",
-            None,
-            MICROSECOND,
-            "2026-01-01T00:00:05.500001Z",
-        ),
+        ("00:00:04.9", None, SECOND, "00:00:05.500000"),
+        ("00:00:05.1", None, SECOND, "00:00:06.100000"),
+        ("00:00:05.1", None, MICROSECOND, "00:00:05.500000"),
+        ("00:00:05.5", None, MICROSECOND, "00:00:05.500001"),
         // Another clock is an hour ahead.
-        (
-            "2026-01-01T01:00:00Z",
-            None,
-            SECOND,
-            "2026-01-01T01:00:01.000000Z",
-        ),
-        ("never", None, SECOND, "2026-01-01T00:00:05.500000Z"),
+        ("01:00:00", None, SECOND, "01:00:01.000000"),
         // One that was sent, and never answered.
-        (
-            "2026-01-01T00:00:01Z",
-            Some("2026-01-01T00:00:05.5Z"),
-            SECOND,
-            "2026-01-01T00:00:06.500000Z",
-        ),
-        (
-            "2026-01-01T00:00:07Z",
-            Some("2026-01-01T00:00:05.5Z"),
-            SECOND,
-            "2026-01-01T00:00:08.000000Z",
-        ),
+        ("00:00:01", Some("00:00:05.5"), SECOND, "00:00:06.500000"),
+        ("00:00:07", Some("00:00:05.5"), SECOND, "00:00:08.000000"),
     ] {
-        assert_eq!(
-            next_renew_time(wall, [Some(stored), sent], step),
-            next,
-            "after {stored} and {sent:?}"
-        );
+        let found = next_renew_time(wall, [Some(&at(stored)), sent.map(at).as_deref()], step);
+        assert_eq!(found, at(next), "after {stored} and {sent:?}");
     }
+    let after_invalid = next_renew_time(wall, [Some("never"), None], SECOND);
+    assert_eq!(after_invalid, at("00:00:05.500000"));
     let last = "9999-12-30T22:00:00.999999Z";
     assert_ne!(next_renew_time(wall, [Some(last), None], SECOND), last);
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{Method, Request as HttpRequest};
-use leasewarden_controlplane::ControlPlane;
+use leasewarden_controlplane::{ControlPlane, TestNamespace};
 use proptest::{
     collection::vec,
     prelude::{Strategy, prop_oneof},
@@ -184,32 +184,41 @@ fn simulated(script: &[Op]) -> Vec<Outcome> {
     outcomes
 }
 
-/// A namespace on the real server.
+/// An empty namespace of the shared control plane.
 pub(super) struct Real {
     pub(super) client: kube::Client,
     pub(super) leases: String,
-    pub(super) namespace: String,
+    namespace: TestNamespace,
 }
 
 impl Real {
-    pub(super) async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        kind: &str,
-        body: &Value,
-    ) -> Result<Value, kube::Error> {
+    pub(super) async fn new() -> Self {
+        let plane = ControlPlane::shared().await;
+        let namespace = plane.namespace("compared").await.unwrap();
+        let name = namespace.name();
+        Self {
+            client: plane.client().unwrap(),
+            leases: format!("/apis/coordination.k8s.io/v1/namespaces/{name}/leases"),
+            namespace,
+        }
+    }
+
+    pub(super) async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
+        let kind = match method {
+            Method::PATCH => "application/merge-patch+json",
+            _ => "application/json",
+        };
         let request = HttpRequest::builder()
             .method(method)
-            .uri(format!("{}{path}", self.leases));
-        let request = request
+            .uri(format!("{}{path}", self.leases))
             .header("content-type", kind)
             .body(serde_json::to_vec(body).unwrap());
         self.client.request(request.unwrap()).await
     }
 
-    pub(super) async fn json(&self, method: Method, path: &str, body: &Value) -> Result<Value, kube::Error> {
-        self.send(method, path, "application/json", body).await
+    pub(super) async fn create(&self) -> kube::Result<Value> {
+        let lease = json!(free(self.namespace.name()));
+        self.send(Method::POST, "", &lease).await
     }
 
     /// Runs a script.
@@ -218,18 +227,14 @@ impl Real {
         let one = format!("/{NAME}");
         for (nth, op) in script.iter().enumerate() {
             let reply = match op {
-                Op::Get => self.json(Method::GET, &one, &Value::Null).await,
-                Op::Create => {
-                    let body = serde_json::to_value(free(&self.namespace)).unwrap();
-                    self.json(Method::POST, "", &body).await
-                }
+                Op::Get => self.send(Method::GET, &one, &Value::Null).await,
+                Op::Create => self.create().await,
                 Op::Put(version, uid, what) => {
                     let mut lease = seen.body(*version, *uid, *what, nth);
-                    lease.metadata.namespace = Some(self.namespace.clone());
-                    self.json(Method::PUT, &one, &serde_json::to_value(lease).unwrap())
-                        .await
+                    lease.metadata.namespace = Some(self.namespace.name().to_owned());
+                    self.send(Method::PUT, &one, &json!(lease)).await
                 }
-                Op::Delete => self.json(Method::DELETE, &one, &Value::Null).await,
+                Op::Delete => self.send(Method::DELETE, &one, &Value::Null).await,
                 Op::Patch(what) => {
                     let mut lease = Lease::clone(&free(""));
                     lease.metadata.labels = Labels::default();
@@ -239,8 +244,7 @@ impl Real {
                         Change::Spec => json!({ "spec": lease.spec }),
                         Change::Label => json!({"metadata": {"labels": lease.metadata.labels}}),
                     };
-                    self.send(Method::PATCH, &one, "application/merge-patch+json", &patch)
-                        .await
+                    self.send(Method::PATCH, &one, &patch).await
                 }
             };
             outcomes.push(match reply {
@@ -259,19 +263,13 @@ impl Real {
     }
 }
 
-/// A namespace of the shared control plane, empty for each script.
-pub(super) async fn real(run: impl AsyncFn(&Real)) {
-    let plane = ControlPlane::shared().await;
-    let namespace = plane.namespace("compared").await.unwrap();
-    let real = Real {
-        client: plane.client().unwrap(),
-        leases: format!(
-            "/apis/coordination.k8s.io/v1/namespaces/{}/leases",
-            namespace.name()
-        ),
-        namespace: namespace.name().to_owned(),
-    };
-    run(&real).await;
+async fn compare(script: &[Op]) {
+    let real = Real::new().await;
+    assert_eq!(
+        simulated(script),
+        real.runs(script).await,
+        "{script:?}: the simulated server, and the real one"
+    );
 }
 
 const fn put(version: Named, uid: Named) -> Op {
@@ -336,14 +334,7 @@ async fn the_simulated_server_does_what_the_real_one_does() {
         ],
     ];
     for script in scripts {
-        real(async |real| {
-            assert_eq!(
-                simulated(script),
-                real.runs(script).await,
-                "{script:?}: the simulated server, and the real one"
-            );
-        })
-        .await;
+        compare(script).await;
     }
 }
 
@@ -363,13 +354,6 @@ async fn random_scripts_do_the_same_on_both() {
     let mut runner = TestRunner::deterministic();
     for _ in 0..10 {
         let script = scripts.new_tree(&mut runner).unwrap().current();
-        real(async |real| {
-            assert_eq!(
-                simulated(&script),
-                real.runs(&script).await,
-                "{script:?}: the simulated server, and the real one"
-            );
-        })
-        .await;
+        compare(&script).await;
     }
 }
