@@ -179,6 +179,15 @@ impl<'a> Table<'a> {
         locks.exists((process, micros(SystemClock.now())))
     }
 
+    /// A file lacks it if only older versions have written to it, or if it was made again after a deletion.
+    fn add_work_column(&mut self) -> Result<()> {
+        if !self.has_work_column {
+            self.connection.execute_batch(ADD_WORK)?;
+            (self.read, self.has_work_column) = (self.connection.prepare(READ)?, true);
+        }
+        Ok(())
+    }
+
     /// Acquires the lock, or extends it if there is an earlier record.
     pub(super) fn grant(
         &mut self,
@@ -187,10 +196,7 @@ impl<'a> Table<'a> {
         process: &str,
         earlier: Option<&Record>,
     ) -> Result<Grant> {
-        if !self.has_work_column {
-            self.connection.execute_batch(ADD_WORK)?;
-            (self.read, self.has_work_column) = (self.connection.prepare(READ)?, true);
-        }
+        self.add_work_column()?;
         let report = request.report.as_ref();
         let work = if let Some(own) = earlier {
             WorkRecord::next(own.work().as_ref(), report)
@@ -292,6 +298,7 @@ impl<'a> Table<'a> {
         };
         let work = WorkRecord::next(record.work().as_ref(), report);
         if has_failures(work.as_ref()) {
+            self.add_work_column()?;
             let wall = millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
             let values = (
                 stream.as_str(),
