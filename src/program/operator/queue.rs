@@ -90,6 +90,8 @@ impl Queue {
         async move {
             let (work, mut stop) = (&work, pin!(stop));
             let (mut jobs, mut running) = (Jobs::default(), FuturesUnordered::new());
+            // Changes are due before all timers, and in their order. Otherwise they would wait for hundreds of refreshes.
+            let mut change_due = Instant::now();
             loop {
                 let now = Instant::now();
                 while let Some(key) = jobs.start(slots, now) {
@@ -104,7 +106,10 @@ impl Queue {
                         // After a start, thousands need no request. They must not keep the watches and the probes waiting.
                         tokio::task::yield_now().await;
                     }
-                    Some(key) = added.recv() => jobs.schedule(key, Instant::now()),
+                    Some(key) = added.recv() => {
+                        change_due = Instant::now().min(change_due + Duration::from_nanos(1));
+                        jobs.schedule(key, change_due);
+                    }
                     () = sleep_until(next.unwrap_or(now)), if next.is_some() => {}
                 }
             }
@@ -129,7 +134,13 @@ impl Jobs {
     fn schedule(&mut self, key: Key, at: Instant) {
         match self.times.get(&key) {
             Some(other) if *other <= at => return,
-            Some(other) => _ = self.due.remove(&(*other, key.clone())),
+            Some(other) => {
+                let job = (*other, key.clone());
+                self.due.remove(&job);
+                if let Some(waiting) = self.waiting.get_mut(&key.namespace) {
+                    waiting.remove(&job);
+                }
+            }
             None => {}
         }
         self.times.insert(key.clone(), at);
@@ -225,6 +236,23 @@ mod tests {
             starts.iter().map(|(at, _)| at.as_secs()).collect::<Vec<_>>(),
             [0, 5, 15, 40]
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_does_not_wait_for_the_timers_of_other_keys() {
+        let mut added: Vec<_> = (0..500).map(|n| (0, format!("shop/{n}"))).collect();
+        added.push((31, "shop/changed".to_owned()));
+        let (begun, timers) = (Instant::now(), SECOND * 30);
+        let work = async |_: &Key| {
+            if begun.elapsed() < timers {
+                return Again::After(timers);
+            }
+            sleep(SECOND * 2).await;
+            Again::Never
+        };
+        let starts = starts(&added, work).await;
+        let (at, _) = starts.iter().find(|(_, key)| &*key.name == "changed").unwrap();
+        assert_eq!((at.as_secs(), starts.len()), (32, 1001));
     }
 
     #[tokio::test(start_paused = true)]
