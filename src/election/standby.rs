@@ -30,7 +30,7 @@ pub(super) struct Stall {
     forgotten: Moment,
 }
 
-/// What the log has last said about a standby: the holder, or `None` for a problem, whose text may differ each time.
+/// The subject of a standby's last log line: the holder, or `None` for a problem, whose text may differ each time.
 type Logged = LastLogged<Option<String>>;
 
 impl Instance {

@@ -7,7 +7,7 @@ use super::{
     work::{Outcome, WorkRecord},
 };
 
-/// What goes on behind a lock.
+/// The activity of the holder of a lock, or the reason why it has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// An instance leads, as far as anybody can tell. Unless it `renews`, its silence means nothing.

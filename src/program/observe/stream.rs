@@ -43,7 +43,7 @@ pub(crate) struct ObservedStream {
     pub(crate) overdue_at: Option<Timestamp>,
     /// The report of the present or the last holder. `None` for older replicas and other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
-    /// What the present leader does, or why there is none.
+    /// The phase of the present leader, or the reason why there is none.
     pub(crate) phase: Phase,
     /// Whether a person has written a `ChangeStreamLeader` for it, so that it should have a leader.
     pub(crate) is_declared: bool,

@@ -65,7 +65,7 @@ impl Change {
     }
 }
 
-/// What has happened since the status of `object`. `after` is the status that shows `stream`.
+/// The changes since the status of `object`. `after` is the status that shows `stream`.
 pub(super) fn changes(
     object: &Entry,
     after: &ChangeStreamLeaderStatus,

@@ -43,7 +43,7 @@ const PAGE: u32 = 100;
 /// How soon the statuses show that the API server refuses a request.
 const CHECK_REFUSALS: Duration = Duration::from_secs(2);
 
-/// What is known about a namespace with crash takeover. Only one scope has that namespace.
+/// The state of crash takeover in one namespace. Only one scope has that namespace.
 #[derive(Default)]
 pub(crate) struct Takeover {
     exits: Mutex<Exits>,

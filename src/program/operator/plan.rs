@@ -48,7 +48,7 @@ pub(crate) enum Priority {
     Lag,
 }
 
-/// What a status depends on, besides its object and its Lease.
+/// The inputs of a status, besides its object and its Lease.
 #[derive(Default)]
 pub(crate) struct Facts {
     /// The time of the API server.

@@ -46,7 +46,7 @@ pub(super) struct Tenure {
     pub(super) reports: Reports,
 }
 
-/// What a caller does with its lock.
+/// Whether a caller works, or only keeps its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
     Works(Tenure),
