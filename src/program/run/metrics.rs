@@ -67,8 +67,9 @@ impl Metrics {
         let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         leaderships.lost += u64::from(is_lost);
         leaderships.stalls += u64::from(has_stalled);
-        leaderships.failures += u64::from(matches!(ending, Ending::Failed(_)) && *ending != Ending::lost());
-        leaderships.present = None;
+        let present = leaderships.present.take();
+        let was_given_up = present.is_some_and(|present| present.stop().has(StopReason::Lost));
+        leaderships.failures += u64::from(matches!(ending, Ending::Failed(_)) && !was_given_up);
     }
 
     pub(super) fn count_error(&self, event: &ElectionEvent) {
