@@ -39,6 +39,7 @@
 //! | to | use |
 //! |---|---|
 //! | lead a stream | [`LeaderElector`] and [`Leadership`] |
+//! | run a kube-rs `Controller`, or ask "am I the leader?" | [`Election`] |
 //! | lead many streams, and shut down cleanly | [`LeaderElectionCoordinator`](election::LeaderElectionCoordinator) |
 //! | spread streams over replicas, move or pause one | [`spread`](election::LeaderElectionCoordinator::spread), [`LeaderElector::transfer`], [`LeaderElector::pause`] |
 //! | follow a MongoDB change stream | [`change_stream`] |
@@ -114,7 +115,7 @@ pub use kube;
 pub use mongodb;
 
 #[doc(inline)]
-pub use election::{LeaderElector, Leadership};
+pub use election::{Election, LeaderElector, Leadership};
 #[doc(inline)]
 pub use lease::LeaseLockService;
 #[doc(inline)]

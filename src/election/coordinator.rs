@@ -35,6 +35,9 @@ use crate::{
 /// [drain timeout](Self::drain_timeout). When leadership is lost, the work is dropped at once. If you drop the coordinator, it stops all
 /// streams, but does not wait for them.
 ///
+/// If a clone of a lost [`Leadership`] outlives the work, this process competes again after the drain timeout, as other replicas already may.
+/// After a stall, it waits until the clone is dropped, and the [status](Self::status) says so.
+///
 /// Work may stop its own stream. Such a call does not wait for that stream, whose lock is released when the work has ended.
 ///
 /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#shut-down-cleanly) helps you to choose the times.
@@ -132,7 +135,7 @@ impl LeaderElectionCoordinator {
         elector.releases = TaskTracker::new();
         elector.releases.close();
         Self {
-            drain_timeout: None,
+            drain_timeout: elector.drain_timeout,
             elector: Arc::new(elector.obeying_claims()),
             streams: Mutex::default(),
             leaving: Arc::default(),
@@ -156,7 +159,8 @@ impl LeaderElectionCoordinator {
         self
     }
 
-    /// Sets how long work may take to finish after it was asked to stop. The lock is renewed in the meantime. Default: the TTL.
+    /// Sets how long work may take to finish after it was asked to stop. The lock is renewed in the meantime. Default:
+    /// [that of the elector](LeaderElector::drain_timeout), which is the TTL unless you set it.
     ///
     /// This applies to streams that you register afterwards. The limit of a [`shutdown`](Self::shutdown) caps it.
     #[must_use]
@@ -170,6 +174,8 @@ impl LeaderElectionCoordinator {
     /// `work` runs each time this process becomes the leader. If it returns or panics, the lock is released, and this process competes
     /// again after a pause. The pause is at most a 15th of the TTL at first, and doubles each time, up to four TTLs. It is short
     /// again once the work has run for a TTL.
+    ///
+    /// Work that returns has not failed. If it can, use [`register_fallible`](Self::register_fallible).
     ///
     /// # Errors
     /// [`CoordinatorError::Duplicate`] or [`CoordinatorError::Invalid`] if the name cannot be used.

@@ -6,12 +6,16 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::{oneshot, watch},
+    time::timeout,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     events::{ElectionEvent, Listener},
     instance::{Answer, Instance},
+    leader::Leader,
     leadership::Leadership,
     standby::Stall,
 };
@@ -59,10 +63,14 @@ pub struct LeaderElector {
     pub(super) tries_once: bool,
     pub(super) crash_takeover: bool,
     pub(super) watchdog: Option<Duration>,
+    /// `None` stands for the TTL.
+    pub(super) drain_timeout: Option<Duration>,
     /// Whether requests tell the store how the work is doing.
     pub(super) reports: bool,
     pub(super) stalls: Arc<Mutex<HashMap<StreamName, Stall>>>,
     pub(super) listener: Listener,
+    /// Where a standby shows who leads.
+    pub(super) leader: Option<watch::Sender<Leader>>,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.
@@ -83,9 +91,11 @@ impl LeaderElector {
             tries_once: false,
             crash_takeover: false,
             watchdog: None,
+            drain_timeout: None,
             reports: true,
             stalls: Arc::default(),
             listener: Listener::default(),
+            leader: None,
             replica: None,
             releases: TaskTracker::new(),
         }
@@ -160,6 +170,14 @@ impl LeaderElector {
     pub fn watchdog(mut self, time: Duration) -> Result<Self, InvalidInput> {
         self.watchdog = Some(check_watchdog(time)?);
         Ok(self)
+    }
+
+    /// Sets how long the work of an [`Election`](super::Election) or a coordinator may take to finish after it was asked to stop. The lock
+    /// is renewed in the meantime. Default: the TTL.
+    #[must_use]
+    pub fn drain_timeout(mut self, timeout: Duration) -> Self {
+        self.drain_timeout = Some(timeout);
+        self
     }
 
     /// Calls `listener` for each [`ElectionEvent`]. It runs on the thread that also writes this library's log, so it cannot delay a

@@ -95,10 +95,21 @@ impl Instance {
         };
         // Not from when the request was sent: a slow store could use up the hold before the work begins.
         let held_until = self.clock().now() + self.elector.min_hold;
-        let valid_until = self.renew_until_end(state, &work).await;
+        // Nobody would signal a loss after a panic of the lock service.
+        let _signal = stop.signal.clone().drop_guard();
+        let valid_until = self.renew_until_end(&state, &work, &stop).await;
+        if !state.is_closed() {
+            // A clone has outlived the loss. The lock is left to expire, because that clone may still act.
+            return;
+        }
         let was_accepted = accepted.try_recv().is_ok();
         let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);
         let report = self.last_report(&work, valid_until.is_none(), was_stopped);
+        if let Some(vouched) = work.vouched() {
+            // The program may still act on that answer, and gets the time that it has after a loss. The last grant covers it.
+            let margin = self.ttl().saturating_sub(self.elector.ttl.holder_share());
+            self.clock().sleep_until(vouched + margin).await;
+        }
         let stays_held = match valid_until {
             // After a move, a minimum hold would keep the next leader waiting.
             Some(valid_until) if was_accepted && !stop.has(StopReason::Moved) => {
@@ -136,6 +147,8 @@ impl Instance {
         tokio::select! {
             biased;
             () = elected.closed() => {}
+            // Boxed, so that other standbys keep no room for it.
+            () = async { Box::pin(self.show_leader()).await }, if self.elector.leader.is_some() => {}
             answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);

@@ -3,7 +3,7 @@
 use std::{
     future::{Future, pending, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Mutex},
     task::Poll,
     time::Duration,
 };
@@ -37,6 +37,7 @@ tokio::task_local! {
 /// The lock is renewed in the background. When you drop the last clone, the lock is released, and another process can lead.
 ///
 /// * **Async work**: pass it to [`run`](Self::run), which drops it if leadership is lost.
+/// * **Tasks that you spawn** are not dropped with it. Give them a [`stop_token`](Self::stop_token), and await them.
 /// * **Threads and child processes** cannot be dropped. Give each of them a clone that checks
 ///   [`is_stop_requested`](Self::is_stop_requested) or waits for [`stop_requested`](Self::stop_requested), and drop the clone when the work
 ///   has ended. [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#threads-and-child-processes) has more.
@@ -115,13 +116,13 @@ impl Leadership {
 
     /// Whether this process leads now. This only reads the clock, so it is cheap, and sends no request. Once false, it stays false.
     pub fn is_valid(&self) -> bool {
-        let now = self.0.locks.clock().now();
+        let now = self.now();
         self.0.state.borrow().is_valid(now)
     }
 
     /// How long this process still leads if no further renewal succeeds. Zero if it does not lead.
     pub fn remaining(&self) -> Duration {
-        let now = self.0.locks.clock().now();
+        let now = self.now();
         let state = self.0.state.borrow();
         if state.is_valid(now) {
             state.grant.valid_until.since(now)
@@ -151,7 +152,7 @@ impl Leadership {
     /// Tells the [watchdog](super::LeaderElector::watchdog) that the work is alive. This only reads the clock, so you can call it for each
     /// event. Call it also when the work has found nothing to do.
     pub fn progress(&self) {
-        self.0.work.progress(self.0.locks.clock().now());
+        self.0.work.progress(self.now());
     }
 
     /// For a runner that learns of progress later than it happened.
@@ -191,23 +192,27 @@ impl Leadership {
 
     /// Reports how far the work is behind its input, with the next renewal.
     pub(crate) fn set_lag(&self, lag: Duration) {
-        self.0.work.set_lag(self.0.locks.clock().now(), lag);
+        self.0.work.set_lag(self.now(), lag);
     }
 
     /// Says what keeps work that still runs from getting on, or that nothing does. A problem that lasts shows the stream as `Failing`.
     pub(crate) fn set_problem(&self, problem: Option<WorkProblem>) {
         let problem = problem.map(WorkProblem::text);
-        self.0.work.set_problem(|| self.0.locks.clock().now(), problem);
+        self.0.work.set_problem(|| self.now(), problem);
     }
 
     /// Like [`fail`](Self::fail), but the work may go on. It has failed only if the leadership ends soon, without further progress.
     pub(crate) fn suspect_failure(&self, why: &'static str) {
-        self.0.work.suspect(self.0.locks.clock().now(), why);
+        self.0.work.suspect(self.now(), why);
     }
 
     /// Renews the lock now, for an outcome that must reach the store although the release has to wait.
     pub(crate) fn report_now(&self) {
         self.0.work.urgent.notify_one();
+    }
+
+    pub(super) fn now(&self) -> Moment {
+        self.0.locks.clock().now()
     }
 
     pub(super) fn work(&self) -> &Arc<Work> {
@@ -246,8 +251,8 @@ impl Leadership {
         outer.into_iter().chain([self.clone()]).collect()
     }
 
-    /// Like [`run`](Self::run), for a future that a library spawns and aborts for you, such as a reconciler of a kube-rs `Controller`.
-    /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#a-kube-rs-controller) has an example.
+    /// Like [`run`](Self::run), for a future that a library spawns and aborts for you, such as a reconciler of a kube-rs `Controller` that
+    /// runs only on the leader. With [`Election::run`](super::Election::run), standbys keep their caches filled, and take over sooner.
     ///
     /// The future owns a clone of this leadership, and has the output of `work`. If leadership is lost, it drops both and **never
     /// completes**. So wait for it only inside `run`, or inside the work of a coordinator.
@@ -269,7 +274,7 @@ impl Leadership {
             // Read the state only once per round. So if it changes after the check, `changed` returns at once.
             let valid_until = {
                 let seen = state.borrow_and_update();
-                if !seen.is_valid(self.0.locks.clock().now()) {
+                if !seen.is_valid(self.now()) {
                     return seen.why_lost(&self.0.stream);
                 }
                 seen.grant.valid_until
@@ -285,6 +290,10 @@ impl Leadership {
     /// Completes when the work should end: another clone was [released](Self::release), a
     /// [coordinator](super::LeaderElectionCoordinator) stops or moves the stream, or leadership is lost. Then finish the current piece of work, and
     /// drop this. Cancellation safe.
+    ///
+    /// **Inside [`run`](Self::run) or the work of a coordinator, the code after this does not run on a loss**, because lost work is dropped.
+    /// So do not clear a flag or cancel a token there. Use [`Election::is_leader`](super::Election::is_leader) or
+    /// [`stop_token`](Self::stop_token).
     pub async fn stop_requested(&self) {
         tokio::select! {
             () = self.0.stop.requested() => {}
@@ -295,6 +304,34 @@ impl Leadership {
     /// Whether the work should end. This is [`stop_requested`](Self::stop_requested) for threads, which must check it regularly.
     pub fn is_stop_requested(&self) -> bool {
         self.0.stop.reason().is_some() || !self.is_valid()
+    }
+
+    /// A token for tasks that you spawn. It is cancelled when [a stop is requested](Self::stop_requested), when leadership is lost, and when
+    /// the last clone of this is dropped. If you cancel it, that affects only this token.
+    ///
+    /// **It only signals, and does not keep the lock.** So await the tasks before your work returns, or give each a clone of this.
+    /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#tasks-with-a-cancellation-token) shows how.
+    pub fn stop_token(&self) -> CancellationToken {
+        self.0.stop.signal.child_token()
+    }
+
+    /// Records that the program was told that it leads, and may act on that without a clone. The release waits for it.
+    pub(super) fn vouch(&self) {
+        self.0.work.vouch(self.now());
+    }
+
+    /// Whether the caller is inside [`run`](Self::run) of this leadership.
+    pub(super) fn runs_caller(&self) -> bool {
+        let is_this = |running: &Self| Arc::ptr_eq(&running.0, &self.0);
+        RUNNING
+            .try_with(|running| running.iter().any(is_this))
+            .unwrap_or(false)
+    }
+
+    /// Tells whether any clone still exists, and is none itself.
+    pub(super) fn clones_exist(&self) -> impl Fn() -> bool + use<> {
+        let clones = Arc::downgrade(&self.0);
+        move || clones.strong_count() > 0
     }
 
     /// Waits until a renewal has moved the end of this leadership, and returns the new end. `seen` is the end that the caller knows. If
@@ -329,19 +366,15 @@ impl Leadership {
     /// If you drop the future, the lock is still released.
     pub async fn release(self) {
         self.stop().request(StopReason::Released);
-        let is_this = |running: &Self| Arc::ptr_eq(&running.0, &self.0);
-        if RUNNING
-            .try_with(|running| running.iter().any(is_this))
-            .unwrap_or(false)
-        {
+        if self.runs_caller() {
             return;
         }
         let (released, stream) = (self.0.released.clone(), self.0.stream.clone());
-        let (clones, runtime) = (Arc::downgrade(&self.0), self.0.locks.clock().runtime());
+        let (clones_exist, runtime) = (self.clones_exist(), self.0.locks.clock().runtime());
         drop(self);
         // Not on the caller's runtime, because that may have no timers.
-        let _warning = (clones.strong_count() > 0)
-            .then(|| AbortOnDropHandle::new(runtime.spawn(warn_of(clones, stream))));
+        let _warning =
+            clones_exist().then(|| AbortOnDropHandle::new(runtime.spawn(warn_of(clones_exist, stream))));
         released.cancelled().await;
     }
 }
@@ -354,10 +387,15 @@ impl Drop for Leadership {
     }
 }
 
-async fn warn_of(clones: Weak<Shared>, stream: StreamName) {
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.stop.signal.cancel();
+    }
+}
+
+async fn warn_of(clones_exist: impl Fn() -> bool, stream: StreamName) {
     sleep(CLONE_PATIENCE).await;
-    let clones = clones.strong_count();
-    if clones > 0 {
+    if clones_exist() {
         emit(move || {
             tracing::warn!(
                 target: ELECTION, %stream,

@@ -3,17 +3,20 @@
 //! * [`LeaderElector::lead`] waits until this process leads a stream, and renews the lock in the background.
 //! * [`Leadership`] tells you whether it still leads, and stops your work if it does not.
 //! * [`LeaderElectionCoordinator`] starts and stops the work of many streams for you.
+//! * [`Election`] tells a program that runs on every replica whether it leads.
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
 // Each call of `lead` is one task, in `instance`, `standby` and `renewal`: it acquires, renews and releases the lock.
 
+mod campaign;
 mod control;
 mod coordinator;
 mod elector;
 mod events;
 mod fencing;
 mod instance;
+mod leader;
 mod leadership;
 mod renewal;
 mod schedule;
@@ -26,11 +29,13 @@ mod stream;
 mod validity;
 mod work;
 
+pub use campaign::Election;
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
 pub use elector::LeaderElector;
 pub(crate) use elector::check_watchdog;
 pub use events::ElectionEvent;
 pub use fencing::{StaleToken, TokenChecker};
+pub use leader::Leader;
 pub use leadership::Leadership;
 pub(crate) use stop::StopReason;
 pub use stream::{DeploymentMode, Role, StreamStatus, WorkEnd};

@@ -4,13 +4,14 @@ use std::{future::pending, time::Duration};
 
 use tokio::{
     sync::watch,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
     events::ElectionEvent,
     instance::Instance,
     schedule::{first_try, last_try, retry_after},
+    stop::Stop,
     validity::LeadershipState,
     work::{Ending, Work},
 };
@@ -21,11 +22,12 @@ use crate::{
 
 impl Instance {
     /// Renews the lock until the leadership is lost, or until the last clone of the [`Leadership`] is dropped, which closes `state`.
-    /// Returns the end of the last grant, or `None` if the lock was lost.
+    /// Returns the end of the last grant, or `None` if the lock was lost. After a loss, it waits for the clones only for the drain timeout.
     pub(super) async fn renew_until_end(
         &self,
-        state: watch::Sender<LeadershipState>,
+        state: &watch::Sender<LeadershipState>,
         work: &Work,
+        stop: &Stop,
     ) -> Option<Moment> {
         let now = || self.clock().now();
         let mut failures = 0;
@@ -41,7 +43,7 @@ impl Instance {
                     if !state.borrow().is_valid(now()) {
                         break true;
                     }
-                    return Box::pin(self.end_stalled(state, work, watchdog)).await;
+                    return Box::pin(self.end_stalled(state, work, stop, watchdog)).await;
                 }
                 answer = async {
                     self.wait_for_next_renewal(&last, failures, is_last_try, work).await;
@@ -82,17 +84,16 @@ impl Instance {
             }
         };
         if lost {
-            self.report_lost(&state);
+            self.report_lost(state, stop);
             // From this moment on, a contender whose clock runs too fast may take the lock.
-            self.warn_unless_closed(&state, now()).await;
-        } else {
-            self.elector.listener.notify(|| ElectionEvent::Released {
-                stream: self.stream.clone(),
-            });
+            self.warn_unless_closed(state, now()).await;
+            let _ = Box::pin(timeout(work.drain_timeout(), state.closed())).await;
+            return None;
         }
-        // The lock must not be released while anything may still act as the leader.
-        state.closed().await;
-        (!lost).then(|| state.borrow().grant.valid_until)
+        self.elector.listener.notify(|| ElectionEvent::Released {
+            stream: self.stream.clone(),
+        });
+        Some(state.borrow().grant.valid_until)
     }
 
     /// Completes when the work has shown no progress for the time of the watchdog, and returns that time. Cancellation safe.
@@ -114,8 +115,9 @@ impl Instance {
     /// expires. Returns the same as [`renew_until_end`](Self::renew_until_end).
     async fn end_stalled(
         &self,
-        state: watch::Sender<LeadershipState>,
+        state: &watch::Sender<LeadershipState>,
         work: &Work,
+        stop: &Stop,
         watchdog: Duration,
     ) -> Option<Moment> {
         let clock = self.clock();
@@ -123,7 +125,7 @@ impl Instance {
         work.end(Ending::Stalled);
         self.let_standbys_go_first();
         state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
-        self.report_lost(&state);
+        self.report_lost(state, stop);
         let last = state.borrow().grant.clone();
         let mut valid_until = Some(last.valid_until);
         for failures in 1.. {
@@ -142,7 +144,7 @@ impl Instance {
             }
             break;
         }
-        self.warn_unless_closed(&state, valid_until.unwrap_or(clock.now()))
+        self.warn_unless_closed(state, valid_until.unwrap_or(clock.now()))
             .await;
         state.closed().await;
         valid_until.filter(|end| clock.now() < *end)
@@ -226,7 +228,8 @@ impl Instance {
         Some(answer)
     }
 
-    fn report_lost(&self, state: &watch::Sender<LeadershipState>) {
+    fn report_lost(&self, state: &watch::Sender<LeadershipState>, stop: &Stop) {
+        stop.signal.cancel();
         let lost = state.borrow().why_lost(&self.stream);
         self.elector.listener.notify(|| ElectionEvent::Lost(lost.clone()));
         let (stream, instance) = (self.stream.clone(), self.id.clone());

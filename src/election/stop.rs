@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 /// If several reasons apply, the later one in this list decides what happens after the work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,12 +25,15 @@ pub(crate) struct Stop {
     /// One bit for each reason.
     reasons: AtomicU8,
     changes: Notify,
+    /// Cancelled by each request, and also when the leadership has ended without one.
+    pub(super) signal: CancellationToken,
 }
 
 impl Stop {
     pub(crate) fn request(&self, reason: StopReason) {
         self.reasons.fetch_or(1 << reason as u8, SeqCst);
         self.changes.notify_waiters();
+        self.signal.cancel();
     }
 
     pub(crate) fn has(&self, reason: StopReason) -> bool {

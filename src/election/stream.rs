@@ -128,6 +128,7 @@ impl RegisteredStream {
                 DeploymentMode::AllInstances => Role::AllInstances,
             };
             self.set_role(role, leadership.token());
+            leadership.work().set_drain_timeout(self.drain_timeout());
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;
             if matches!(end, WorkEnd::Panicked(_)) {
@@ -143,13 +144,38 @@ impl RegisteredStream {
             if role == Role::Leader || ended_by_itself {
                 self.set_role(Role::Standby, None);
             }
-            leadership.release().await;
+            Box::pin(self.release(leadership)).await;
             if ended_by_itself {
                 failures = failures.saturating_add(1);
                 Box::pin(stop.run_until_cancelled(sleep(backoff(ttl() / 15, ttl() * 4, failures)))).await;
             }
         }
         self.set_role(Role::Stopped, None);
+    }
+
+    fn drain_timeout(&self) -> Duration {
+        self.drain_timeout.unwrap_or(self.elector.ttl.as_duration())
+    }
+
+    /// The release waits for all clones of the leadership. This process does not compete meanwhile, so the status must say why.
+    async fn release(&self, leadership: Leadership) {
+        let clones_exist = leadership.clones_exist();
+        let mut release = pin!(leadership.release());
+        if timeout(self.drain_timeout(), &mut release).await.is_err() {
+            if clones_exist() {
+                self.show_lingering_work();
+            }
+            release.await;
+        }
+        self.status
+            .send_if_modified(|status| status.problem.take().is_some());
+    }
+
+    fn show_lingering_work(&self) {
+        let problem = "this process does not compete, because a clone of its last Leadership still exists. \
+                       Drop each clone when its work has ended, or restart the process if the work hangs";
+        self.status
+            .send_modify(|status| status.problem = Some(LockError::ActionRequired(problem.to_owned())));
     }
 
     /// Returns `None` once the stream is stopped, or if the coordinator was shut down.
@@ -199,8 +225,7 @@ impl RegisteredStream {
                 () = stop.cancelled() => leadership.stop().request(StopReason::Shutdown),
                 () = leadership.stop().requested() => {}
             }
-            let drain_timeout = self.drain_timeout.unwrap_or(self.elector.ttl.as_duration());
-            let _ = Box::pin(timeout(drain_timeout, self.shutdown.cut_off.cancelled())).await;
+            let _ = Box::pin(timeout(self.drain_timeout(), self.shutdown.cut_off.cancelled())).await;
         };
         let ended = || {
             // Work may stop its own stream and return at once, or be stopped while it already drains.
@@ -236,6 +261,8 @@ impl RegisteredStream {
             self.status
                 .send_modify(|status| status.last_end = Some(WorkEnd::Lost(lost)));
             self.set_role(Role::Standby, None);
+            sleep(self.drain_timeout()).await;
+            self.show_lingering_work();
         }
         pending::<()>().await;
     }
@@ -267,3 +294,6 @@ impl RegisteredStream {
         });
     }
 }
+
+#[cfg(test)]
+mod tests;

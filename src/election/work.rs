@@ -81,6 +81,10 @@ struct Facts {
     moved: Option<Moment>,
     /// The lag when it was last known, and that time. It grows while the work does not get on.
     lag: Option<(Moment, Duration)>,
+    /// When `Election::is_leader` last returned true.
+    vouched: Option<Moment>,
+    /// How long a clone may outlive the loss of the lock, before the instance ends without a release. `None` is without a limit.
+    drain_timeout: Option<Duration>,
 }
 
 impl Work {
@@ -142,6 +146,13 @@ impl Work {
         lock(&self.facts).suspected = Some((now, why));
     }
 
+    /// The suspected cause, if the work ends now.
+    pub(super) fn suspected(&self, now: Moment) -> Option<&'static str> {
+        let (at, why) = lock(&self.facts).suspected?;
+        // A program may catch a panic or an error, and go on. Then it has shown progress since, or has led for a while longer.
+        (at >= self.last_progress() && now.since(at) < RECOVERY).then_some(why)
+    }
+
     pub(super) fn set_problem(&self, now: impl FnOnce() -> Moment, problem: Option<&'static str>) {
         let mut facts = lock(&self.facts);
         let since = facts.problem.map(|(since, _)| since);
@@ -156,13 +167,27 @@ impl Work {
         lock(&self.facts).lag = Some((now, lag));
     }
 
+    pub(super) fn vouch(&self, now: Moment) {
+        let mut facts = lock(&self.facts);
+        facts.vouched = facts.vouched.max(Some(now));
+    }
+
+    pub(super) fn vouched(&self) -> Option<Moment> {
+        lock(&self.facts).vouched
+    }
+
+    pub(super) fn set_drain_timeout(&self, timeout: Duration) {
+        lock(&self.facts).drain_timeout = Some(timeout);
+    }
+
+    pub(super) fn drain_timeout(&self) -> Duration {
+        lock(&self.facts).drain_timeout.unwrap_or(Duration::MAX)
+    }
+
     /// The last clone of the leadership is gone. `otherwise` counts unless an outcome is known.
     pub(super) fn close(&self, now: Moment, otherwise: Ending) {
-        // A program may catch a panic or an error, and go on. Then it has shown progress since, or has led for a while longer.
-        let is_fatal = |at: Moment| at >= self.last_progress() && now.since(at) < RECOVERY;
-        let suspected = lock(&self.facts).suspected.filter(|(at, _)| is_fatal(*at));
-        self.end(match suspected {
-            Some((_, why)) if !matches!(otherwise, Ending::Failed(_)) => Ending::failed(why),
+        self.end(match self.suspected(now) {
+            Some(why) if !matches!(otherwise, Ending::Failed(_)) => Ending::failed(why),
             _ => otherwise,
         });
     }

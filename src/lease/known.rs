@@ -455,7 +455,7 @@ impl Known {
     }
 
     /// When a contender may take the lock.
-    fn expires(&self) -> Moment {
+    pub(super) fn expires(&self) -> Moment {
         self.observed_expiry.min(self.proven_expiry)
     }
 

@@ -190,6 +190,27 @@ impl Backend for LeaseLockService {
         !known.is_watched() || known.may_change(instance, false) <= self.clock.now()
     }
 
+    async fn watch_holder(&self, name: &StreamName, tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {
+        let stream = self.stream(name);
+        loop {
+            let changed = stream.changes.notified();
+            let expires = {
+                let known = stream.known();
+                let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
+                let holder = holder.filter(|_| self.clock.now() < known.expires());
+                tell(holder);
+                holder.map(|_| known.expires())
+            };
+            match expires {
+                Some(expires) => tokio::select! {
+                    () = changed => {}
+                    () = self.clock.sleep_until(expires) => {}
+                },
+                None => changed.await,
+            }
+        }
+    }
+
     async fn has_stream(&self, name: &StreamName) -> Result<bool, LockError> {
         let stream = self.stream(name);
         self.record(name).await?;

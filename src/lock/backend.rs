@@ -76,6 +76,12 @@ pub(crate) trait Backend: LockService {
         !matches!(self.lock_state(stream).await, Ok(Some(_)))
     }
 
+    /// Tells who holds the lock, now and after each change, from what a standby's watch brings. It sends no request, and never completes.
+    /// A store without such a watch returns at once.
+    async fn watch_holder(&self, stream: &StreamName, tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {
+        let _ = (stream, tell);
+    }
+
     /// Whether the store has a trace of the stream's lock.
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
         Ok(self.record(stream).await?.is_some())

@@ -1,0 +1,266 @@
+//! [`Election`]: the coordinator's loop for one stream, for a program that runs on every replica and asks whether it leads.
+
+use std::{fmt, future::Future, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, Stream, StreamExt, stream::unfold};
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished},
+    elector::LeaderElector,
+    leader::{Leader, Shown},
+    leadership::Leadership,
+    stream::DeploymentMode,
+};
+
+/// Competes for one stream for as long as your program runs, and tells you whether this process leads. Cheap to clone.
+///
+/// Use it if your program runs on every replica, and only some of its work needs the leader: a controller with warm standbys, or a
+/// service with a leader flag. [The guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#choose-an-api) shows both.
+///
+/// After a loss, a pause or a transfer, it competes again. It ends when you [`resign`](Self::resign), or drop its last clone.
+///
+/// ```
+/// # use std::time::Duration;
+/// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
+/// # async fn clean_up() {}
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let locks = InMemoryLockService::new();
+/// let election = LeaderElector::new(locks).campaign("cleanup")?;
+/// if election.run(clean_up()).await.is_none() {
+///     println!("this process does not lead");
+/// }
+/// election.resign(Duration::from_secs(25)).await?; // before your program exits
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+#[must_use = "this process no longer competes when the last clone of this is dropped"]
+pub struct Election(Arc<Campaign>);
+
+struct Campaign {
+    coordinator: LeaderElectionCoordinator,
+    state: watch::Sender<State>,
+    leader: watch::Receiver<Leader>,
+}
+
+#[derive(Default)]
+struct State {
+    term: Option<Term>,
+    has_resigned: bool,
+}
+
+/// One leadership, from its start until its futures have ended or must be dropped.
+#[derive(Clone)]
+struct Term {
+    leadership: Leadership,
+    running: TaskTracker,
+    over: CancellationToken,
+}
+
+impl State {
+    /// The term, if new work may begin.
+    fn open_term(&self) -> Option<&Term> {
+        let is_open = |term: &&Term| !self.has_resigned && !term.leadership.is_stop_requested();
+        self.term.as_ref().filter(is_open)
+    }
+
+    /// The term inside whose work the caller is.
+    fn term_of_caller(&self) -> Option<&Term> {
+        self.term.as_ref().filter(|term| term.leadership.runs_caller())
+    }
+}
+
+impl LeaderElector {
+    /// Competes for `stream` in the background, and returns at once. The [`Election`] tells you whether this process leads.
+    ///
+    /// # Errors
+    /// [`CoordinatorError::Invalid`] if the name cannot be used, or [`CoordinatorError::NoRuntime`] outside a Tokio runtime.
+    pub fn campaign(&self, stream: impl AsRef<str>) -> Result<Election, CoordinatorError> {
+        let (show, leader) = watch::channel(Leader::Unknown);
+        let mut elector = self.clone();
+        elector.leader = Some(show.clone());
+        let coordinator = LeaderElectionCoordinator::new(elector);
+        let state = watch::Sender::<State>::default();
+        let publish = state.clone();
+        coordinator.register(stream, DeploymentMode::SingleLeader, move |leadership| {
+            lead(leadership, publish.clone(), show.clone())
+        })?;
+        coordinator.start_all()?;
+        Ok(Election(Arc::new(Campaign {
+            coordinator,
+            state,
+            leader,
+        })))
+    }
+}
+
+/// The coordinator's work. The coordinator drops it on a loss, and after the drain timeout.
+async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch::Sender<Leader>) {
+    let term = Term {
+        leadership,
+        running: TaskTracker::new(),
+        over: CancellationToken::new(),
+    };
+    let _published = Published::new(state, term.clone());
+    let shown = Shown(&leader);
+    shown.set(Leader::ThisProcess);
+    term.leadership.stop_requested().await;
+    drop(shown);
+    term.running.close();
+    term.running.wait().await;
+}
+
+/// Ends the term when it is dropped, so that no clone of the [`Election`] delays the release.
+struct Published(watch::Sender<State>);
+
+impl Published {
+    fn new(state: watch::Sender<State>, term: Term) -> Self {
+        state.send_modify(|state| state.term = Some(term));
+        Self(state)
+    }
+}
+
+impl Drop for Published {
+    fn drop(&mut self) {
+        self.0.send_modify(|state| {
+            if let Some(term) = state.term.take() {
+                term.over.cancel();
+            }
+        });
+    }
+}
+
+impl Election {
+    /// Runs `work` within one leadership, and returns its result. Returns `None` at once if this process does not
+    /// [lead](Self::is_leader).
+    ///
+    /// If leadership is lost, this drops `work` before its next step, and returns `None`. A request that it has already sent may still take
+    /// effect. Before a transfer, a pause or [`resign`](Self::resign), the work may finish within the
+    /// [drain timeout](LeaderElector::drain_timeout), and the lock is kept meanwhile.
+    ///
+    /// The future does not borrow the election, so you can spawn it.
+    ///
+    /// # Cancellation
+    /// If you drop the future, `work` is dropped too. This process still leads.
+    pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
+        let state = self.0.state.subscribe();
+        async move {
+            let (term, _running) = {
+                let state = state.borrow();
+                // Counted before the check, so that a drain which begins after the check waits for it.
+                let running = state.term.as_ref()?.running.token();
+                (state.open_term()?.clone(), running)
+            };
+            tokio::select! {
+                biased;
+                () = term.over.cancelled() => None,
+                done = term.leadership.run(work) => done.ok(),
+            }
+        }
+    }
+
+    /// Whether this process leads now, and has not been asked to stop. This only reads the clock, so call it before each piece of work.
+    ///
+    /// After a true answer, no other replica starts for about a tenth of the TTL: 1.4 s by default. A release waits until then. Put longer
+    /// work into [`run`](Self::run), which also hands over sooner.
+    pub fn is_leader(&self) -> bool {
+        // The borrow keeps the lock from being released before the answer is recorded.
+        let state = self.0.state.borrow();
+        state
+            .open_term()
+            .inspect(|term| term.leadership.vouch())
+            .is_some()
+    }
+
+    /// The present leadership, for its [`token`](Leadership::token), [`progress`](Leadership::progress) and [`fail`](Leadership::fail).
+    /// `None` if this process does not [lead](Self::is_leader). Work that is finishing inside [`run`](Self::run) still gets it.
+    ///
+    /// Do not store it: the lock is not released while it exists.
+    pub fn leadership(&self) -> Option<Leadership> {
+        let state = self.0.state.borrow();
+        let term = state.open_term().or_else(|| state.term_of_caller())?;
+        Some(term.leadership.clone())
+    }
+
+    /// Yields an item each time this process starts to lead, and at once if it already leads. Pass it to kube's `reconcile_all_on`.
+    ///
+    /// A slow reader gets no item for a leadership that is already over. The stream ends when the election does.
+    pub fn elected(&self) -> impl Stream<Item = ()> + Send + Sync + Unpin + use<> {
+        let mut state = self.0.state.subscribe();
+        state.mark_changed();
+        let items = unfold(state, |mut state| async move {
+            state.changed().await.ok()?;
+            let is_news = |state: &State| state.has_resigned || state.open_term().is_some();
+            let has_resigned = state.wait_for(is_news).await.ok()?.has_resigned;
+            (!has_resigned).then_some(((), state))
+        });
+        Box::pin(items.fuse())
+    }
+
+    /// Watches who leads, to show that or to route requests. It may lag, so never decide by it whether to work.
+    ///
+    /// Calling and reading this sends no request. On Leases, the standby's watch keeps it current. With other stores, a standby reads the
+    /// lock once a second for it.
+    pub fn leader(&self) -> watch::Receiver<Leader> {
+        self.0.leader.clone()
+    }
+
+    /// Ends the election for all clones: starts no new work, waits for the futures in [`run`](Self::run), and releases the lock. Call it
+    /// before your program exits.
+    ///
+    /// Futures are dropped after the [drain timeout](LeaderElector::drain_timeout), or after nine tenths of `limit`. The release also
+    /// waits for the last true answer of [`is_leader`](Self::is_leader), so `limit` must be longer than a tenth of the TTL if you use that.
+    /// Inside `run`, this only begins to resign, and returns at once.
+    ///
+    /// # Errors
+    /// [`Unfinished`] if the lock was not released within `limit`. Exit anyway: it then expires.
+    ///
+    /// # Cancellation
+    /// If you drop the future, the election still ends.
+    pub async fn resign(&self, limit: Duration) -> Result<(), Unfinished> {
+        self.0.end();
+        let shutdown = self.0.coordinator.shutdown(limit);
+        if self.0.state.borrow().term_of_caller().is_some() {
+            return shutdown.now_or_never().unwrap_or(Ok(()));
+        }
+        shutdown.await
+    }
+
+    /// For a liveness probe: whether the thread that renews the locks of this process runs.
+    pub fn is_alive(&self) -> bool {
+        self.0.coordinator.is_alive()
+    }
+
+    /// For a readiness probe: true until you [`resign`](Self::resign). A standby is ready too. Otherwise a rolling update would wait
+    /// forever.
+    pub fn is_ready(&self) -> bool {
+        self.0.coordinator.is_ready()
+    }
+}
+
+impl Campaign {
+    fn end(&self) {
+        self.state.send_modify(|state| state.has_resigned = true);
+    }
+}
+
+impl Drop for Campaign {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+impl fmt::Debug for Election {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let leader = self.0.leader.borrow().clone();
+        f.debug_struct("Election")
+            .field("leader", &leader)
+            .field("coordinator", &self.0.coordinator)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;
