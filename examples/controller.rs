@@ -1,18 +1,15 @@
-//! A kube-rs `Controller` that runs on one replica at a time. It reconciles each `ConfigMap` of its namespace that has the label
-//! `example`, and changes nothing. `docs/rust.md` shows this code.
+//! A kube-rs `Controller` with warm standbys: each replica keeps its cache filled, and only the leader reconciles. It reconciles each
+//! `ConfigMap` of its namespace that has the label `example`, and changes nothing. `docs/rust.md` shows this code.
 
 use std::{error::Error, sync::Arc, time::Duration};
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
     Api, Client, ResourceExt,
-    runtime::{Controller, controller::Action, watcher},
+    runtime::{Config, Controller, controller::Action, watcher},
 };
-use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService,
-    election::{DeploymentMode::SingleLeader, LeaderElectionCoordinator},
-};
+use leasewarden::{LeaderElector, LeaseLockService};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
@@ -24,21 +21,23 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
 // [controller]
 async fn serve(api: Api<ConfigMap>) -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
-    coordinator.register("controller", SingleLeader, move |l| control(api.clone(), l))?;
-    coordinator.start_all()?;
-    terminate.recv().await;
-    Ok(coordinator.shutdown(Duration::from_secs(25)).await?)
-}
-
-async fn control(api: Api<ConfigMap>, leadership: Leadership) {
-    let stop = leadership.clone();
-    let guarded = |object, context| leadership.guard(reconcile(object, context));
-    Controller::new(api, watcher::Config::default().labels("example"))
-        .graceful_shutdown_on(async move { stop.stop_requested().await })
-        .run(guarded, error_policy, Arc::new(()))
-        .for_each(|result| async move { tracing::info!(?result, "reconciled") })
-        .await;
+    let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("controller")?;
+    let gate = election.clone();
+    let if_leader = move |object, context| {
+        let done = gate.run(reconcile(object, context));
+        done.map(|done| done.unwrap_or(Ok(Action::await_change())))
+    };
+    let controller = Controller::new(api, watcher::Config::default().labels("example"))
+        .with_config(Config::default().concurrency(16))
+        .reconcile_all_on(election.elected())
+        .run(if_leader, error_policy, Arc::new(()))
+        .for_each(|result| async move { tracing::debug!(?result, "reconciled") });
+    let ended = tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        ended = tokio::spawn(controller) => Err(format!("the controller has ended: {ended:?}")),
+    };
+    election.resign(Duration::from_secs(25)).await?; // running reconciles finish first
+    Ok(ended?)
 }
 // [controller]
 
@@ -51,6 +50,8 @@ async fn reconcile(object: Arc<ConfigMap>, _context: Arc<()>) -> Result<Action, 
     Ok(Action::await_change())
 }
 
-fn error_policy(_object: Arc<ConfigMap>, _error: &kube::Error, _context: Arc<()>) -> Action {
+#[allow(clippy::needless_pass_by_value, reason = "kube chooses the signature")]
+fn error_policy(object: Arc<ConfigMap>, error: &kube::Error, _context: Arc<()>) -> Action {
+    tracing::warn!(%error, "could not reconcile {}", object.name_any());
     Action::requeue(Duration::from_secs(5))
 }

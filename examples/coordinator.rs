@@ -1,7 +1,7 @@
 //! A service as you deploy it: it leads some streams, and on SIGTERM it finishes its work and releases their locks.
 //! `docs/rust.md` shows this code, and a test of it.
 
-use std::{error::Error, time::Duration};
+use std::{error::Error, io, time::Duration};
 
 use leasewarden::{
     LeaderElector, Leadership, LeaseLockService,
@@ -23,7 +23,7 @@ async fn serve(elector: LeaderElector) -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let coordinator = LeaderElectionCoordinator::new(elector).drain_timeout(Duration::from_secs(15));
     for stream in ["orders", "payments"] {
-        coordinator.register(stream, DeploymentMode::SingleLeader, work)?;
+        coordinator.register_fallible(stream, DeploymentMode::SingleLeader, work)?;
     }
     coordinator.start_all()?;
     terminate.recv().await;
@@ -32,12 +32,12 @@ async fn serve(elector: LeaderElector) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn work(leadership: Leadership) {
+async fn work(leadership: Leadership) -> io::Result<()> {
     println!("leading {}", leadership.stream());
     while !leadership.is_stop_requested() {
         sleep(Duration::from_millis(100)).await; // one piece of your work, with leadership.token()
     }
-    // The lock is released when this returns.
+    Ok(()) // the lock is released when this returns
 }
 // [shutdown]
 
@@ -54,7 +54,7 @@ async fn the_work_ends_when_another_replica_leads() -> Result<(), Box<dyn Error>
 
     locks.take_over(&StreamName::new("orders")?, "another-pod");
 
-    tokio::time::timeout(Duration::from_secs(10), working).await??;
+    tokio::time::timeout(Duration::from_secs(10), working).await???;
     Ok(())
 }
 // [test]

@@ -10,15 +10,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let elector = LeaderElector::new(LeaseLockService::connect().await?).watchdog(Duration::from_secs(60))?;
     let leadership = elector.lead("orders").await?;
     // After a stall, this drops the work, and returns an error whose `is_stall()` is true.
-    let result = leadership.run(work(&leadership)).await;
-    if let Ok(Err(error)) = &result {
-        leadership.fail(format!("could not process an order: {}", error.kind()));
-    }
-    leadership.release().await; // also after an error, so that a standby takes over at once
-    Ok(result??)
+    Ok(leadership.run_and_release(work).await??)
 }
 
-async fn work(leadership: &Leadership) -> io::Result<()> {
+async fn work(leadership: Leadership) -> io::Result<()> {
     for order in 1..=100 {
         tokio::time::sleep(Duration::from_secs(1)).await; // your work, with leadership.token()
         println!("order {order}");

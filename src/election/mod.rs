@@ -14,6 +14,7 @@ mod control;
 mod coordinator;
 mod elector;
 mod events;
+mod fallible;
 mod fencing;
 mod instance;
 mod leader;

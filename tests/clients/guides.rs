@@ -55,13 +55,7 @@ async fn rust() {
     assert!(include_str!("../../examples/orders.rs").ends_with(&program("rust.md", "rust")));
     let folder = tempfile::tempdir().unwrap();
     let mut replica = command(built("examples/orders"));
-    follow(
-        folder.path(),
-        &mut replica,
-        Signal::INT,
-        "could not reach the database",
-    )
-    .await;
+    follow(folder.path(), &mut replica, Signal::INT, "returned an error").await;
 }
 
 #[tokio::test]

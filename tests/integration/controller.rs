@@ -3,11 +3,14 @@
 #[path = "../../examples/controller.rs"]
 mod example;
 
-use k8s_openapi::api::core::v1::ConfigMap;
-use leasewarden_harness::{command, is_stopped};
-use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 
-use crate::support::{Namespace, Process, Signal, eventually};
+use k8s_openapi::api::core::v1::ConfigMap;
+use leasewarden_faultproxy::{Fault, Match};
+use leasewarden_harness::{command, is_stopped};
+use serde_json::json;
+
+use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, release, secs};
 
 /// The environment variable that makes this process a replica.
 const REPLICA: &str = "LEASEWARDEN_TEST_CONTROLLER";
@@ -45,11 +48,7 @@ fn reconcilers_drain_on_sigterm_and_take_no_step_after_a_takeover() {
 #[tokio::main(flavor = "current_thread")]
 async fn two_replicas() {
     let mut ns = Namespace::new("controller").await;
-    let mut config: Value =
-        serde_saphyr::from_str(&std::fs::read_to_string(&ns.kubeconfig).unwrap()).unwrap();
-    config["contexts"][0]["context"]["namespace"] = ns.name().into();
-    ns.kubeconfig = ns.folder().join("kubeconfig");
-    std::fs::write(&ns.kubeconfig, config.to_string()).unwrap();
+    ns.put_into_kubeconfig();
     for n in 0..OBJECTS {
         create(&ns, &format!("object-{n}")).await;
     }
@@ -78,11 +77,32 @@ async fn two_replicas() {
     prints(&first, "last: step 1", 1).await;
 }
 
+#[tokio::test]
+async fn r5_a_standby_lists_its_objects_and_a_leader_without_them_releases_at_once() {
+    let mut ns = Namespace::new("warm").await;
+    let (proxy, locks) = (ns.behind_proxy(), ns.locks());
+    ns.put_into_kubeconfig();
+    let list = proxy.rule(Match::get("configmaps"), Fault::Hold);
+    granted(&locks, "controller", "other", secs(3600)).await;
+    let mut replica = replica(&ns);
+    list.wait_fired(1, LIMIT).await.unwrap();
+
+    release(&locks, "controller", "other").await;
+    prints(&replica, "this process leads", 1).await;
+    let (began, drain_timeout) = (Instant::now(), Duration::from_secs(15));
+    assert!(replica.ends_after(Signal::TERM).await.success());
+    assert!(began.elapsed() < drain_timeout && ns.is_free("controller").await);
+}
+
 #[test]
-fn the_page_shows_the_example() {
-    let code = include_str!("../../examples/controller.rs")
-        .split("// [controller]\n")
-        .nth(1)
-        .unwrap();
-    assert!(include_str!("../../docs/rust.md").contains(&format!("```rust\n{code}```")));
+fn the_page_shows_the_examples() {
+    for (name, source) in [
+        ("controller", include_str!("../../examples/controller.rs")),
+        ("flag", include_str!("../../examples/leader_flag.rs")),
+        ("tasks", include_str!("../../examples/tasks.rs")),
+    ] {
+        let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
+        let page = include_str!("../../docs/rust.md");
+        assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");
+    }
 }

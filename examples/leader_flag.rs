@@ -1,0 +1,38 @@
+//! A service that runs on every replica, and asks before each piece of work whether it leads. `docs/rust.md` shows this code.
+
+use std::{error::Error, time::Duration};
+
+use leasewarden::{Election, LeaderElector, LeaseLockService};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::sleep,
+};
+
+// [flag]
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().init();
+    let mut terminate = signal(SignalKind::terminate())?;
+    let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("billing")?;
+    tokio::spawn(tick(election.clone())); // also give a clone to your HTTP handlers
+    terminate.recv().await;
+    Ok(election.resign(Duration::from_secs(25)).await?)
+}
+
+async fn tick(election: Election) {
+    loop {
+        if election.is_leader() {
+            println!("a short piece of work");
+        } else {
+            println!("the leader is {:?}", *election.leader().borrow());
+        }
+        election.run(send_invoices()).await; // longer work. A standby skips it
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+// [flag]
+
+async fn send_invoices() {
+    sleep(Duration::from_secs(3)).await;
+    println!("sent the invoices");
+}

@@ -1,0 +1,165 @@
+//! The methods for work that returns a `Result`. An error counts as a failure of the work, as a panic does.
+
+use std::{fmt::Display, future::Future};
+
+use super::{
+    coordinator::{CoordinatorError, LeaderElectionCoordinator},
+    leadership::Leadership,
+    stream::DeploymentMode,
+    validity::LeadershipLost,
+};
+use crate::support::{log::emit, telemetry::ELECTION};
+
+impl LeaderElectionCoordinator {
+    /// Like [`register`](Self::register), for work that returns a `Result`. An error is logged, and the stream shows as `Failing`, unless
+    /// the work was asked to stop.
+    ///
+    /// The error may have secrets in it, so the lock says only `returned an error`. To show a cause there, call [`Leadership::fail`] first.
+    ///
+    /// # Errors
+    /// As for [`register`](Self::register).
+    pub fn register_fallible<F, E>(
+        &self,
+        stream: impl AsRef<str>,
+        mode: DeploymentMode,
+        work: impl Fn(Leadership) -> F + Send + Sync + 'static,
+    ) -> Result<(), CoordinatorError>
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Display,
+    {
+        self.register(stream, mode, move |leadership| {
+            let work = work(leadership.clone());
+            async move {
+                if let Err(error) = work.await {
+                    // With `#`, anyhow and eyre add the causes.
+                    let (stream, error) = (leadership.stream().clone(), format!("{error:#}"));
+                    emit(move || {
+                        tracing::error!(target: ELECTION, %stream, error, "the work for {stream} returned an error");
+                    });
+                    leadership.returned_error();
+                }
+            }
+        })
+    }
+}
+
+impl Leadership {
+    /// [Runs](Self::run) `work`, and then [releases](Self::release) the lock, however the work has ended. If it returns an error, the
+    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job, which would otherwise count as finished if you
+    /// leave it with `?`.
+    ///
+    /// The error may have secrets in it, so the lock says only `returned an error`. To show a cause there, call [`fail`](Self::fail) first.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use leasewarden::{LeaderElector, Leadership, LockError, lock::InMemoryLockService};
+    /// async fn work(leadership: Leadership) -> std::io::Result<()> {
+    ///     println!("sending the report, {:?}", leadership.token());
+    ///     Ok(())
+    /// }
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let locks = InMemoryLockService::new();
+    /// let elector = LeaderElector::new(locks).min_hold(Duration::from_secs(30 * 60));
+    /// match elector.try_lead("report").await {
+    ///     Ok(leadership) => leadership.run_and_release(work).await??, // an error shows as Failing
+    ///     Err(LockError::Held { holder, .. }) => println!("skipped: {holder} has the lock"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`LeadershipLost`] if leadership was lost before `work` was done.
+    ///
+    /// # Cancellation
+    /// If you drop the future, `work` is dropped too, and the release begins.
+    pub async fn run_and_release<F, T, E>(
+        self,
+        work: impl FnOnce(Self) -> F,
+    ) -> Result<Result<T, E>, LeadershipLost>
+    where
+        F: Future<Output = Result<T, E>>,
+    {
+        let result = self.run(work(self.clone())).await;
+        if matches!(result, Ok(Err(_))) {
+            self.returned_error();
+        }
+        self.release().await;
+        result
+    }
+
+    fn returned_error(&self) {
+        // Cancelled work often ends with an error. That must not count as a failure in each rolling update.
+        if !self.is_stop_requested() {
+            // A follower knows a better cause.
+            self.fail(self.work().suspected(self.now()).unwrap_or("returned an error"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::{
+        election::simulation::{Store, secs},
+        lock::Outcome::{self, Failed, Finished, Stopped},
+    };
+
+    type Case = (&'static str, Outcome, Option<&'static str>);
+
+    async fn work(leadership: Leadership, manner: &str) -> Result<(), &'static str> {
+        match manner {
+            "succeeds" => return Ok(()),
+            "names a cause" => leadership.fail("the disk is full"),
+            "follows" => leadership.suspect_failure("history lost"),
+            "is cancelled" => leadership.stop_token().cancelled().await,
+            _ => {}
+        }
+        Err("postgres://user:secret@db")
+    }
+
+    const FAILURES: [Case; 3] = [
+        ("follows", Failed, Some("history lost")),
+        ("fails", Failed, Some("returned an error")),
+        ("names a cause", Failed, Some("the disk is full")),
+    ];
+
+    #[test]
+    fn the_job_of_the_guide_is_the_example_above() {
+        let (_, section) = include_str!("../../docs/rust.md").split_once("## A job").unwrap();
+        let code = section.split("```").nth(1).unwrap().strip_prefix("rust").unwrap();
+        assert!(include_str!("fallible.rs").contains(&code.trim_end().replace('\n', "\n    /// ")));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn e4_an_error_of_a_job_is_a_failure_without_its_text() {
+        for (manner, outcome, cause) in FAILURES.into_iter().chain([("succeeds", Finished, None)]) {
+            let store = Store::new();
+            let leadership = store.elector(15).try_lead("export").await.unwrap();
+            let result = leadership.run_and_release(|job| work(job, manner)).await;
+            assert_eq!(result.unwrap().is_ok(), outcome == Finished);
+            assert_eq!(store.end(), (Some(outcome), cause.map(str::to_owned)), "{manner}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn e4_an_error_of_a_service_is_a_failure_unless_it_was_asked_to_stop() {
+        for (manner, outcome, cause) in FAILURES.into_iter().chain([("is cancelled", Stopped, None)]) {
+            let store = Store::new();
+            let coordinator = LeaderElectionCoordinator::new(store.elector(15));
+            coordinator
+                .register_fallible("orders", DeploymentMode::SingleLeader, move |l| work(l, manner))
+                .unwrap();
+            coordinator.start_all().unwrap();
+            sleep(secs(0.1)).await;
+            coordinator.shutdown(Duration::from_secs(25)).await.unwrap();
+            assert_eq!(store.end(), (Some(outcome), cause.map(str::to_owned)), "{manner}");
+        }
+    }
+}
