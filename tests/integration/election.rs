@@ -7,13 +7,18 @@ use futures_util::{
     future::{join_all, try_join_all},
     stream::FuturesUnordered,
 };
-use leasewarden::{LockError, LockService, election::ElectionEvent, lock::NotHeld};
+use leasewarden::{
+    LockError, LockService,
+    election::{ElectionEvent, Leader},
+    lock::NotHeld,
+};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, StatusCode};
+use serde_json::json;
 use tokio::time;
 
 use crate::support::{
     LIMIT, Namespace, Replica, STEADY_TTL, Store, acquire, granted, instance, is_watch, is_write, refused_by,
-    release, secs, stream,
+    release, secs, stream, within,
 };
 
 /// A TTL that is longer than any test. If a test had to wait for it, it would fail.
@@ -48,6 +53,36 @@ async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
     leadership.release().await;
     let _leadership = standby.leads().await;
     assert_eq!(requests(&of_standby), 1, "{:?}", of_standby.seen());
+}
+
+#[tokio::test]
+async fn r10_a_standby_knows_who_leads_without_a_request() {
+    let ns = Namespace::new("who").await;
+    let proxy = ns.proxy();
+    granted(&ns.locks(), "orders", "pod-a_1f0c", secs(HOUR)).await;
+    let standby = Replica::new(ns.locks_behind(&proxy), "b", HOUR);
+    let election = standby.elector.campaign("orders").unwrap();
+    let shows = async |name: &str| {
+        let (mut leader, expected) = (election.leader(), Leader::Other(name.to_owned()));
+        within(name, leader.wait_for(|leader| *leader == expected))
+            .await
+            .unwrap();
+    };
+    let becomes = async |name: &str| {
+        let spec = json!({"spec": {"holderIdentity": name}});
+        ns.patch("orders", spec).await;
+        shows(name).await;
+    };
+    shows("pod-a").await;
+    standby.was_refused().await;
+    // After this, the watch is known to work.
+    becomes("pod-c").await;
+    let asks_for_the_lease = || proxy.count(|seen| seen.path.contains("/leases/orders"));
+    let before = asks_for_the_lease();
+    for n in 0..20 {
+        becomes(&format!("pod-{n}")).await;
+    }
+    assert_eq!(asks_for_the_lease(), before, "{:?}", proxy.seen());
 }
 
 #[tokio::test]

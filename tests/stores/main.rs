@@ -8,6 +8,8 @@ mod certificates;
 mod commands;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod cost;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod election;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(all(feature = "cli", target_os = "linux"))]

@@ -75,6 +75,12 @@ impl Network {
             .count()
     }
 
+    /// Keeps what is sent on all connections, or delivers it again.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn cut_off(&self, is_cut: bool) {
+        self.delivers.lock().unwrap().send_replace(!is_cut);
+    }
+
     /// Keeps what is sent on the present connections, until the returned sender sends `true`. New connections are not affected.
     pub(crate) fn delay(&self) -> watch::Sender<bool> {
         let late = std::mem::replace(&mut *self.delivers.lock().unwrap(), watch::Sender::new(true));
