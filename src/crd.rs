@@ -275,7 +275,7 @@ pub struct ChangeStreamLeaderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acquire_time: Option<Time>,
 
-    /// The TTL: how many seconds the lock stays held after its last renewal.
+    /// The TTL: how many seconds the lock stays held after its last renewal. A released Lease has 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_duration_seconds: Option<i32>,
 

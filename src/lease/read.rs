@@ -109,7 +109,8 @@ impl Lease {
             .unwrap_or(Ttl::DEFAULT.as_duration())
     }
 
-    /// Whether somebody set `leaseDurationSeconds` below the holder's TTL. The holder's next renewal restores it.
+    /// Whether `leaseDurationSeconds` is below the holder's TTL. If the lock is held, somebody else did that, and the next renewal
+    /// restores it.
     pub(crate) fn is_shortened(&self) -> bool {
         self.holder_ttl() > self.duration()
     }

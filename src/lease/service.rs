@@ -299,7 +299,7 @@ impl LeaseLockService {
                 }
                 Step::Read => self.api.get(&stream.lease, limit).await?,
                 Step::Create => {
-                    let lease = write::free(&stream.lease, self.namespace(), stream.known().stream());
+                    let lease = write::free(&stream.lease, self.namespace(), stream.known().stream(), wall);
                     self.api.create(&lease, limit).await?
                 }
                 Step::Write(write) => {

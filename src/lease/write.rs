@@ -24,14 +24,24 @@ pub(crate) struct Write {
 }
 
 /// A Lease without a holder. It is created first and then acquired, so that each acquisition names a resourceVersion.
-pub(crate) fn free(name: &str, namespace: &str, stream: &StreamName) -> Lease {
+pub(crate) fn free(name: &str, namespace: &str, stream: &StreamName, wall: SystemTime) -> Lease {
     let mut lease = Lease::default();
     name.clone_into(&mut lease.metadata.name);
     lease.metadata.namespace = Some(namespace.to_owned());
     lease.metadata.annotations.stream = Some(stream.to_string());
-    lease.spec.lease_transitions = Some(0);
+    lease.spec.renew_time = time::micro_time(wall);
+    vacate(&mut lease);
     lease.label();
     lease
+}
+
+/// Makes the spec that of a free Lease, as client-go writes it, so that a program can go back to another library.
+/// kube-leader-election cannot use a Lease that lacks one of these fields or `renewTime`. The Rust libraries wait for the duration
+/// even if the holder is empty, and the API server refuses 0.
+fn vacate(lease: &mut Lease) {
+    lease.spec.holder_identity = Some(String::new());
+    lease.spec.lease_duration_seconds = Some(1);
+    lease.spec.lease_transitions = Some(lease.transitions());
 }
 
 /// Makes `own` the holder, with a new token.
@@ -72,10 +82,11 @@ pub(crate) fn renewal(
     write
 }
 
-/// Frees the Lease. It is not deleted, because it has the last token, and the next one must be higher.
+/// Frees the Lease. It is not deleted, because it has the last token, and the next one must be higher. The spec is the same as after
+/// a wipe by client-go, so only `term` tells them apart.
 pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> Write {
     let mut body = with_new_renew_time(lease, wall, own, MICROSECOND);
-    body.spec.holder_identity = None;
+    vacate(&mut body);
     set_term(&mut body, own, true, next_work(lease, own));
     Write {
         body,

@@ -22,6 +22,14 @@ impl Term<'_> {
         self.lease(json!({"released": true}), HOUR)
     }
 
+    /// Released by this version, which leaves an empty holder and a duration of one second.
+    pub(crate) fn released_today(self) -> Value {
+        let mut lease = self.released();
+        lease["spec"]["holderIdentity"] = "".into();
+        lease["spec"]["leaseDurationSeconds"] = 1.into();
+        lease
+    }
+
     pub(crate) fn crashed(self) -> Value {
         self.lease(json!({"released": true, "crash": "OOMKilled"}), HOUR)
     }

@@ -137,6 +137,8 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         (Some(term(5).released()), "LeaseReleased"),
         (Some(term(6).held(HOUR)), "LeaseHeld"),
         (Some(term(6).crashed()), "LeaderCrashed"),
+        (Some(Term("x", 7).held(HOUR)), "LeaseHeld"),
+        (Some(Term("x", 7).released_today()), "LeaseReleased"),
         (Some(Term("f", 9).held(HOUR)), "LeaseHeld"),
     ];
     if release.has_reports() {
@@ -168,7 +170,7 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         let holder = lease
             .as_ref()
             .and_then(|lease| lease["spec"]["holderIdentity"].as_str());
-        let holder = holder.filter(|_| reason != "LeaseExpired");
+        let holder = holder.filter(|holder| !holder.is_empty() && reason != "LeaseExpired");
         let statuses = [
             released.status(reason, holder).await,
             readers[0].known(today.status(reason, holder).await),

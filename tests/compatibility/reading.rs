@@ -13,6 +13,7 @@ use crate::{
 with_each_release! {
     since "0.1.1":
     leases_in_each_state_look_the_same,
+    no_release_of_this_version_looks_like_a_wipe,
     locks_in_a_file_look_the_same,
     locks_in_redis_look_the_same,
     locks_in_mongodb_look_the_same,
@@ -118,6 +119,29 @@ async fn leases_in_each_state_look_the_same(release: &Release) {
     let open = format!("open={}/held", namespace.name());
     for (query, text) in [(&*open, "Crashed(OOMKilled)"), ("search=shop", r#""found":2"#)] {
         show_alike(&dashboards, query, text, &[]).await;
+    }
+}
+
+/// The spec of a released Lease is the same as after a wipe by client-go. Only our annotation differs.
+async fn no_release_of_this_version_looks_like_a_wipe(release: &Release) {
+    let stages = Stage::both(release, Store::kubernetes().await);
+    let [released, today] = &stages;
+    write(today.namespace(), "abandoned", Term("gone", 1).held(HOUR)).await;
+    for line in [
+        "run finished --ttl=1h -- true",
+        "release abandoned --yes --force",
+        "pause resumed --reason=migration --allow-unknown",
+        "resume resumed",
+    ] {
+        today.output(line).await.success();
+    }
+    for stream in ["finished", "abandoned", "resumed"] {
+        let status = format!("status {stream} -o json");
+        let shown = released.output(&status).await.success();
+        assert!(shown.contains("LeaseReleased"), "{shown}");
+        answer_alike(&stages, &status).await;
+        let run = format!("run {stream} --no-wait --ttl=1h -- true");
+        released.output(&run).await.success();
     }
 }
 

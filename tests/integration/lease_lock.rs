@@ -79,7 +79,8 @@ async fn a_release_keeps_the_lease_and_the_next_holder_gets_a_higher_token() {
     assert_eq!(refused_by(&b, "orders", "b", secs(15)).await, "a");
     release(&a, "orders", "a").await;
     let free = ns.lease("orders").await;
-    assert_eq!(free["spec"].get("holderIdentity"), None);
+    assert_eq!(free["spec"]["holderIdentity"], "");
+    assert_eq!(free["spec"]["leaseDurationSeconds"], 1);
     assert!(
         free["metadata"]["annotations"]["leasewarden.dev/term"]
             .as_str()

@@ -313,7 +313,7 @@ spec:
                 nullable: true
                 type: string
               leaseDurationSeconds:
-                description: "The TTL: how many seconds the lock stays held after its last renewal."
+                description: "The TTL: how many seconds the lock stays held after its last renewal. A released Lease has 1."
                 format: int32
                 nullable: true
                 type: integer

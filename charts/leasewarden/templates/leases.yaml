@@ -1,7 +1,7 @@
 {{- include "leasewarden.normalize" . -}}
 {{- /* Free Leases for `worker.leases`. They are created by a hook, because Helm overwrites the label managed-by of all other
 objects, and the watches for locks select by it. A hook fails if its object exists, so look up the Lease first. The Leases are
-never deleted, because a program may hold them. */}}
+never deleted, because a program may hold them. The spec is empty, so that applying this again never touches a lock that is held. */}}
 {{- range .Values.worker.leases }}
 {{- $namespace := default $.Release.Namespace .namespace }}
 {{- $exists := and $.Values.worker.leasesByHook (lookup "coordination.k8s.io/v1" "Lease" $namespace .name) }}

@@ -185,7 +185,7 @@ impl World {
             Step::Read => self.send(n, Request::Get),
             Step::Create => {
                 self.say(|| format!("{} creates a free Lease", self.name(n)));
-                let lease = write::free("orders", "ns", known.stream());
+                let lease = write::free("orders", "ns", known.stream(), wall);
                 self.send(n, Request::Create(Part::new(lease)))
             }
             Step::Write(mut write) => {

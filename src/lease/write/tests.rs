@@ -66,6 +66,37 @@ fn a_release_keeps_the_token_and_differs_from_a_wiped_holder() {
     let released = write(&applied(&acquired), &own, Operation::Release).body;
     assert_eq!(released.holder_who_may_act(), None);
     assert_eq!(released.token(), acquired.body.token());
+    assert_eq!(released.shown_ttl(), Some(own.ttl.as_duration()));
+}
+
+/// kube-leader-election 0.43 and 0.44 fail on a Lease that lacks one of these four fields.
+#[test]
+fn each_free_lease_has_the_fields_that_other_libraries_need() {
+    let mut in_container = own("a");
+    in_container.container = Some("mark".into());
+    let held = write(&seen(&json!({})), &in_container, Operation::Acquire).body;
+    let foreign = lease(&json!({}), &json!({"holderIdentity": "a"}));
+    let stream = StreamName::new("orders").unwrap();
+    let crashed = release_after_crash(&held, "mark", "OOMKilled", wall(1000)).unwrap();
+    for (what, lease, transitions) in [
+        ("new", free("orders", "shop", &stream, wall(1000)), 0),
+        ("released", release(&held, wall(1000), &in_container).body, 1),
+        ("crashed", crashed, 1),
+        (
+            "of another tool",
+            release(&foreign, wall(1000), &own("a")).body,
+            0,
+        ),
+    ] {
+        let mut spec = serde_json::to_value(&lease.spec).unwrap();
+        spec.as_object_mut().unwrap().remove("acquireTime");
+        let expected = json!({
+            "holderIdentity": "", "leaseDurationSeconds": 1, "leaseTransitions": transitions,
+            "renewTime": time::micro_time(wall(1000)),
+        });
+        assert_eq!(spec, expected, "{what}");
+        assert_eq!(lease.holder_who_may_act(), None, "{what}");
+    }
 }
 
 #[test]

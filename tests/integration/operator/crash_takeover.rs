@@ -65,8 +65,7 @@ impl Stage {
         self.ended_pod("later", &mark(99)).await;
         self.says("later", HELD, "LeaderCrashed").await;
         for stream in streams {
-            let lease = self.leases().get(stream).await.unwrap();
-            assert!(lease.spec.unwrap().holder_identity.is_some(), "{stream}");
+            assert!(self.ns.is_held(stream).await, "{stream}");
         }
     }
 

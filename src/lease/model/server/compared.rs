@@ -13,7 +13,7 @@ use proptest::{
 };
 use serde_json::{Value, json};
 
-use super::{super::search::Part, Reply, Request, Server};
+use super::{super::search::Part, Reply, Request, Server, wall};
 use crate::{
     lease::{
         wire::{Labels, Lease},
@@ -134,7 +134,12 @@ impl Seen {
 }
 
 pub(super) fn free(namespace: &str) -> Lease {
-    write::free(NAME, namespace, &StreamName::new(NAME).unwrap())
+    write::free(
+        NAME,
+        namespace,
+        &StreamName::new(NAME).unwrap(),
+        wall(Duration::ZERO),
+    )
 }
 
 /// Runs a script on the simulated server.
