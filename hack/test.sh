@@ -99,6 +99,7 @@ if [ "$tier" != first ]; then
     prepare '^monitoring ' "$binaries/controlplane" path helm-docs
     prepare '^monitoring ' "$binaries/controlplane" path promtool
     prepare '^interop ' "$binaries/controlplane" path clientgo-elector
+    prepare '^interop rivals::' hack/rivals.sh
     for version in $(hack/released.sh versions); do
         prepare '^(compatibility|soak) ' hack/released.sh program "$version"
         for language in python node java; do

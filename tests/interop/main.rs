@@ -1,4 +1,4 @@
-//! Leasewarden beside programs in other languages. These tests need Go, Java or Python, so they are in the second tier.
+//! Leasewarden beside other libraries and languages. These tests need Go, Java, Python or another build, so they are in the second tier.
 
 #![cfg(target_os = "linux")]
 #![allow(
@@ -13,3 +13,4 @@ mod client_go;
 mod flowwarden;
 mod follower;
 mod gunicorn;
+mod rivals;
