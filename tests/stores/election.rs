@@ -27,7 +27,7 @@ struct Act {
 }
 
 async fn replica(store: &str) {
-    let locks: Arc<dyn LockService> = if store.starts_with("redis://") {
+    let locks: Arc<dyn LockService> = if store.starts_with("redis") {
         Arc::new(RedisLockService::new(store).unwrap())
     } else {
         let builder = LeaseLockService::builder(cluster::config().await.unwrap());
