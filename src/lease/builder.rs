@@ -10,7 +10,7 @@ use super::{
     api::Api,
     by_name::NamedWatches,
     error::ConnectError,
-    name::{Prefix, is_namespace},
+    name::{Naming, is_namespace},
     notes::NoteLeases,
     service::{ACQUISITIONS, LeaseLockService},
     watch::watch,
@@ -44,6 +44,7 @@ impl LeaseLockService {
         LeaseLockServiceBuilder {
             config,
             prefix: None,
+            is_exact: false,
             clock: Arc::new(SystemClock),
         }
     }
@@ -51,15 +52,16 @@ impl LeaseLockService {
     /// Starts to watch the Leases in the namespace of the clients.
     pub(super) fn start(
         [clients @ .., for_named_watches]: [kube::Client; 4],
-        prefix: Option<Prefix>,
+        naming: Naming,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let client = clients[0].clone();
         let namespace = client.default_namespace().to_owned();
         let mut service = Self {
             api: Api::new(clients, &namespace).into(),
-            notes: NoteLeases::new(prefix.clone(), Arc::clone(&clock)).into(),
-            prefix,
+            notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
+            naming,
+            announced: Arc::default(),
             admission: Admission::new().into(),
             named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock)).into(),
             clock,
@@ -82,6 +84,7 @@ impl LeaseLockService {
 pub struct LeaseLockServiceBuilder {
     config: kube::Config,
     prefix: Option<String>,
+    is_exact: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -90,6 +93,7 @@ impl fmt::Debug for LeaseLockServiceBuilder {
         f.debug_struct("LeaseLockServiceBuilder")
             .field("namespace", &self.config.default_namespace)
             .field("prefix", &self.prefix)
+            .field("is_exact", &self.is_exact)
             .finish_non_exhaustive()
     }
 }
@@ -111,6 +115,26 @@ impl LeaseLockServiceBuilder {
         self
     }
 
+    /// Names each Lease exactly as its stream, such as `80807133.example.com`. Use this to share a Lease with another library, or to move
+    /// from one. Default: a name with a dot or with more than 52 characters [is changed](LeaseLockService::lease_name).
+    ///
+    /// Do not set a [prefix](Self::name_prefix) too. If no Lease can have the name of a stream, each call for that stream fails with
+    /// [`LockError::ActionRequired`](crate::LockError::ActionRequired).
+    ///
+    /// Use the same setting in all replicas. While a replica with the other setting holds its Lease, this service answers
+    /// [`LockError::Held`](crate::LockError::Held). That check cannot rule out two leaders, so stop or pause the stream before you
+    /// change the setting.
+    pub fn exact_name(mut self) -> Self {
+        self.is_exact = true;
+        self
+    }
+
+    pub(crate) fn naming(mut self, naming: &Naming) -> Self {
+        self.prefix = naming.prefix().map(str::to_owned);
+        self.is_exact = *naming == Naming::Exact;
+        self
+    }
+
     /// Sets another clock, for tests. All requests run on [its runtime](Clock::runtime). Default: [`SystemClock`].
     pub fn clock(mut self, clock: impl Clock + 'static) -> Self {
         self.clock = Arc::new(clock);
@@ -129,8 +153,8 @@ impl LeaseLockServiceBuilder {
         if !is_namespace(&self.config.default_namespace) {
             return Err(ConnectError::Namespace(self.config.default_namespace));
         }
-        let prefix = self.prefix.as_deref().map(Prefix::new).transpose()?;
+        let naming = Naming::new(self.prefix.as_deref(), self.is_exact)?;
         let clients = clients(&self.config, &self.clock.runtime())?;
-        Ok(LeaseLockService::start(clients, prefix, self.clock))
+        Ok(LeaseLockService::start(clients, naming, self.clock))
     }
 }

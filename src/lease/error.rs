@@ -19,4 +19,9 @@ pub enum ConnectError {
         "the name prefix {0:?} is not a DNS label: use 1 to 63 of the characters a-z, 0-9 and -, with a letter or digit at both ends"
     )]
     Prefix(String),
+    /// Both this name prefix and exact names were asked for.
+    #[error(
+        "the name prefix {0:?} cannot be combined with an exact name. Remove the prefix, and give the stream the whole name of its Lease"
+    )]
+    PrefixWithExactName(String),
 }

@@ -47,6 +47,8 @@ pub(crate) struct InstanceState {
     pub(crate) report: Option<WorkReport>,
     /// See [`LockRequest::replaces`](crate::lock::LockRequest::replaces).
     pub(crate) replaces: Option<FencingToken>,
+    /// The last token of the stream's [other Lease](super::twin). The next one must be higher than that too.
+    pub(crate) last_twin_token: Option<FencingToken>,
     /// The TTL of the last call.
     pub(crate) ttl: Ttl,
     pub(crate) grant: Option<Grant>,
@@ -62,6 +64,7 @@ impl InstanceState {
             container: None,
             report: None,
             replaces: None,
+            last_twin_token: None,
             ttl: Ttl::DEFAULT,
             grant: None,
             unconfirmed: None,

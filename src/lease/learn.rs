@@ -2,11 +2,16 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use super::{known::Known, service::LeaseLockService, stream::StreamState, watch::Update, wire::Lease};
+use super::{
+    known::Known, service::LeaseLockService, stream::StreamState, twin::Twin, watch::Update, wire::Lease,
+};
 use crate::{
     lock::{InstanceId, LockError, Moment, StreamName},
-    support::mutex::lock,
+    support::{log::emit, mutex::lock, telemetry::LEASE},
 };
+
+/// The log names so many Leases. A program may use millions of streams, one after the other.
+const ANNOUNCED_MAX: usize = 1000;
 
 impl LeaseLockService {
     pub(super) fn stream(&self, name: &StreamName) -> Arc<StreamState> {
@@ -24,9 +29,31 @@ impl LeaseLockService {
             streams.reserve(kept);
         }
         let lease = Arc::<str>::from(lease);
-        let stream = Arc::new(StreamState::new(Arc::clone(&lease), Known::new(name.clone())));
-        streams.insert(lease, Arc::clone(&stream));
+        let twin = self.naming.twin(name.as_str()).map(|twin| Twin::new(twin, name));
+        let stream = Arc::new(StreamState::new(
+            Arc::clone(&lease),
+            Known::new(name.clone()),
+            twin,
+        ));
+        // A stream with the name of a note must not get that note's changes.
+        if self.naming.check(name.as_str()).is_ok() {
+            streams.insert(lease, Arc::clone(&stream));
+        }
         stream
+    }
+
+    /// Logs once which Lease a stream has, if its name differs. Its user may expect to share a Lease with another library.
+    pub(super) fn announce(&self, state: &StreamState) {
+        let (stream, lease) = (state.known().stream().clone(), Arc::clone(&state.lease));
+        if stream.as_str() == &*lease {
+            return;
+        }
+        let mut announced = lock(&self.announced);
+        if announced.len() < ANNOUNCED_MAX && announced.insert(Arc::clone(&lease)) {
+            emit(
+                move || tracing::info!(target: LEASE, %stream, %lease, "the lock of {stream} is the Lease {lease}"),
+            );
+        }
     }
 
     /// Learns a version of the Lease. `known_before` is the version that was known when the request was sent. The watch has none.

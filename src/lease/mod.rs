@@ -16,6 +16,7 @@
 // | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
 // | `evidence` | decides whether clocks prove an expiry |
 // | `name`, `time` | names and times as Kubernetes stores them |
+// | `twin` | keeps a stream from having a leader on its exact Lease and another on its derived one |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
 // | `by_name` | watches single Leases, if a Role permits no more |
 // | `admission`, `window` | decide when a call may begin, so that a busy API server gets no more load |
@@ -45,6 +46,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 pub(crate) mod time;
+mod twin;
 mod watch;
 mod window;
 pub(crate) mod wire;
@@ -54,5 +56,5 @@ pub(crate) use abandoned::{Abandoned, release_crashed};
 pub(crate) use api::{is_admission_error, is_terminating, server_time};
 pub use builder::LeaseLockServiceBuilder;
 pub use error::ConnectError;
-pub(crate) use name::{Prefix, is_namespace, lease_name, prefix_of, prefixed_lease_name};
+pub(crate) use name::{Naming, is_namespace, lease_name, prefix_of};
 pub use service::LeaseLockService;

@@ -4,36 +4,106 @@
 //! not DNS labels, and those that look like an encoded name. They get a readable part and a hash of the exact bytes. So `Orders`
 //! and `orders` are different locks, and so are `a/b` and `a:b`.
 //!
-//! The exact name is also in an annotation, which is checked on every read. So if two names have the same hash, the second one
+//! With [`Naming::Exact`], no name is changed, so that a program can use the Lease that another library has named.
+//!
+//! The stream's name is also in an annotation, which is checked on every read. So if two names have the same hash, the second one
 //! gets an error. Two streams never share a lock.
 
 use data_encoding::BASE32_NOPAD;
 use sha2::{Digest, Sha256};
 
 use super::error::ConnectError;
-use crate::lock::StreamName;
+use crate::lock::InvalidInput;
 
 /// The longest name that is used as it is. A DNS label has up to 63 characters, and this leaves room for a controller's suffix.
 const PLAIN_MAX: usize = 52;
 const HASH_LEN: usize = 10;
 const MARK: &str = "-x";
 const SLUG_MAX: usize = PLAIN_MAX - MARK.len() - HASH_LEN;
+/// The longest name of a Lease.
+const NAME_MAX: usize = 253;
 
-/// A prefix for Lease names, so that several applications can share a namespace. It is a DNS label of at most 63 characters.
-///
-/// A dot follows the prefix. Names after it have no dot, so Leases with different prefixes never have the same name.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Prefix(String);
+/// How the Leases of streams are named.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Naming {
+    /// By [`lease_name`].
+    Derived,
+    /// The same after this DNS label and a dot, so that several applications can share a namespace. Derived names have no dot, so
+    /// Leases with different prefixes never have the same name.
+    Prefixed(String),
+    /// As their streams. The notes of the replicas have no prefix.
+    Exact,
+}
 
-impl Prefix {
-    pub(crate) fn new(prefix: &str) -> Result<Self, ConnectError> {
-        if is_dns_label(prefix, 63) {
-            Ok(Self(prefix.to_owned()))
-        } else {
-            Err(ConnectError::Prefix(prefix.to_owned()))
+impl Naming {
+    pub(crate) fn new(prefix: Option<&str>, is_exact: bool) -> Result<Self, ConnectError> {
+        match (prefix, is_exact) {
+            (None, false) => Ok(Self::Derived),
+            (None, true) => Ok(Self::Exact),
+            (Some(prefix), true) => Err(ConnectError::PrefixWithExactName(prefix.to_owned())),
+            (Some(prefix), false) if is_dns_label(prefix, 63) => Ok(Self::Prefixed(prefix.to_owned())),
+            (Some(prefix), false) => Err(ConnectError::Prefix(prefix.to_owned())),
         }
     }
+
+    /// The naming with which `stream` has this Lease. `None` if another tool has named it.
+    pub(crate) fn of(lease: &str, stream: &str) -> Option<Self> {
+        let prefixed = Self::new(Some(prefix_of(lease)), false).ok();
+        let mut all = [Self::Derived, Self::Exact].into_iter().chain(prefixed);
+        all.find(|naming| naming.lease(stream) == lease && naming.check(stream).is_ok())
+    }
+
+    pub(crate) fn prefix(&self) -> Option<&str> {
+        match self {
+            Self::Prefixed(prefix) => Some(prefix),
+            Self::Derived | Self::Exact => None,
+        }
+    }
+
+    /// The name of the Lease that locks `stream`. [`check`](Self::check) the stream before the name goes into a request.
+    pub(crate) fn lease(&self, stream: &str) -> String {
+        match self {
+            Self::Derived => lease_name(stream),
+            Self::Prefixed(prefix) => format!("{prefix}.{}", lease_name(stream)),
+            Self::Exact => stream.to_owned(),
+        }
+    }
+
+    /// Fails if `stream` can have no Lease.
+    pub(crate) fn check(&self, stream: &str) -> Result<(), InvalidInput> {
+        let problem = if *self != Self::Exact {
+            return Ok(());
+        } else if stream.len() > NAME_MAX || !stream.split('.').all(|part| is_dns_label(part, NAME_MAX)) {
+            "cannot be the name of a Lease, which has up to 253 of the characters a-z, 0-9, - and the dot, with a letter or digit at both \
+             ends and around each dot"
+        } else if note_slot(
+            Some(prefix_of(stream)).filter(|prefix| !prefix.is_empty()),
+            stream,
+        )
+        .is_some()
+        {
+            "is reserved for the Leases in which replicas announce themselves"
+        } else {
+            return Ok(());
+        };
+        Err(InvalidInput(format!(
+            "{stream:?} {problem}. Rename the stream, or do without {EXACT_NAME}"
+        )))
+    }
+
+    /// The Lease that `stream` would have if the option for exact names were the other way round. `None` if that makes no difference.
+    pub(crate) fn twin(&self, stream: &str) -> Option<String> {
+        let other = match self {
+            Self::Derived => Self::Exact,
+            Self::Exact => Self::Derived,
+            Self::Prefixed(_) => return None,
+        };
+        Some(other.lease(stream)).filter(|twin| *twin != self.lease(stream) && other.check(stream).is_ok())
+    }
 }
+
+/// The option, for messages that users of the program and of the library read.
+pub(super) const EXACT_NAME: &str = "--exact-name (`exact_name` in Rust)";
 
 /// The name of the Lease that locks `stream`, without a prefix.
 pub(crate) fn lease_name(stream: &str) -> String {
@@ -44,31 +114,24 @@ pub(crate) fn lease_name(stream: &str) -> String {
     }
 }
 
-pub(crate) fn prefixed_lease_name(prefix: Option<&Prefix>, stream: &StreamName) -> String {
-    match prefix {
-        Some(Prefix(prefix)) => format!("{prefix}.{}", lease_name(stream.as_str())),
-        None => lease_name(stream.as_str()),
-    }
-}
-
-/// No lock has a name with this part, because that has at most one dot.
+/// No lock has the name of a note: a derived name has at most one dot, and an exact one is checked.
 const NOTE: &str = "leasewarden.replica.";
 
 /// The name of the Lease with a replica's note.
-pub(super) fn note_lease_name(prefix: Option<&Prefix>, slot: u32) -> String {
+pub(super) fn note_lease_name(prefix: Option<&str>, slot: u32) -> String {
     match prefix {
-        Some(Prefix(prefix)) => format!("{prefix}.{NOTE}{slot}"),
+        Some(prefix) => format!("{prefix}.{NOTE}{slot}"),
         None => format!("{NOTE}{slot}"),
     }
 }
 
 /// The reverse of [`note_lease_name`].
-pub(super) fn note_slot(prefix: Option<&Prefix>, lease: &str) -> Option<u32> {
+pub(super) fn note_slot(prefix: Option<&str>, lease: &str) -> Option<u32> {
     let slot = lease.rsplit_once(NOTE)?.1.parse().ok()?;
     (note_lease_name(prefix, slot) == lease).then_some(slot)
 }
 
-/// The name prefix of a note's Lease or of a lock's. Empty if it has none.
+/// The name prefix of a note's Lease. Empty if it has none. For a lock, ask [`Naming::of`], because an exact name has dots too.
 pub(crate) fn prefix_of(lease: &str) -> &str {
     let start = lease.rsplit_once(NOTE).map_or(lease, |(start, _)| start);
     start.split_once('.').map_or("", |(prefix, _)| prefix)
@@ -178,15 +241,54 @@ mod tests {
     }
 
     #[test]
+    fn an_exact_name_is_one_that_a_lease_can_have_and_no_note_has() {
+        for (stream, problem) in [
+            ("80807133.example.com", None),
+            ("orders", None),
+            (&"x".repeat(253), None),
+            ("leasewarden.replica.com", None),
+            (&"x".repeat(254), Some("cannot be the name")),
+            ("Orders", Some("cannot be the name")),
+            ("a/b", Some("cannot be the name")),
+            ("a..b", Some("cannot be the name")),
+            ("a-.b", Some("cannot be the name")),
+            ("example.com.", Some("cannot be the name")),
+            ("leasewarden.replica.0", Some("reserved")),
+            ("shop.leasewarden.replica.17", Some("reserved")),
+        ] {
+            match (Naming::Exact.check(stream), problem) {
+                (Ok(()), None) => assert_eq!(Naming::Exact.lease(stream), stream),
+                (Err(error), Some(problem)) => assert!(error.0.contains(problem), "{error}"),
+                wrong => panic!("{stream}: {wrong:?}"),
+            }
+            assert_eq!(Naming::Derived.check(stream), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_dots_of_an_exact_name_are_no_prefix() {
+        let shop = Naming::Prefixed("shop".to_owned());
+        for (lease, stream, naming) in [
+            ("orders", "orders", Some(Naming::Derived)),
+            ("orders-xw7ukzxksfz", "Orders", Some(Naming::Derived)),
+            ("shop.orders", "orders", Some(shop)),
+            ("shop.orders", "shop.orders", Some(Naming::Exact)),
+            ("80807133.example.com", "example.com", None),
+            ("leasewarden.replica.0", "leasewarden.replica.0", None),
+            ("kube-scheduler", "orders", None),
+        ] {
+            assert_eq!(Naming::of(lease, stream), naming, "{lease} {stream}");
+        }
+    }
+
+    #[test]
     fn leases_with_different_prefixes_never_share_a_name() {
-        let of = |p: &str, s: &str| {
-            prefixed_lease_name(Some(&Prefix::new(p).unwrap()), &StreamName::new(s).unwrap())
-        };
+        let of = |p: &str, s: &str| Naming::new(Some(p), false).unwrap().lease(s);
         assert_eq!(of("shop", "orders"), "shop.orders");
         assert_ne!(of("a", "b-c"), of("a-b", "c"));
         for bad in ["", "A", "a.b", "-a", &"a".repeat(64)] {
             assert!(
-                Prefix::new(bad)
+                Naming::new(Some(bad), false)
                     .unwrap_err()
                     .to_string()
                     .contains("not a DNS label")

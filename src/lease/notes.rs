@@ -13,7 +13,7 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{
     api::Api,
-    name::{Prefix, note_lease_name, note_slot},
+    name::{Naming, note_lease_name, note_slot},
     service::LeaseLockService,
     time,
     wire::{Lease, NOTE},
@@ -29,7 +29,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 const LIST_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct NoteLeases {
-    prefix: Option<Prefix>,
+    naming: Naming,
     clock: Arc<dyn Clock>,
     seen: watch::Sender<Seen>,
     pub(super) changes: watch::Sender<()>,
@@ -58,9 +58,9 @@ impl Slot {
 }
 
 impl NoteLeases {
-    pub(super) fn new(prefix: Option<Prefix>, clock: Arc<dyn Clock>) -> Self {
+    pub(super) fn new(naming: Naming, clock: Arc<dyn Clock>) -> Self {
         Self {
-            prefix,
+            naming,
             clock,
             seen: watch::Sender::default(),
             changes: watch::Sender::default(),
@@ -69,7 +69,7 @@ impl NoteLeases {
 
     /// Remembers the Lease if it is one of our notes. `is_new` says that it has only just been written.
     pub(super) fn learn(&self, lease: &Lease, is_new: bool) {
-        let Some(slot) = note_slot(self.prefix.as_ref(), &lease.metadata.name) else {
+        let Some(slot) = note_slot(self.naming.prefix(), &lease.metadata.name) else {
             return;
         };
         // With a wrong clock, a note seems too old until it is written again, or too young for its short life.
@@ -123,7 +123,7 @@ impl NoteLeases {
     }
 
     async fn write(&self, api: &Api, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
-        let name = note_lease_name(self.prefix.as_ref(), slot);
+        let name = note_lease_name(self.naming.prefix(), slot);
         if api.pauses.end(&name).is_some() {
             return Err(LockError::Unknown(
                 "the API server has asked for a pause".to_owned(),

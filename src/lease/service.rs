@@ -1,7 +1,7 @@
 //! [`LeaseLockService`]: carries out what [`Known::decide`](super::known::Known::decide) says, one call at a time for each instance id.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     fmt,
     pin::pin,
     sync::{
@@ -23,7 +23,7 @@ use super::{
     by_name::NamedWatches,
     known::{InstanceState, Step},
     mark::{self, MarkHash},
-    name::{Prefix, prefixed_lease_name},
+    name::Naming,
     notes::NoteLeases,
     slow::warn_if_slow,
     stream::StreamState,
@@ -55,7 +55,7 @@ pub(super) const ACQUISITIONS: usize = 32;
 const REFUSED: Duration = Duration::from_secs(1);
 
 /// How often a standby asks if it has no permission to watch.
-const POLL: Duration = Duration::from_secs(1);
+pub(super) const POLL: Duration = Duration::from_secs(1);
 
 /// A [`LockRequest`] for the task that carries it out.
 struct Request {
@@ -85,7 +85,9 @@ struct Request {
 #[derive(Clone)]
 pub struct LeaseLockService {
     pub(super) api: Arc<Api>,
-    pub(super) prefix: Option<Prefix>,
+    pub(super) naming: Naming,
+    /// The Leases whose names the log has shown.
+    pub(super) announced: Arc<Mutex<HashSet<Arc<str>>>>,
     pub(super) clock: Arc<dyn Clock>,
     /// By the names of their Leases.
     pub(super) streams: Arc<Mutex<HashMap<Arc<str>, Arc<StreamState>>>>,
@@ -109,9 +111,10 @@ impl LeaseLockService {
     /// The name of the Lease that locks `stream`, for `kubectl get lease`.
     ///
     /// It is the stream's name if that is a DNS label of at most 52 characters. Otherwise it has a readable part and a hash. For
-    /// example, the Lease of `Orders` is `orders-xw7ukzxksfz`. If you have set a prefix, that comes first.
+    /// example, the Lease of `Orders` is `orders-xw7ukzxksfz`. If you have set a prefix, that comes first. With
+    /// [`exact_name`](super::LeaseLockServiceBuilder::exact_name), it is always the stream's name.
     pub fn lease_name(&self, stream: &StreamName) -> String {
-        prefixed_lease_name(self.prefix.as_ref(), stream)
+        self.naming.lease(stream.as_str())
     }
 
     /// Starts a call. This is not `async`, for the same reason as [`spawn`](Self::spawn).
@@ -147,6 +150,7 @@ impl LeaseLockService {
 lock_service!(
     impl LockService for LeaseLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
+            self.naming.check(request.stream.as_str())?;
             if request.operation != Operation::Acquire {
                 return self.start_call(&request, None).await;
             }
@@ -170,6 +174,7 @@ lock_service!(
         }
 
         async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
+            self.naming.check(stream.as_str())?;
             let (service, stream) = (self.clone(), self.stream(stream));
             self.spawn(async move { service.read(&stream).await }).await
         }
@@ -193,6 +198,9 @@ lock_service!(
                 let has_watch = !by_name || named_watch.is_some() && stream.is_watched_by_name.load(Relaxed);
                 if !(held || is_watched && has_watch) {
                     due = due.min(poll);
+                }
+                if let Some(twin) = stream.twin.as_ref().filter(|_| !held) {
+                    due = due.max(twin.next_look());
                 }
                 if due == Moment::NEVER {
                     changed.await; // a leader needs no timer here, and a timer needs memory
@@ -236,6 +244,7 @@ impl LeaseLockService {
         own.begin(operation, request.ttl);
         if operation == Operation::Acquire {
             own.container = request.container;
+            self.announce(stream);
         }
         (own.report, own.replaces) = (request.report, request.replaces);
         let limit = own.ttl.holder_share().min(CALL_MAX);
@@ -275,6 +284,14 @@ impl LeaseLockService {
         let mut is_fresh = false;
         let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
         let mut may_lack_outcome = has_ended && own.unconfirmed.is_some();
+        let is_leader = own
+            .grant
+            .as_ref()
+            .is_some_and(|grant| self.clock.now() < grant.valid_until);
+        let mut unchecked = stream
+            .twin
+            .as_deref()
+            .filter(|_| operation == Operation::Acquire && !is_leader);
         // A renewal takes two rounds. The first one sends the write, and the reply has the new Lease. In the second one, `decide` finds
         // the write in that Lease, and returns the grant.
         for _ in 0..STEPS {
@@ -284,6 +301,11 @@ impl LeaseLockService {
                 let known = stream.known();
                 (known.decide(now, wall, own, operation, is_fresh), known.version())
             };
+            if let Some(twin) = unchecked.take_if(|_| matches!(step, Step::Create | Step::Write(_))) {
+                // Boxed, because few calls need it.
+                own.last_twin_token = Box::pin(self.check_twin(twin, &own.id, limit)).await?;
+                continue;
+            }
             let is_read = matches!(step, Step::Read);
             let reply = match step {
                 Step::Done(answer) => {

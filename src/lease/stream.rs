@@ -12,7 +12,10 @@ use std::{
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::known::{InstanceState, Known};
+use super::{
+    known::{InstanceState, Known},
+    twin::Twin,
+};
 use crate::{
     lock::{InstanceId, Moment},
     support::mutex::lock,
@@ -27,6 +30,7 @@ pub(super) struct StreamState {
     /// The Lease's name.
     pub(super) lease: Arc<str>,
     known: Mutex<Known>,
+    pub(super) twin: Option<Box<Twin>>,
     /// Notified after each change of `known`.
     pub(super) changes: Notify,
     instances: Mutex<HashMap<InstanceId, Arc<AsyncMutex<InstanceState>>>>,
@@ -39,10 +43,11 @@ pub(super) struct StreamState {
 }
 
 impl StreamState {
-    pub(super) fn new(lease: Arc<str>, known: Known) -> Self {
+    pub(super) fn new(lease: Arc<str>, known: Known, twin: Option<Twin>) -> Self {
         Self {
             lease,
             known: Mutex::new(known),
+            twin: twin.map(Box::new),
             changes: Notify::new(),
             instances: Mutex::default(),
             backoff: AtomicU32::new(0),
@@ -85,7 +90,9 @@ impl StreamState {
     /// Whether nothing is lost if this process forgets the stream.
     pub(super) fn is_forgettable(&self, now: Moment) -> bool {
         self.forget_instances(now, None);
-        lock(&self.instances).is_empty() && self.known().is_forgettable(now)
+        lock(&self.instances).is_empty()
+            && self.known().is_forgettable(now)
+            && self.twin.as_ref().is_none_or(|twin| twin.is_forgettable(now))
     }
 
     pub(super) fn mark_stale(&self) {
@@ -119,7 +126,7 @@ mod tests {
     fn a_call_that_waits_for_a_release_of_its_id_is_not_forgotten_with_it() {
         let known = Known::new(StreamName::new("orders").unwrap());
         let (stream, id) = (
-            StreamState::new("orders".into(), known),
+            StreamState::new("orders".into(), known, None),
             InstanceId::new("a").unwrap(),
         );
         let waiting = stream.instance(&id, Moment::ORIGIN);

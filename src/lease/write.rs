@@ -55,7 +55,7 @@ pub(crate) fn acquisition(
     wall: SystemTime,
     own: &InstanceState,
 ) -> Result<Write, LockError> {
-    let grant = Grant::new(now, own.ttl, Some(next_token(lease)?));
+    let grant = Grant::new(now, own.ttl, Some(next_token(lease, own)?));
     let mut body = with_new_renew_time(lease, wall, own, MICROSECOND);
     // Another tool may have created the Lease.
     body.metadata.annotations.stream = Some(stream.to_string());
@@ -185,14 +185,14 @@ fn set_term(body: &mut Lease, own: &InstanceState, released: bool, work: Option<
 }
 
 /// The token of the next acquisition: the resourceVersion of `lease`, or more if the stored token is not lower.
-fn next_token(lease: &Lease) -> Result<FencingToken, LockError> {
+fn next_token(lease: &Lease, own: &InstanceState) -> Result<FencingToken, LockError> {
     let stored = lease.token().map_err(|text| {
         lease.unusable(&format!(
             "its annotation leasewarden.dev/fencing-token is {text:?}, which is not a usable token. Set it to the highest token \
              that your database has seen"
         ))
     })?;
-    let version = lease.version();
+    let (stored, version) = (stored.max(own.last_twin_token), lease.version());
     i64::try_from(version)
         .ok()
         .map(|version| version.max(stored.map_or(0, FencingToken::get) + 1))

@@ -106,7 +106,8 @@ impl Command {
 
     pub(crate) fn unknown_stream(&self) -> LockError {
         refusal(format!(
-            "there is no stream {:?}. `leasewarden status` lists the streams. Check the store, the namespace and the name prefix",
+            "there is no stream {:?}. `leasewarden status` lists the streams. Check the store, the namespace, the name prefix and \
+             --exact-name",
             self.stream
         ))
     }

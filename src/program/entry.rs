@@ -39,7 +39,9 @@ pub fn main() -> ExitCode {
     }
     let is_plugin = program == "kubectl-leasewarden";
     let command = values::lenient(definition(is_plugin));
-    let matches = inherit::parse(&command, &args).inspect(values::check_stream);
+    let matches = inherit::parse(&command, &args)
+        .inspect(values::check_stream)
+        .and_then(values::check_exact_name);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => return explain(&error, &command, &args),

@@ -21,7 +21,7 @@ pub(crate) fn is_usage(error: &(dyn Error + 'static)) -> bool {
     error.is::<UsageError>()
         || matches!(
             error.downcast_ref(),
-            Some(ConnectError::Namespace(_) | ConnectError::Prefix(_))
+            Some(ConnectError::Namespace(_) | ConnectError::Prefix(_) | ConnectError::PrefixWithExactName(_))
         )
 }
 

@@ -96,7 +96,7 @@ misspelt names are refused by values.schema.json. */}}
 {{- $_ := set $seen $key true -}}
 {{- $_ := set $inNamespace $namespace true -}}
 {{- if and (not .stream) (or (gt (len .name) 52) (not (regexMatch "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$" .name)) (regexMatch "-x[a-z2-7]{10}$" .name)) -}}
-{{- $no = append $no (printf "worker.leases: %s needs `stream`, because its stream has another name" .name) -}}
+{{- $no = append $no (printf "worker.leases: %s needs `stream`, because its stream may have another name. With --exact-name, repeat the name there" .name) -}}
 {{- end -}}
 {{- end -}}
 {{- if and $v.worker.leases $v.worker.role.create -}}

@@ -1,5 +1,6 @@
 //! The whole Lease service on paused time, also with an elector on top.
 
+mod exact_names;
 mod process;
 mod requests;
 mod server;

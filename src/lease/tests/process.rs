@@ -21,6 +21,7 @@ use tokio::{
 use super::server::{Server, failure};
 use crate::{
     LeaderElector, Leadership, LeaseLockService,
+    lease::Naming,
     lock::{Clock, Grant, InstanceId, LockError, LockService, Moment, StreamName, TokioClock, Ttl},
     support::mutex::lock,
 };
@@ -62,6 +63,10 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(server: &Server, id: &str) -> Self {
+        Self::with_naming(server, id, Naming::Derived)
+    }
+
+    pub(super) fn with_naming(server: &Server, id: &str, naming: Naming) -> Self {
         let network = Arc::<Mutex<Network>>::default();
         let clients = std::array::from_fn(|connection| {
             let (server, network) = (server.clone(), Arc::clone(&network));
@@ -69,7 +74,7 @@ impl Process {
             kube::Client::new(tower::service_fn(send), "ns")
         });
         let clock = Arc::new(JumpingClock(server.clock.clone(), Mutex::default()));
-        let locks = LeaseLockService::start(clients, None, clock.clone());
+        let locks = LeaseLockService::start(clients, naming, clock.clone());
         Self {
             locks,
             clock,
@@ -117,11 +122,15 @@ impl Process {
 
     /// Competes for the stream `orders`.
     pub(super) fn lead(&self, ttl: u64) -> JoinHandle<Leadership> {
+        self.lead_stream("orders", ttl)
+    }
+
+    pub(super) fn lead_stream(&self, name: &'static str, ttl: u64) -> JoinHandle<Leadership> {
         let elector = LeaderElector::new(self.locks.clone())
             .name(self.id.as_str())
             .unwrap();
         let elector = elector.ttl(Ttl::from_secs(ttl).unwrap());
-        tokio::spawn(async move { elector.lead("orders").await.unwrap() })
+        tokio::spawn(async move { elector.lead(name).await.unwrap() })
     }
 }
 

@@ -8,6 +8,7 @@ use jiff::{Span, SpanRelativeTo};
 use crate::{
     LeaseLockService, Ttl,
     cluster::{ClusterError, find, log_in},
+    lease::Naming,
     program::{print::without_secrets, targets, usage::usage},
 };
 
@@ -54,6 +55,11 @@ pub(crate) struct Locks {
     #[arg(long, env = "LEASEWARDEN_NAME_PREFIX", value_name = "PREFIX")]
     pub(crate) name_prefix: Option<String>,
 
+    /// Name the Lease exactly as the stream, such as 80807133.example.com, to share it with another library. Otherwise, a name with a dot
+    /// or with more than 52 characters is changed. Once a replica has led with this option, only run and serve need it.
+    #[arg(long, env = "LEASEWARDEN_EXACT_NAME")]
+    pub(crate) exact_name: bool,
+
     #[command(flatten)]
     pub(crate) cluster: Cluster,
 }
@@ -67,10 +73,9 @@ impl Locks {
         self.name_prefix.as_deref().filter(|prefix| !prefix.is_empty())
     }
 
-    /// The cluster, with the chosen namespace as its default, and the name prefix.
-    pub(crate) async fn config(self) -> Result<(kube::Config, Option<String>), Box<dyn Error>> {
-        // A variable may be set but empty.
-        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+    /// The cluster, with the chosen namespace as its default, and how its Leases are named.
+    pub(crate) async fn config(self) -> Result<(kube::Config, Naming), Box<dyn Error>> {
+        let naming = Naming::new(self.name_prefix(), self.exact_name)?;
         let mut config = self.cluster.config().await.map_err(|error| {
             if error.is::<ClusterError>() {
                 format!("{error}. If you have no cluster, use --store local, or --store with a URL of Redis or MongoDB").into()
@@ -78,26 +83,24 @@ impl Locks {
                 error
             }
         })?;
-        if let Some(namespace) = given(self.namespace) {
+        // A variable may be set but empty.
+        if let Some(namespace) = self.namespace.filter(|name| !name.is_empty()) {
             config.default_namespace = namespace;
         }
-        Ok((config, given(self.name_prefix)))
+        Ok((config, naming))
     }
 
     /// Sets up the lock service. This sends no request to the API server yet.
     pub(crate) async fn connect(self) -> Result<LeaseLockService, Box<dyn Error>> {
-        let (config, prefix) = self.config().await?;
+        let (config, naming) = self.config().await?;
         tracing::info!(
             target: targets::CLI_CONFIG, store = without_secrets(&config.cluster_url.to_string()),
             namespace = config.default_namespace,
-            name_prefix = prefix,
+            name_prefix = naming.prefix(),
+            exact_name = (naming == Naming::Exact).then_some(true),
             "the locks are in Kubernetes"
         );
-        let mut builder = LeaseLockService::builder(config);
-        if let Some(prefix) = prefix {
-            builder = builder.name_prefix(prefix);
-        }
-        Ok(builder.build()?)
+        Ok(LeaseLockService::builder(config).naming(&naming).build()?)
     }
 }
 

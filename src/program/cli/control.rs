@@ -131,11 +131,7 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
 }
 
 pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
-    let locks = if args.allow_unknown {
-        args.store.connect().await?
-    } else {
-        args.store.connect_to_existing().await?
-    };
+    let locks = args.store.connect_for(&args.stream, args.allow_unknown).await?;
     let mut command = Command::for_any_stream(locks, args.stream.clone(), &user()).await?;
     if !args.allow_unknown && !command.is_known().await? {
         let unknown = command.unknown_stream();
@@ -176,7 +172,7 @@ fn length(text: &str) -> Result<Ttl, String> {
 }
 
 async fn command(store: &Store, stream: StreamName) -> Result<Command, Box<dyn Error>> {
-    Ok(Command::new(store.connect_to_existing().await?, stream, &user()).await?)
+    Ok(Command::new(store.connect_for(&stream, false).await?, stream, &user()).await?)
 }
 
 fn user() -> String {

@@ -54,7 +54,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
-    let streams = args.store.streams().await?;
+    let streams = args.store.streams(Some(&args.stream)).await?;
     let leases = streams.leases().ok_or(
         "history needs Leases and the operator, because other stores keep no earlier leaders. `leasewarden status --watch` prints each \
          change from now on",

@@ -10,10 +10,11 @@ use clap::{ArgMatches, Command};
 use crate::StreamName;
 
 /// The id of each option, and its variable.
-const OPTIONS: [(&str, &str); 5] = [
+const OPTIONS: [(&str, &str); 6] = [
     ("store", "LEASEWARDEN_RUN_STORE"),
     ("namespace", "LEASEWARDEN_RUN_NAMESPACE"),
     ("name_prefix", "LEASEWARDEN_RUN_NAME_PREFIX"),
+    ("exact_name", "LEASEWARDEN_RUN_EXACT_NAME"),
     ("kubeconfig", "LEASEWARDEN_RUN_KUBECONFIG"),
     ("context", "LEASEWARDEN_RUN_CONTEXT"),
 ];
@@ -27,6 +28,7 @@ pub(crate) fn export(store: &super::store::Store, command: &mut std::process::Co
         Some(store.absolute()),
         locks.namespace.as_ref().map(Into::into),
         locks.name_prefix.as_ref().map(Into::into),
+        locks.exact_name.then(|| "true".into()),
         kubeconfig.and_then(|file| Some(std::path::absolute(file).ok()?.into())),
         locks.cluster.context.as_ref().map(Into::into),
     ];

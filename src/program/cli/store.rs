@@ -9,7 +9,7 @@ use std::{
 
 use super::{config::Locks, values::warn_of_typo};
 use crate::{
-    LockService,
+    LeaseLockService, LockService, StreamName,
     program::{
         admin::{Admin, LockFile, RedisAdmin},
         observe::{LeaseReader, Reader, Selection},
@@ -55,32 +55,49 @@ impl Store {
         }
     }
 
-    /// Like [`connect`](Self::connect), for subcommands that need a known stream. It creates no lock file.
-    pub(crate) async fn connect_to_existing(&self) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
-        match self.outside_kubernetes()? {
-            Some(store) => match store.unused() {
-                Some(unused) => Err(format!(
+    /// Like [`connect`](Self::connect), for subcommands that control the replicas of `stream`. It creates a lock file only if it
+    /// `allows_unknown` streams.
+    pub(crate) async fn connect_for(
+        &self,
+        stream: &StreamName,
+        allows_unknown: bool,
+    ) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
+        if let Some(store) = self.outside_kubernetes()? {
+            if !allows_unknown && let Some(unused) = store.unused() {
+                return Err(format!(
                     "there is no stream yet: {unused}. To pause a stream before that, add --allow-unknown"
                 )
-                .into()),
-                None => Ok(store.locks()?),
-            },
-            None => Ok(Arc::new(self.locks.clone().connect().await?)),
+                .into());
+            }
+            return Ok(store.locks()?);
         }
+        let (config, mut naming) = self.locks.clone().config().await?;
+        if naming.twin(stream.as_str()).is_some() {
+            naming = LeaseReader::new(config.clone(), naming)?
+                .following(Some(stream))
+                .await?
+                .naming;
+        }
+        Ok(Arc::new(
+            LeaseLockService::builder(config).naming(&naming).build()?,
+        ))
     }
 
-    /// Like [`connect`](Self::connect), for subcommands that only read or release locks. It creates no lock file.
-    pub(crate) async fn streams(&self) -> Result<Reader, Box<dyn Error>> {
+    /// Like [`connect`](Self::connect), for subcommands that only read or release locks: that of `stream`, or else all. It creates no
+    /// lock file.
+    pub(crate) async fn streams(&self, stream: Option<&StreamName>) -> Result<Reader, Box<dyn Error>> {
         if let Some(store) = self.outside_kubernetes()? {
             return Ok(Reader::Records(store));
         }
-        let (config, prefix) = self.locks.clone().config().await?;
-        Ok(Reader::Leases(LeaseReader::new(config, prefix.as_deref())?))
+        let (config, naming) = self.locks.clone().config().await?;
+        Ok(Reader::Leases(
+            LeaseReader::new(config, naming)?.following(stream).await?,
+        ))
     }
 
     /// Like [`streams`](Self::streams), but fails if the store cannot make this selection.
     pub(crate) async fn selected(&self, selection: &Selection) -> Result<Reader, Box<dyn Error>> {
-        let streams = self.streams().await?;
+        let streams = self.streams(selection.stream.as_ref()).await?;
         if let Some(leases) = streams.leases() {
             if let Some(problem) = leases.selector_problem(selection).await {
                 return Err(usage(format!(
@@ -113,6 +130,11 @@ impl Store {
         if !is_kubernetes && self.locks.has_namespace() {
             return Err(usage(
                 "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE",
+            ));
+        }
+        if !is_kubernetes && self.locks.exact_name {
+            return Err(usage(
+                "--exact-name is only for kubernetes, because other stores never change a name. Leave it out, or unset LEASEWARDEN_EXACT_NAME",
             ));
         }
         Ok(match kind {

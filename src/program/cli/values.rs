@@ -2,10 +2,11 @@
 
 use std::any::TypeId;
 
-use clap::{Arg, ArgMatches, Command, builder::BoolishValueParser};
+use clap::{Arg, ArgMatches, Command, builder::BoolishValueParser, error::ErrorKind};
 
 use crate::{
     StreamName,
+    lease::Naming,
     program::{http::Address, process::warn, text::needs_escape},
 };
 
@@ -41,6 +42,18 @@ pub(crate) fn check_stream(matches: &ArgMatches) {
     {
         warn_of_typo("stream name", stream.as_str());
     }
+}
+
+/// Refuses a stream that `--exact-name` cannot give a Lease.
+pub(crate) fn check_exact_name(matches: ArgMatches) -> Result<ArgMatches, clap::Error> {
+    if let Some((_, matches)) = matches.subcommand()
+        && let Ok(Some(true)) = matches.try_get_one::<bool>("exact_name")
+        && let Ok(Some(stream)) = matches.try_get_one::<StreamName>("stream")
+        && let Err(error) = Naming::Exact.check(stream.as_str())
+    {
+        return Err(clap::Error::raw(ErrorKind::ValueValidation, format!("{error}\n")));
+    }
+    Ok(matches)
 }
 
 /// Warns if a name is probably not what the user meant. It is not corrected, because running replicas may hold its lock.

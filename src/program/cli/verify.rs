@@ -38,7 +38,7 @@ pub(crate) struct Args {
 
 /// Returns whether the token is valid.
 pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let streams = args.store.streams().await?;
+    let streams = args.store.streams(Some(&args.stream)).await?;
     let stream = streams.get(&args.stream).await?;
     let token = args.token;
     match (stream.working_holder(), stream.token()) {

@@ -108,7 +108,7 @@ impl Goal {
 
 /// Returns whether the stream was in that state in time.
 pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let streams = args.store.streams().await?;
+    let streams = args.store.streams(Some(&args.stream)).await?;
     let begun = Instant::now();
     let mut has_answered = false;
     loop {

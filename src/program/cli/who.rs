@@ -28,7 +28,7 @@ pub(crate) struct Args {
 
 /// Returns whether a replica leads.
 pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
-    let streams = args.store.streams().await?;
+    let streams = args.store.streams(Some(&args.stream)).await?;
     let stream = streams.get(&args.stream).await?;
     match stream.working_holder() {
         Some(holder) => step(holder)?,

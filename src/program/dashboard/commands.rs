@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::{
-    lease::lease_name,
+    lease::Naming,
     program::observe::ObservedStream,
     support::shell::{option, quote},
 };
@@ -15,7 +15,7 @@ pub(crate) struct Commands {
     pub(crate) options: Vec<String>,
     /// Where a first stream would appear. `None` outside Kubernetes.
     pub(crate) namespace: Option<String>,
-    pub(crate) name_prefix: Option<String>,
+    pub(crate) naming: Naming,
 }
 
 #[derive(Serialize)]
@@ -27,23 +27,20 @@ pub(super) struct Command {
 impl Commands {
     /// A command that leads a first stream.
     pub(super) fn first_stream(&self) -> String {
-        let options = self.options_for(self.namespace.as_deref(), self.name_prefix.as_deref());
+        let options = self.options_for(self.namespace.as_deref(), &self.naming);
         format!("{} run orders{options} -- sleep 600", self.program)
     }
 
     /// Empty if no command can address the stream's Lease, because another tool has named it.
     pub(super) fn of(&self, stream: &ObservedStream) -> Vec<Command> {
-        // Without --name-prefix, the page shows the Leases of all prefixes.
-        let prefix = match stream.lease_name() {
-            None => self.name_prefix.as_deref(),
-            Some(name) => match (name.split_once('.'), lease_name(&stream.name)) {
-                (None, plain) if name == plain => None,
-                (Some((prefix, rest)), plain) if rest == plain => Some(prefix),
-                _ => return Vec::new(),
-            },
+        // Without --name-prefix or --exact-name, the page shows all Leases.
+        let naming = match stream.lease_name() {
+            None => Some(self.naming.clone()),
+            Some(lease) => Naming::of(lease, &stream.name),
         };
+        let Some(naming) = naming else { return Vec::new() };
         let (program, name) = (self.program, quote(&stream.name));
-        let options = self.options_for(stream.namespace(), prefix);
+        let options = self.options_for(stream.namespace(), &naming);
         let command = |purpose: &str, verb: &str, own: &str| Command {
             purpose: purpose.to_owned(),
             line: if stream.name.starts_with('-') {
@@ -71,10 +68,14 @@ impl Commands {
         commands
     }
 
-    fn options_for(&self, namespace: Option<&str>, prefix: Option<&str>) -> String {
+    fn options_for(&self, namespace: Option<&str>, naming: &Naming) -> String {
         let namespace = namespace.map(|name| option("namespace", name));
-        let prefix = prefix.map(|prefix| option("name-prefix", prefix));
-        let all = self.options.iter().chain(&namespace).chain(&prefix);
+        let naming = match naming {
+            Naming::Derived => None,
+            Naming::Prefixed(prefix) => Some(option("name-prefix", prefix)),
+            Naming::Exact => Some("--exact-name".to_owned()),
+        };
+        let all = self.options.iter().chain(&namespace).chain(&naming);
         all.flat_map(|option| [" ", option]).collect()
     }
 }
@@ -89,7 +90,7 @@ mod tests {
             program: "kubectl leasewarden",
             options: vec![option("context", "my cluster")],
             namespace: Some("default".to_owned()),
-            name_prefix: None,
+            naming: Naming::Derived,
         };
         let status = |lease: &str| {
             let stream = ObservedStream::of_lease("orders", "shop", lease, None, jiff::Timestamp::UNIX_EPOCH);
@@ -99,5 +100,17 @@ mod tests {
         assert_eq!(status("orders").unwrap(), plain);
         assert_eq!(status("eu.orders").unwrap(), format!("{plain} --name-prefix=eu"));
         assert_eq!(status("another-name"), None);
+        let exact = ObservedStream::of_lease(
+            "eu.orders",
+            "shop",
+            "eu.orders",
+            None,
+            jiff::Timestamp::UNIX_EPOCH,
+        );
+        assert!(
+            commands.of(&exact)[0]
+                .line
+                .ends_with("--namespace=shop --exact-name")
+        );
     }
 }

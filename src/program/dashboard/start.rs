@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::{board::Board, commands::Commands, follow::follow, routes::routes};
 use crate::{
+    lease::Naming,
     program::{
         cli::{dashboard::Args, store::Store},
         http,
@@ -54,7 +55,12 @@ pub(crate) fn run(args: &Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
             },
             options,
             namespace: streams.leases().map(|leases| leases.namespace.clone()),
-            name_prefix: args.store.locks.name_prefix().map(str::to_owned),
+            naming: match (streams.leases(), args.store.locks.name_prefix()) {
+                (Some(leases), _) => leases.naming.clone(),
+                // The prefix of keys in Redis need not be a DNS label.
+                (None, Some(prefix)) => Naming::Prefixed(prefix.to_owned()),
+                (None, None) => Naming::Derived,
+            },
         };
         let listener = args.listen.listen("dashboard", "--listen").await?;
         writeln!(io::stdout(), "http://{}/", listener.local_addr()?)?;

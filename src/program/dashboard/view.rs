@@ -232,7 +232,7 @@ mod tests {
             program: "leasewarden",
             options: Vec::new(),
             namespace: None,
-            name_prefix: None,
+            naming: crate::lease::Naming::Derived,
         };
         let mut board = Board::default();
         board.update(&[stream], second(100));

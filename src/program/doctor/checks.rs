@@ -65,9 +65,8 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
         report(records::check(store, args.stream.as_ref(), args.ttl).await)?;
         return Ok(is_fine);
     }
-    let (mut config, prefix) = args.store.locks.config().await?;
-    let streams = LeaseReader::new(config.clone(), prefix.as_deref())?;
-    let lease = args.stream.map(|stream| streams.lease_name(&stream));
+    let (mut config, naming) = args.store.locks.config().await?;
+    let streams = LeaseReader::new(config.clone(), naming)?;
     if args.user.is_some() {
         config.auth_info.impersonate = args.user;
     }
@@ -87,6 +86,8 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
             return Ok(false);
         }
     }
+    let streams = streams.following(args.stream.as_ref()).await?;
+    let lease = args.stream.map(|stream| streams.lease_name(&stream));
     report(vec![clock(streams.now()), latency(&streams, args.ttl).await])?;
     let permissions = Permissions {
         user: cluster::client(&config)?,

@@ -29,9 +29,10 @@ use crate::{
     LockError, StreamName,
     crd::ChangeStreamLeader,
     lease::{
-        ConnectError, Prefix, is_namespace, prefixed_lease_name,
+        ConnectError, Naming, is_namespace,
         wire::{LABEL_SELECTOR, NOTE_SELECTOR},
     },
+    lock::Phase,
 };
 
 /// How many objects a page has.
@@ -46,12 +47,12 @@ pub(crate) type Nodes<'a> = HashMap<(&'a str, &'a str), Option<String>>;
 pub(crate) struct LeaseReader {
     pub(crate) client: Client,
     pub(crate) namespace: String,
-    prefix: Option<Prefix>,
+    pub(crate) naming: Naming,
     connection: Arc<Connection>,
 }
 
 impl LeaseReader {
-    pub(crate) fn new(config: kube::Config, prefix: Option<&str>) -> Result<Self, Box<dyn Error>> {
+    pub(crate) fn new(config: kube::Config, naming: Naming) -> Result<Self, Box<dyn Error>> {
         let namespace = config.default_namespace.clone();
         if !is_namespace(&namespace) {
             return Err(ConnectError::Namespace(namespace).into());
@@ -60,9 +61,35 @@ impl LeaseReader {
         Ok(Self {
             client: connection.client(Connection::send),
             namespace,
-            prefix: prefix.map(Prefix::new).transpose()?,
+            naming,
             connection,
         })
+    }
+
+    /// Changes to exact names if the replicas of `stream` use them. So people need not repeat that option, nor must our advice.
+    ///
+    /// If the stream has both Leases, the one that is held counts, or else the one that was written last.
+    pub(crate) async fn following(mut self, stream: Option<&StreamName>) -> Result<Self, LockError> {
+        let stream = stream
+            .filter(|stream| self.naming == Naming::Derived && self.naming.twin(stream.as_str()).is_some());
+        let Some(stream) = stream else { return Ok(self) };
+        let leases = self.api::<ObservedLease>(false);
+        let read = async |name: &str| match leases.get_opt(name).await {
+            // A Role may list only one of them.
+            Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
+            found => found.map_err(explain),
+        };
+        let exact = read(stream.as_str()).await?;
+        if let Some(exact) = exact.filter(|lease| lease.named_stream.as_deref() == Some(stream.as_str())) {
+            let derived = read(&self.lease_name(stream)).await?;
+            let is_held = |lease: &ObservedLease| !matches!(lease.lock.phase(self.now()), Phase::Free(_));
+            if derived.is_none_or(|derived| {
+                !is_held(&derived) && (is_held(&exact) || exact.version > derived.version)
+            }) {
+                self.naming = Naming::Exact;
+            }
+        }
+        Ok(self)
     }
 
     /// The time of the API server. The clock of this machine may be wrong.
@@ -71,7 +98,7 @@ impl LeaseReader {
     }
 
     pub(crate) fn lease_name(&self, stream: &StreamName) -> String {
-        prefixed_lease_name(self.prefix.as_ref(), stream)
+        self.naming.lease(stream.as_str())
     }
 
     /// The objects of this namespace, or of all.
@@ -126,10 +153,15 @@ impl LeaseReader {
         if row.exists() {
             return Ok(());
         }
+        let exact = if self.naming == Naming::Derived && self.naming.twin(&row.name).is_some() {
+            ". For a Lease of another library with this name, add --exact-name"
+        } else {
+            ""
+        };
         let problem = self.namespace_problem().await.unwrap_or_else(|| {
             format!(
                 "there is no stream {:?} in namespace {}. `leasewarden status -A` lists all streams. If your programs set a name prefix, \
-                 add --name-prefix",
+                 add --name-prefix{exact}",
                 row.name, self.namespace
             )
         });
@@ -179,7 +211,7 @@ impl LeaseReader {
         }
     }
 
-    /// `None` if the Lease is not for users, or has another name prefix than the chosen one.
+    /// `None` if the Lease is not for users, or is named in another way than the chosen one.
     pub(crate) fn stream(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<ObservedStream> {
         let name = lease.name_any();
         let (stream, namespace) = (lease.stream().to_owned(), lease.namespace()?);
@@ -187,10 +219,9 @@ impl LeaseReader {
             .then(|| ObservedStream::of_lease(&stream, &namespace, &name, Some(lease), now))
     }
 
-    /// Whether this Lease of a stream has the chosen name prefix.
+    /// Whether this Lease of a stream is named as the options say. Without options, all are.
     fn is_chosen(&self, stream: &str, lease_name: &str) -> bool {
-        self.prefix.is_none()
-            || StreamName::new(stream).is_ok_and(|stream| self.lease_name(&stream) == lease_name)
+        self.naming == Naming::Derived || self.naming.lease(stream) == lease_name
     }
 
     /// Adds the past leaders that the operator has recorded. After an error, the rows are still right.

@@ -7,7 +7,7 @@ use kube::ResourceExt;
 
 use super::{lease::ObservedLease, stream::ObservedStream};
 use crate::{
-    lease::prefix_of,
+    lease::{Naming, prefix_of},
     lock::NOTE_LIFE,
     placement::{Note, View, live_notes},
     program::admin::Admin,
@@ -56,8 +56,10 @@ impl Standbys {
 
     /// Their names. `None` if no replica of the stream spreads.
     pub(crate) fn of(&self, namespace: &str, lease: &str, stream: &str) -> Option<Vec<String>> {
+        let naming = Naming::of(lease, stream);
+        let prefix = naming.as_ref().and_then(Naming::prefix).unwrap_or_default();
         self.0
-            .get(&(namespace.to_owned(), prefix_of(lease).to_owned()))?
+            .get(&(namespace.to_owned(), prefix.to_owned()))?
             .standbys(stream)
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{lease::ObservedLease, observation::whole_seconds, work::State};
 use crate::{
+    lease::Naming,
     lock::{Phase, Vacancy},
     program::text::shorten,
 };
@@ -119,8 +120,15 @@ pub(super) fn conditions(
 ) -> (Condition, Condition) {
     let condition = |(reason, message): Verdict| Condition::new(reason, message, now);
     let Some(lease) = lease else {
+        let advice = if Naming::Exact.twin(stream).as_deref() == Some(lease_name)
+            && Naming::Exact.check(stream).is_ok()
+        {
+            " If the instances use --exact-name, its ChangeStreamLeader needs the stream's name as leaseName."
+        } else {
+            ""
+        };
         let text = format!(
-            "Nobody leads. Lease {lease_name} does not exist. The first instance that wants to lead stream {stream:?} creates it."
+            "Nobody leads. Lease {lease_name} does not exist. The first instance that wants to lead stream {stream:?} creates it.{advice}"
         );
         return (
             condition(up_to_date()),

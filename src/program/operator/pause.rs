@@ -27,7 +27,7 @@ use super::{
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
     crd::ChangeStreamLeader,
-    lease::{lease_name, prefix_of},
+    lease::Naming,
     lock::{DECLARED, Phase, chain, is_declared_pause, pause_holder},
     placement::commands::Command,
     program::{
@@ -56,8 +56,8 @@ pub(crate) struct Pauses {
     turns: HashMap<String, Semaphore>,
     /// Why the last try has failed.
     problems: Mutex<HashMap<Key, (Reason, String)>>,
-    /// By namespace and name prefix. Each watches its Leases, so it lives only while it is needed.
-    services: Mutex<HashMap<Key, Weak<LeaseLockService>>>,
+    /// By namespace and naming. Each watches its Leases, so it lives only while it is needed.
+    services: Mutex<HashMap<(String, Naming), Weak<LeaseLockService>>>,
 }
 
 impl Pauses {
@@ -240,26 +240,24 @@ async fn is_wanted(scope: &Scope, key: &Key, stream: &StreamName) -> Result<bool
 
 /// The lock service that uses this Lease for the stream.
 fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLockService>, LockError> {
-    let prefix = prefix_of(&key.name);
-    let plain = key.name.strip_prefix(&format!("{prefix}.")).unwrap_or(&key.name);
-    if plain != lease_name(stream.as_str()) {
+    let Some(naming) = Naming::of(&key.name, stream.as_str()) else {
         return Err(LockError::ActionRequired(format!(
             "no instance of Leasewarden uses Lease {} for stream {stream:?}. `leasewarden status -o wide` shows the right leaseName",
             key.name
         )));
-    }
+    };
     let mut services = lock(&scope.pauses.services);
     services.retain(|_, service| service.strong_count() > 0);
-    let known = services.entry(key.sibling(prefix)).or_default();
+    let known = services
+        .entry((key.namespace.to_string(), naming.clone()))
+        .or_default();
     if let Some(service) = known.upgrade() {
         return Ok(service);
     }
-    let mut builder = LeaseLockService::builder(scope.operator.config.clone()).namespace(&*key.namespace);
-    if !prefix.is_empty() {
-        builder = builder.name_prefix(prefix);
-    }
+    let builder = LeaseLockService::builder(scope.operator.config.clone()).namespace(&*key.namespace);
     let service = Arc::new(
         builder
+            .naming(&naming)
             .build()
             .map_err(|error| LockError::ActionRequired(chain(&error)))?,
     );

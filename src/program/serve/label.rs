@@ -28,6 +28,17 @@ const PREFIX: &str = "leasewarden.dev/leads.";
 const PAUSE: Duration = Duration::from_secs(1);
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
+/// The longest name that fits into a label, which has 63 characters after the slash.
+const NAME_MAX: usize = 63 - "leads.".len();
+
+fn label_of(stream: &str, is_exact: bool) -> String {
+    if is_exact && stream.len() <= NAME_MAX {
+        format!("{PREFIX}{stream}")
+    } else {
+        format!("{PREFIX}{}", lease_name(stream))
+    }
+}
+
 /// The Pod that this process runs in.
 pub(crate) struct Pod {
     pub(crate) client: Client,
@@ -57,7 +68,7 @@ impl Pod {
 
     /// Keeps a label for each stream that callers lead. First removes those that an earlier process has left. When `ended` is
     /// cancelled, it removes all.
-    pub(super) async fn label(self, held: Held, ended: CancellationToken) {
+    pub(super) async fn label(self, held: Held, is_exact: bool, ended: CancellationToken) {
         let pods = Api::<v1::Pod>::namespaced(self.client.clone(), &self.namespace);
         let (mut changes, mut last_logged) = (held.changes(), LastLogged::default());
         // The labels that the Pod has, if we know.
@@ -67,7 +78,7 @@ impl Pod {
             let streams = if ending { BTreeSet::new() } else { held.now() };
             let wanted: BTreeSet<_> = streams
                 .iter()
-                .map(|stream| format!("{PREFIX}{}", lease_name(stream.as_str())))
+                .map(|stream| label_of(stream.as_str(), is_exact))
                 .collect();
             if present.as_ref() != Some(&wanted) {
                 match timeout(REQUEST_LIMIT, self.write(&pods, present.as_ref(), &wanted)).await {
@@ -119,5 +130,18 @@ impl Pod {
         let pod = pods.patch(&self.name, &PatchParams::default(), &patch).await?;
         let labels = pod.labels().keys().filter(|label| label.starts_with(PREFIX));
         Ok(labels.cloned().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exact_name_is_in_the_label_if_it_fits() {
+        let (fits, long) = ("a.b".repeat(19), "a".repeat(58));
+        assert_eq!(label_of(&fits, true), format!("{PREFIX}{fits}"));
+        assert_eq!(label_of(&fits, false), format!("{PREFIX}{}", lease_name(&fits)));
+        assert_eq!(label_of(&long, true), label_of(&long, false));
     }
 }

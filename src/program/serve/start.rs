@@ -45,7 +45,8 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     }
     let (control, ended) = (Control::new(), CancellationToken::new());
     let serving = args.listen.serve(routes(&app, guard), control.clone()).await?;
-    let labelling = pod.map(|pod| tokio::spawn(pod.label(app.held.clone(), ended.clone())));
+    let labelling =
+        pod.map(|pod| tokio::spawn(pod.label(app.held.clone(), args.store.locks.exact_name, ended.clone())));
 
     stop.await;
     app.elector.leave(END_LIMIT).await;

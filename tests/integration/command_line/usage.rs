@@ -78,8 +78,14 @@ async fn a_cluster_that_cannot_work_is_wrong_usage_in_each_command() {
             ("--name-prefix=No/Name", "is not a DNS label"),
             ("--store=local --namespace=shop", "only for kubernetes"),
             ("--store=local --name-prefix=shop", "only for kubernetes"),
+            ("--store=local --exact-name", "only for kubernetes"),
+            ("--name-prefix=shop --exact-name", "cannot be combined"),
         ] {
             refuses(&mut command(line, options), code, says).await;
+        }
+        if line.contains("orders") {
+            let mut command = command(&line.replace("orders", "Orders"), "--exact-name");
+            refuses(&mut command, code, "cannot be the name of a Lease").await;
         }
     }
 }

@@ -9,6 +9,8 @@ mod crd;
 mod declared_pauses;
 mod discovery;
 mod events;
+#[cfg(target_os = "linux")]
+mod exact_names;
 mod failures;
 mod killed;
 mod outages;
