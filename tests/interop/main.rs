@@ -13,4 +13,5 @@ mod client_go;
 mod flowwarden;
 mod follower;
 mod gunicorn;
+mod migration_guide;
 mod rivals;

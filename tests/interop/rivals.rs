@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use leasewarden::{Grant, InstanceId, LockError, LockService, StreamName, Ttl};
+use leasewarden::{Grant, InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl};
 use leasewarden_faultproxy::FaultProxy;
 use leasewarden_harness::{
     Namespace,
@@ -12,7 +12,8 @@ use leasewarden_harness::{
     eventually,
 };
 
-const LEASE: &str = "orders";
+/// Without `exact_name`, a stream with this name would have another Lease.
+const LEASE: &str = "shop.example.com";
 /// The TTL of the programs in `tools/rivals`.
 const TTL: u64 = 15;
 
@@ -68,12 +69,17 @@ fn program(library: &str) -> PathBuf {
     Path::new(folder.trim_end()).join(format!("{library}-elector"))
 }
 
+fn locks(ns: &Namespace, config: kube::Config) -> LeaseLockService {
+    let builder = LeaseLockService::builder(config).namespace(ns.name());
+    builder.exact_name().build().unwrap()
+}
+
 async fn update_and_roll_back(program: &Path) {
     let (ns, terms) = (Namespace::new("migrate").await, Terms::default());
     let old = Rival::start(program, &ns, "old");
     old.leads().await;
 
-    let ours = Ours::start(ns.locks(), "new", TTL, &[LEASE], &terms);
+    let ours = Ours::start(locks(&ns, ns.config.clone()), "new", TTL, &[LEASE], &terms);
     ours.stands_by("old").await;
     let mut spans = old.stop().await;
     eventually("our work runs", async || terms.led("new") > 0).await;
@@ -92,13 +98,13 @@ async fn update_and_roll_back(program: &Path) {
     assert_eq!(leaders, ["old", "new", "rolled-back"]);
 
     // The Lease still has our annotations. They must not make the other library's release look like a wipe.
-    acquire(&ns.locks()).await.unwrap();
+    acquire(&locks(&ns, ns.config.clone())).await.unwrap();
 }
 
 /// With the old Role, we can create the Lease, but not acquire it.
 async fn roll_back_before_the_role_was_changed(program: &Path) {
     let ns = Namespace::new("old-role").await;
-    let locks = ns.locks_with(ns.user("old-role", &["get", "create", "patch"]).await);
+    let locks = locks(&ns, ns.user("old-role", &["get", "create", "patch"]).await);
     eventually("we create the Lease", async || {
         acquire(&locks).await.unwrap_err();
         ns.lease_if_any(LEASE).await
