@@ -224,7 +224,7 @@ graph: ## Check that the library has few dependencies, and the program only one 
 	hack/graph.sh
 
 .PHONY: consumer
-consumer: ## Build and run a program outside the workspace that embeds the library
+consumer: build ## Check the README's `cargo add` lines beside each version of kube, and run two programs that were made with them
 	hack/consumer.sh
 
 .PHONY: spelling
@@ -341,7 +341,6 @@ tools: $(addprefix tool-,cargo-deny cargo-machete cargo-auditable typos shellche
 .PHONY: clean
 clean: ## Delete cargo's output, but not the cache with the control plane
 	cargo clean
-	rm -rf tests/consumer/target tests/consumer/Cargo.lock
 
 # No file has this name, so the script always runs. It knows the versions, and does nothing if the tool is already installed.
 tool-%:

@@ -26,8 +26,7 @@
 //! # Set it up
 //!
 //! ```sh
-//! cargo add leasewarden
-//! cargo add k8s-openapi --features latest # or the oldest Kubernetes version that you run on, such as v1_33
+//! cargo add leasewarden --features latest # with kube 5, leave out the feature
 //! cargo add tokio --features full
 //! ```
 //!
@@ -58,8 +57,9 @@
 //!
 //! | feature | adds |
 //! |---|---|
+//! | `latest` | a Kubernetes version for our kube 5, which needs one to compile. Leave it out if your program chooses one for kube 5, and in a library |
 //! | `ring` (default) | the provider for TLS |
-//! | `aws-lc-rs` | another provider for TLS. Use it with `default-features = false` |
+//! | `aws-lc-rs` | another provider for TLS, for a program whose rustls uses it. Set `default-features = false` |
 //! | `mongodb`, `redis`, `sqlite` | the lock services in [`stores`]. `mongodb` also adds [`change_stream`] |
 //! | `testkit` | [`testkit`] |
 //! | `crd` | [`crd`] |

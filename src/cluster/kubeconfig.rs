@@ -33,10 +33,31 @@ const FIRST_CLIENT: Duration = Duration::from_secs(60);
 /// # Errors
 /// [`ClusterError`] if there is no cluster, or if the kubeconfig cannot be used.
 pub async fn config() -> Result<Config, ClusterError> {
-    log_in(find(None, None).await?).await
+    config_from(None, None).await
 }
 
-/// The first half of [`config`]: it runs no plugin yet. A given file or context takes precedence.
+/// Like [`config`], with kubectl's options `--kubeconfig` and `--context`. `None` keeps the default.
+///
+/// You name no type of kube, so this also works if your program uses another version of it.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::path::Path;
+///
+/// use leasewarden::{LeaseLockService, cluster};
+///
+/// let config = cluster::config_from(Some(Path::new("clusters.yaml")), Some("staging")).await?;
+/// let locks = LeaseLockService::builder(config).namespace("shop").build()?;
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+/// As for [`config`], and if the file or the context does not exist.
+pub async fn config_from(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Config, ClusterError> {
+    log_in(find(kubeconfig.map(Path::to_owned), context.map(str::to_owned)).await?).await
+}
+
+/// The first half of [`config_from`]: it runs no plugin yet.
 pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Result<Config, ClusterError> {
     let (files, from) = files(file);
     let kubeconfig = read_all(&files).map_err(|problem| unusable(&from, &problem))?;

@@ -1,6 +1,6 @@
 //! Finds the cluster that kubectl would use.
 //!
-//! [`LeaseLockService::connect`](crate::LeaseLockService::connect) does this for you. Call [`config`] if you need more options.
+//! [`LeaseLockService::connect`](crate::LeaseLockService::connect) does this for you. Call [`config`] or [`config_from`] if you need more options.
 
 // | file | what it does |
 // |---|---|
@@ -24,7 +24,7 @@ mod route;
 
 pub(crate) use client::{client, clients};
 pub use error::ClusterError;
-pub use kubeconfig::config;
+pub use kubeconfig::{config, config_from};
 pub(crate) use kubeconfig::{find, log_in};
 #[cfg(feature = "redis")]
 pub(crate) use route::choose_tls_provider;

@@ -1,5 +1,6 @@
 //! Tests which kubeconfig and context a program uses.
 
+use leasewarden::cluster::config_from;
 use serde_json::json;
 
 use super::{Access, merge};
@@ -137,4 +138,28 @@ async fn paths_are_relative_to_their_kubeconfig() {
     access
         .fails("a missing key", changes, &[], "pki/me.key: No such file")
         .await;
+}
+
+#[tokio::test]
+async fn a_rust_program_chooses_its_file_and_context() {
+    let access = Access::new("config-from").await;
+    let mut whole = access.kubeconfig(&json!({"context": {"namespace": "usual"}}));
+    let other = json!({"name": "other", "context": {"cluster": "here", "user": "me", "namespace": "chosen"}});
+    whole["contexts"].as_array_mut().unwrap().push(other);
+    let file = access.write("clusters", whole.to_string());
+    for (context, namespace) in [(None, "usual"), (Some("other"), "chosen")] {
+        let config = config_from(Some(&file), context).await.unwrap();
+        assert_eq!(config.default_namespace, namespace);
+    }
+    let missing = file.with_file_name("missing");
+    for (file, says) in [
+        (&file, "has no context \"typo\". It has: it, other"),
+        (&missing, "missing: No such file"),
+    ] {
+        let error = config_from(Some(file), Some("typo"))
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(says), "{error}");
+    }
 }
