@@ -84,6 +84,11 @@ impl Api {
         }
     }
 
+    /// The client that is most likely to get an answer, for a request that needs no copies.
+    pub(super) fn client(&self) -> &kube::Client {
+        &self.clients[self.first.load(Relaxed)]
+    }
+
     pub(super) async fn get(&self, name: &str, limit: Duration) -> Reply {
         let request = leases(&self.namespace).get(name, &GetParams::default());
         self.send(name, request, limit).await
@@ -241,11 +246,17 @@ impl Api {
             _ => "update",
         };
         format!(
-            "missing permission (403): {verb} leases.coordination.k8s.io in namespace {namespace}. Grant it with a Role: \
-             kubectl create role leasewarden --verb=get,list,watch,create,update --resource=leases.coordination.k8s.io \
-             --namespace={namespace}, and bind it to this program's service account ({message})"
+            "missing permission (403): {verb} leases.coordination.k8s.io in namespace {namespace}. {} ({message})",
+            how_to_grant(namespace)
         )
     }
+}
+
+pub(super) fn how_to_grant(namespace: &str) -> String {
+    format!(
+        "Grant it with a Role: kubectl create role leasewarden --verb=get,list,watch,create,update \
+         --resource=leases.coordination.k8s.io --namespace={namespace}, and bind it to this program's service account"
+    )
 }
 
 /// A request's part of the [`COPY_BUDGET`]. It stays spent for `time` after the request has ended, even if the caller dropped it.

@@ -22,6 +22,7 @@
 // | `admission`, `window` | decide when a call may begin, so that a busy API server gets no more load |
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
 // | `notes` | keeps the notes of replicas in Leases of their own |
+// | `permissions` | asks which permissions are missing |
 // | `mark` | marks the container, so that its Pod's status can prove a crash |
 // | `model`, `tests` | try every schedule of `known`, and run the whole service on paused time |
 
@@ -39,6 +40,7 @@ pub(crate) mod mark;
 mod model;
 mod name;
 mod notes;
+mod permissions;
 pub(crate) mod read;
 mod service;
 mod slow;
@@ -57,4 +59,5 @@ pub(crate) use api::{is_admission_error, is_terminating, server_time};
 pub use builder::LeaseLockServiceBuilder;
 pub use error::ConnectError;
 pub(crate) use name::{Naming, is_namespace, lease_name, prefix_of};
+pub(crate) use permissions::Access;
 pub use service::LeaseLockService;

@@ -217,6 +217,14 @@ impl Backend for LeaseLockService {
         Ok(stream.known().lease.is_some())
     }
 
+    fn can_check_permissions(&self) -> bool {
+        true
+    }
+
+    async fn check_permissions(&self, stream: &StreamName) -> Result<(), LockError> {
+        self.review(stream).await
+    }
+
     /// Sends no request, because the caller has just read the lock.
     async fn minimum_hold(&self, name: &StreamName) -> Result<Option<LockState>, LockError> {
         let stream = self.stream(name);

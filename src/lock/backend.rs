@@ -1,4 +1,4 @@
-//! What the lock services of this crate have in common: [`Backend`], which placement needs beyond [`LockService`], and [`lock_service!`].
+//! What the lock services of this crate have in common: [`Backend`], which placement and readiness need beyond [`LockService`], and [`lock_service!`].
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -85,6 +85,18 @@ pub(crate) trait Backend: LockService {
     /// Whether the store has a trace of the stream's lock.
     async fn has_stream(&self, stream: &StreamName) -> Result<bool, LockError> {
         Ok(self.record(stream).await?.is_some())
+    }
+
+    /// Whether the store can tell which permissions are missing before a request needs them.
+    fn can_check_permissions(&self) -> bool {
+        false
+    }
+
+    /// Fails with [`LockError::ActionRequired`] if the store says that this process may not lead the stream, and with
+    /// [`LockError::Unknown`] if it is worth asking again.
+    async fn check_permissions(&self, stream: &StreamName) -> Result<(), LockError> {
+        let _ = stream;
+        Ok(())
     }
 
     /// The lock's record, if its holder has said that only a minimum hold is left.

@@ -1,6 +1,7 @@
 //! The whole Lease service on paused time, also with an elector on top.
 
 mod exact_names;
+mod permissions;
 mod process;
 mod requests;
 mod server;

@@ -149,6 +149,7 @@ async fn send(
     let name = body["metadata"]["name"].as_str().unwrap_or(last).to_owned();
     let verb = match head.method.as_str() {
         "PUT" => "update",
+        "POST" if last == "selfsubjectaccessreviews" => "review",
         "POST" => "create",
         _ if query.contains("watch=true") => "watch",
         _ if last == "leases" => "list",

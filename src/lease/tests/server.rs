@@ -19,13 +19,19 @@ pub(super) struct Server {
     pub(super) clock: TokioClock,
     /// Every change, as a watch reports it. Version 1 is the first.
     pub(super) events: watch::Sender<Vec<Value>>,
+    /// The status of an access review, for each verb that it does not allow. Only reviews obey this.
+    pub(super) verdicts: watch::Sender<Vec<(&'static str, Value)>>,
 }
 
 impl Server {
     pub(super) fn new() -> Self {
         fastrand::seed(1);
         let (clock, events) = (TokioClock::new(), watch::Sender::default());
-        Self { clock, events }
+        Self {
+            clock,
+            events,
+            verdicts: watch::Sender::default(),
+        }
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Value> {
@@ -66,6 +72,15 @@ impl Server {
                     200,
                     json!({"metadata": {"resourceVersion": events.len().to_string()}, "items": items}),
                 )
+            }
+            ("review", _) => {
+                let (verdicts, asked) = (
+                    self.verdicts.borrow(),
+                    &sent["spec"]["resourceAttributes"]["verb"],
+                );
+                let verdict = verdicts.iter().find(|(verb, _)| asked == verb);
+                let status = verdict.map_or(json!({"allowed": true}), |(_, status)| status.clone());
+                (201, json!({"status": status}))
             }
             ("get", Some(found)) => (200, found),
             ("get", None) => failure(404, "NotFound", name),

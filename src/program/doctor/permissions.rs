@@ -2,18 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::{
-    authorization::v1::{ResourceAttributes, SelfSubjectAccessReview, SelfSubjectRulesReview},
-    coordination::v1::Lease,
-};
+use k8s_openapi::api::{authorization::v1::SelfSubjectRulesReview, coordination::v1::Lease};
 use kube::{Api, Client, api::PostParams};
 
-use crate::program::{
-    admin::Finding::{self, Fine, Fix, Hint},
-    observe::{LeaseReader, explain},
+use crate::{
+    lease::Access,
+    program::{
+        admin::Finding::{self, Fine, Fix, Hint},
+        observe::{LeaseReader, explain},
+    },
 };
 
 const GROUP: &str = "coordination.k8s.io";
+
+/// `judge` relies on the optional verbs being last.
+const VERBS: [&str; 5] = ["get", "create", "update", "list", "watch"];
 
 pub(super) struct Permissions<'a> {
     /// A client of the user to check.
@@ -44,7 +47,7 @@ impl Permissions<'_> {
 
     /// The only Leases that the user may update. Empty if the permissions do not depend on names, or if the API server does not tell.
     pub(super) async fn named_leases(&self) -> Vec<String> {
-        if self.may("update", None).await.unwrap_or(true) {
+        if self.access().may("update", None).await.unwrap_or(true) {
             return Vec::new();
         }
         let mut review = SelfSubjectRulesReview::default();
@@ -78,7 +81,7 @@ impl Permissions<'_> {
         let all = names.is_empty().then_some(None);
         let mut findings = Vec::new();
         for name in names.iter().map(|name| Some(name.as_str())).chain(all) {
-            findings.push(match self.missing(name).await {
+            findings.push(match self.access().missing(&VERBS, name).await {
                 Ok(missing) => judge(&missing, &self.streams.namespace, name),
                 Err(error) => return vec![Fix(format!("cannot check the permissions: {}", explain(error)))],
             });
@@ -86,37 +89,11 @@ impl Permissions<'_> {
         findings
     }
 
-    async fn missing(&self, name: Option<&str>) -> kube::Result<Vec<&'static str>> {
-        let mut missing = Vec::new();
-        for verb in ["get", "create", "update", "list", "watch"] {
-            let is_fine = match (verb, name) {
-                // A Role cannot limit this verb to a name, and a Lease that exists does not need it.
-                ("create", Some(name)) => {
-                    self.may(verb, None).await? || self.leases().get(name).await.is_ok()
-                }
-                _ => self.may(verb, name).await?,
-            };
-            if !is_fine {
-                missing.push(verb);
-            }
+    fn access(&self) -> Access<'_> {
+        Access {
+            user: &self.user,
+            namespace: &self.streams.namespace,
         }
-        Ok(missing)
-    }
-
-    async fn may(&self, verb: &str, name: Option<&str>) -> kube::Result<bool> {
-        let mut review = SelfSubjectAccessReview::default();
-        review.spec.resource_attributes = Some(ResourceAttributes {
-            group: Some(GROUP.to_owned()),
-            resource: Some("leases".to_owned()),
-            namespace: Some(self.streams.namespace.clone()),
-            verb: Some(verb.to_owned()),
-            name: name.map(str::to_owned),
-            ..ResourceAttributes::default()
-        });
-        let review = Api::all(self.user.clone())
-            .create(&PostParams::default(), &review)
-            .await?;
-        Ok(review.status.is_some_and(|status| status.allowed))
     }
 
     fn leases(&self) -> Api<Lease> {

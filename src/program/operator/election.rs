@@ -8,42 +8,69 @@ use tokio::time::timeout;
 use super::{context::Operator, reconcile::Stopping};
 use crate::{
     LeaderElector, LeaseLockService, StreamName,
-    election::StopReason,
-    program::{admin::create_hidden, targets, usage::usage},
+    election::{Permissions, StopReason},
+    program::{admin::create_hidden, observe::connection::Connection, targets, usage::usage},
 };
 
 /// How long a stop waits until the lock of the election is released. Kubernetes kills a Pod after 30 s.
 const RELEASE_LIMIT: Duration = Duration::from_secs(15);
 
+/// This replica's part in the election.
+pub(super) struct Candidate {
+    elector: LeaderElector,
+    namespace: String,
+    stream: StreamName,
+    pub(super) permissions: Permissions,
+}
+
+impl Candidate {
+    /// Starts to check the permissions, but does not compete yet.
+    pub(super) fn new(operator: &Operator, name: &str) -> Result<Self, Box<dyn std::error::Error>> {
+        let (args, config) = (&operator.args, operator.config.clone());
+        let namespace = args.leader_election_namespace.clone();
+        let namespace = namespace
+            .or_else(|| std::env::var("POD_NAMESPACE").ok())
+            .filter(|namespace| !namespace.is_empty())
+            .unwrap_or_else(|| config.default_namespace.clone());
+        let lease_name = &args.leader_election_lease_name;
+        if crate::lease::lease_name(lease_name) != *lease_name {
+            return Err(usage(format!(
+                "--leader-election-lease-name: {lease_name:?} cannot be the name of a Lease"
+            )));
+        }
+        let locks = LeaseLockService::builder(config).namespace(&namespace).build()?;
+        let stream = StreamName::new(lease_name)?;
+        Ok(Self {
+            permissions: Permissions::check(&locks, &stream),
+            elector: LeaderElector::new(locks)
+                .name(name)?
+                .ttl(args.leader_election_ttl),
+            namespace,
+            stream,
+        })
+    }
+}
+
 /// Competes for the lock of the replicas until `shutdown`. Whenever this replica leads, it runs `write`.
 pub(super) async fn elect<W: Future>(
     operator: &Operator,
-    name: &str,
+    candidate: &Candidate,
     shutdown: Stopping,
     write: impl Fn(Stopping) -> W,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let (args, config) = (&operator.args, operator.config.clone());
-    let namespace = args.leader_election_namespace.clone();
-    let namespace = &namespace
-        .or_else(|| std::env::var("POD_NAMESPACE").ok())
-        .filter(|namespace| !namespace.is_empty())
-        .unwrap_or_else(|| config.default_namespace.clone());
-    let lease_name = &args.leader_election_lease_name;
-    if crate::lease::lease_name(lease_name) != *lease_name {
-        return Err(usage(format!(
-            "--leader-election-lease-name: {lease_name:?} cannot be the name of a Lease"
-        )));
-    }
-    let locks = LeaseLockService::builder(config).namespace(namespace).build()?;
-    let elector = LeaderElector::new(locks)
-        .name(name)?
-        .ttl(args.leader_election_ttl);
+) {
+    let Candidate {
+        elector,
+        namespace,
+        stream,
+        ..
+    } = candidate;
+    // A Lease that exists needs no `create`, so a refusal must not count as a request that fails.
+    let client = operator.connection.client(Connection::send);
     tokio::select! {
-        () = shutdown.clone() => return Ok(()),
-        () = create_hidden(operator.client.clone(), namespace, lease_name) => {}
+        () = shutdown.clone() => return,
+        () = create_hidden(client, namespace, stream.as_str()) => {}
     }
-    let stream = StreamName::new(lease_name)?;
-    while let Some(answer) = elector.lead_unless(&stream, shutdown.clone()).await {
+    while let Some(answer) = elector.lead_unless(stream, shutdown.clone()).await {
         // The library has logged the problem. Somebody may solve it at any time.
         let Ok(leadership) = answer else { continue };
         tracing::info!(target: targets::OPERATOR_RUN, "this replica writes the statuses now");
@@ -70,5 +97,4 @@ pub(super) async fn elect<W: Future>(
             break;
         }
     }
-    Ok(())
 }

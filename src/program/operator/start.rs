@@ -14,7 +14,7 @@ use super::{
     collector::StreamMetrics,
     context::{MANAGER, Operator},
     crash_takeover::Takeover,
-    election::elect,
+    election::{Candidate, elect},
     events::Events,
     limiter::Limiter,
     metrics::Metrics,
@@ -67,6 +67,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         args,
     });
     let args = &operator.args;
+    let candidate = args.leader_election.then(|| Candidate::new(&operator, &name));
+    let candidate = candidate.transpose()?.map(Arc::new);
     // A namespace that is given twice would have each of its metrics twice.
     let namespaces: BTreeSet<_> = match args.namespace.as_slice() {
         [] => [None].into(),
@@ -87,10 +89,10 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         let listener = address
             .listen("/healthz and /readyz", "--health-probe-bind-address")
             .await?;
-        let (requests, scopes) = (Arc::clone(&requests), Arc::clone(&scopes));
+        let (requests, scopes, candidate) = (Arc::clone(&requests), Arc::clone(&scopes), candidate.clone());
         tasks.spawn(http::serve(
             listener,
-            http::probes(move || state(&requests, &scopes)),
+            http::probes(move || state(&requests, &scopes, candidate.as_deref())),
         ));
     }
     if let Some(address) = &args.metrics_bind_address {
@@ -117,8 +119,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
 
     let stop = stop.boxed().shared();
     let write = |stop: Stopping| join_all(scopes.iter().map(|scope| reconcile::run(scope, stop.clone())));
-    if args.leader_election {
-        elect(&operator, &name, stop, write).await?;
+    if let Some(candidate) = &candidate {
+        elect(&operator, candidate, stop, write).await;
     } else {
         write(stop).await;
     }
@@ -128,7 +130,11 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
 }
 
 /// Says what this replica does, or why it is not ready.
-fn state(requests: &Requests, scopes: &[Arc<Scope>]) -> Result<&'static str, String> {
+fn state(
+    requests: &Requests,
+    scopes: &[Arc<Scope>],
+    candidate: Option<&Candidate>,
+) -> Result<&'static str, String> {
     let failing = requests.failing();
     let fails_in = |namespace: &Option<String>| {
         failing
@@ -152,6 +158,9 @@ fn state(requests: &Requests, scopes: &[Arc<Scope>]) -> Result<&'static str, Str
         .all(|scope| scope.is_listed() || fails_in(&scope.namespace))
     {
         return Err("waiting for the lists of Leases and ChangeStreamLeaders".to_owned());
+    }
+    if let Some(problem) = candidate.and_then(|candidate| candidate.permissions.problem()) {
+        return Err(problem);
     }
     let is_writing = scopes.iter().any(|scope| scope.is_writing());
     Ok(if is_writing {

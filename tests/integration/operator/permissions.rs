@@ -3,7 +3,10 @@
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use leasewarden_faultproxy::{Seen, StatusCode};
 
-use super::{replicas::leads, *};
+use super::{
+    replicas::{leads, stands_by},
+    *,
+};
 
 const TTL: Duration = Duration::from_secs(120);
 
@@ -159,6 +162,36 @@ async fn election() {
         bind(&stage, "election", election(&all), &user).await;
         leads(&replica).await;
     }
+}
+
+#[tokio::test]
+async fn a_standby_that_could_not_take_over_is_unready_until_it_could() {
+    let stage = Stage::empty("unready-standby").await;
+    let lease = "leasewarden-operator";
+    stage
+        .instance("old")
+        .acquire(lease, Duration::from_secs(3600))
+        .await;
+    let user = format!("operator-of-{}", stage.ns.name());
+    grant(&stage, None, &user).await;
+    let (folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
+    let replica = stage.replica_by(&kubeconfig, &[]).keeping(folder);
+    // Without `create`, because the Lease exists.
+    let says = format!(
+        "missing permission: update leases.coordination.k8s.io in namespace {}, for the Lease {lease}. Grant it",
+        stage.ns.name()
+    );
+    eventually(&says, async || {
+        let (code, text) = replica.get("/readyz").await;
+        (code == 503 && text.contains(&says)).then_some(()).ok_or(text)
+    })
+    .await;
+    replica.logs(&says).await;
+    assert_eq!(replica.get("/healthz").await.0, 200);
+
+    let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "resourceNames": [lease], "verbs": ["update"]});
+    bind(&stage, "election", vec![rule], &user).await;
+    stands_by(&replica).await;
 }
 
 #[tokio::test]
