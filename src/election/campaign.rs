@@ -11,8 +11,10 @@ use super::{
     elector::LeaderElector,
     leader::{Leader, Shown},
     leadership::Leadership,
+    permissions::Permissions,
     stream::DeploymentMode,
 };
+use crate::lock::StreamName;
 
 /// Competes for one stream for as long as your program runs, and tells you whether this process leads. Cheap to clone.
 ///
@@ -43,6 +45,7 @@ struct Campaign {
     coordinator: LeaderElectionCoordinator,
     state: watch::Sender<State>,
     leader: watch::Receiver<Leader>,
+    permissions: Permissions,
 }
 
 #[derive(Default)]
@@ -78,13 +81,14 @@ impl LeaderElector {
     /// # Errors
     /// [`CoordinatorError::Invalid`] if the name cannot be used, or [`CoordinatorError::NoRuntime`] outside a Tokio runtime.
     pub fn campaign(&self, stream: impl AsRef<str>) -> Result<Election, CoordinatorError> {
+        let stream = StreamName::new(stream)?;
         let (show, leader) = watch::channel(Leader::Unknown);
         let mut elector = self.clone();
         elector.leader = Some(show.clone());
         let coordinator = LeaderElectionCoordinator::new(elector);
         let state = watch::Sender::<State>::default();
         let publish = state.clone();
-        coordinator.register(stream, DeploymentMode::SingleLeader, move |leadership| {
+        coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
             lead(leadership, publish.clone(), show.clone())
         })?;
         coordinator.start_all()?;
@@ -92,6 +96,7 @@ impl LeaderElector {
             coordinator,
             state,
             leader,
+            permissions: Permissions::check(&*self.locks, &stream),
         })))
     }
 }
@@ -235,8 +240,12 @@ impl Election {
 
     /// For a readiness probe: true until you [`resign`](Self::resign). A standby is ready too. Otherwise a rolling update would wait
     /// forever.
+    ///
+    /// On Kubernetes, the election first asks whether it has the permissions to lead, and this is false until the answer, for at most
+    /// 15 s. After a denial, it is false until you grant what the log names. So a rolling update stops before it has replaced the Pods
+    /// that can lead. A permission that you take away later is not noticed here.
     pub fn is_ready(&self) -> bool {
-        self.0.coordinator.is_ready()
+        self.0.coordinator.is_ready() && self.0.permissions.problem().is_none()
     }
 }
 

@@ -1,9 +1,15 @@
 //! Missing permissions are named in the error, and do not end a standby at once.
 
-use leasewarden::LockError;
+use k8s_openapi::api::rbac::v1::Role;
+use kube::api::{Patch, PatchParams};
+use leasewarden::{
+    LeaderElector, LockError,
+    election::{Leader, LeaderElectionCoordinator},
+};
 use leasewarden_harness::log;
+use serde_json::json;
 
-use crate::support::{Namespace, Replica, STEADY_TTL, acquire, eventually, granted, secs};
+use crate::support::{Namespace, Replica, STEADY_TTL, acquire, eventually, granted, release, secs};
 
 #[tokio::test]
 async fn each_missing_verb_is_named_with_the_resource() {
@@ -55,6 +61,38 @@ async fn a_missing_permission_is_logged_at_once_and_returned_after_a_ttl() {
     assert!(!leading.is_finished(), "it is tried for a TTL");
     let error = leading.await.unwrap().unwrap_err();
     assert!(matches!(error, LockError::ActionRequired(_)), "{error}");
+}
+
+#[tokio::test]
+async fn with_the_role_of_another_library_an_election_is_unready_until_it_could_lead() {
+    log::begin();
+    let (ns, stream) = (Namespace::new("old-role").await, "led-by-the-old-version");
+    let old = ns.locks();
+    granted(&old, stream, "old", secs(3600)).await;
+    let config = ns.user("new", &["get", "create", "patch"]).await;
+    let elector = LeaderElector::new(ns.locks_with(config));
+    let election = elector.campaign(stream).unwrap();
+    let named = [
+        "WARN",
+        stream,
+        "missing permission: update leases",
+        "kubectl create role",
+    ];
+    eventually("it is logged", async || !log::lines(&named).is_empty()).await;
+    eventually("it stands by", async || {
+        matches!(*election.leader().borrow(), Leader::Other(_))
+    })
+    .await;
+    assert!(election.is_alive() && !election.is_ready());
+    assert!(LeaderElectionCoordinator::new(elector).is_ready());
+
+    // The least that works: one Lease, which exists, and no watch.
+    let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "resourceNames": [stream], "verbs": ["get", "update"]});
+    let (roles, patch) = (ns.api::<Role>(), Patch::Merge(json!({"rules": [rule]})));
+    roles.patch("new", &PatchParams::default(), &patch).await.unwrap();
+    eventually("it is ready", async || election.is_ready()).await;
+    release(&old, stream, "old").await;
+    eventually("it leads", async || election.is_leader()).await;
 }
 
 #[tokio::test]
