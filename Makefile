@@ -128,6 +128,11 @@ bench-election: bench-programs ## Measure leader election, also that of other li
 bench-rivals: ## Only compare leader election with other libraries, and draw the plots of the docs (8 minutes)
 	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg --plot-ttl docs/images/ttl.svg $(ARGS)'
 
+.PHONY: bench-controller
+bench-controller: bench-programs ## Measure the time from SIGTERM to a controller's next reconcile, also with other libraries (8 minutes; ARGS=--help)
+	cargo build --locked --release $(RIVALS) --features controller --target-dir $(dir $(BIN))
+	@$(dir $(BIN))release/leasewarden-bench controller $(ARGS)
+
 .PHONY: bench-spread
 bench-spread: bench-programs ## Only measure replicas that spread their streams (8 minutes)
 	@$(dir $(BIN))release/leasewarden-bench --only spread $(ARGS)
@@ -188,7 +193,7 @@ clippy: ## Lint all code. Warnings are errors
 
 .PHONY: lint-rivals
 lint-rivals: ## Lint the programs with the other libraries of the benchmark. `check` leaves this out
-	cargo clippy --locked $(RIVALS) --target-dir $(dir $(BIN)) -- -D warnings
+	cargo clippy --locked $(RIVALS) --all-features --target-dir $(dir $(BIN)) -- -D warnings
 
 .PHONY: lint-clients
 lint-clients: ## Lint the clients, their programs and the dashboard's page: ruff, mypy, eslint, tsc and javac

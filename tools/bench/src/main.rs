@@ -36,6 +36,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Measure the time from SIGTERM to the first reconcile of the next leader of a controller
+    Controller(rivals::controller::Options),
     /// The second process of the limit
     #[command(hide = true)]
     Follow { kubeconfig: PathBuf, lease: String },
@@ -97,20 +99,21 @@ enum Part {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
+        Some(Command::Controller(options)) => rivals::controller::run(&options),
         Some(Command::Follow { kubeconfig, lease }) => limit::follow(&kubeconfig, &lease),
         None => run(&cli.options),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("bench-election: {error}");
+            eprintln!("leasewarden-bench: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
 fn progress(what: &str) {
-    eprintln!("bench-election: {what}");
+    eprintln!("leasewarden-bench: {what}");
 }
 
 fn run(options: &Options) -> Result<(), Error> {

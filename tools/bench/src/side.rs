@@ -16,16 +16,20 @@ pub(crate) enum Side {
     Ours,
     OursTtl10,
     OursTtl20,
+    /// A controller under an `Election`.
+    OursController,
     KubeLeaseManager,
     KubeLeaderElection,
     /// With the defaults of Kubernetes' own components.
     ClientGo,
     /// With a `RetryPeriod` of 100 ms, for a quick hand-over.
     QuickClientGo,
+    /// A controller with warm standbys, which releases on SIGTERM.
+    ControllerRuntime,
 }
 
 impl Side {
-    /// All that have a TTL of 15 s.
+    /// All electors that have a TTL of 15 s.
     pub(crate) const ALL: [Self; 5] = [
         Self::Ours,
         Self::KubeLeaseManager,
@@ -36,14 +40,16 @@ impl Side {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Ours | Self::OursTtl10 | Self::OursTtl20 => "Leasewarden",
+            Self::Ours | Self::OursTtl10 | Self::OursTtl20 | Self::OursController => "Leasewarden",
             Self::KubeLeaseManager => "kube-lease-manager",
             Self::KubeLeaderElection => "kube-leader-election",
             Self::ClientGo => "client-go",
             Self::QuickClientGo => "client-go, retry 0.1 s",
+            Self::ControllerRuntime => "controller-runtime",
         }
     }
 
+    /// Whether its program is `leasewarden-elector`.
     pub(crate) fn is_ours(self) -> bool {
         matches!(self, Self::Ours | Self::OursTtl10 | Self::OursTtl20)
     }
@@ -59,21 +65,23 @@ impl Side {
     /// How often a leader renews, on average.
     pub(crate) fn period(self) -> Duration {
         match self {
-            Self::Ours | Self::OursTtl10 | Self::OursTtl20 => self.ttl() / 3,
+            Self::Ours | Self::OursTtl10 | Self::OursTtl20 | Self::OursController => self.ttl() / 3,
             Self::KubeLeaderElection => Duration::from_secs(5),
             Self::KubeLeaseManager => Duration::from_secs(10),
-            Self::ClientGo => Duration::from_secs(2),
+            Self::ClientGo | Self::ControllerRuntime => Duration::from_secs(2),
             Self::QuickClientGo => Duration::from_millis(100),
         }
     }
 
-    /// The program that competes. Go builds that of client-go at the first call.
+    /// The program that competes. The first call builds one that is written in Go.
     pub(crate) fn program(self) -> Result<PathBuf, Error> {
         let name = match self {
             Self::Ours | Self::OursTtl10 | Self::OursTtl20 => "leasewarden-elector",
+            Self::OursController => "leasewarden-controller",
             Self::KubeLeaseManager => "kube-lease-manager-elector",
             Self::KubeLeaderElection => "kube-leader-election-elector",
             Self::ClientGo | Self::QuickClientGo => return Ok(locate("clientgo-elector")?),
+            Self::ControllerRuntime => return Ok(locate("controller-runtime-controller")?),
         };
         let program = std::env::current_exe()?.with_file_name(name);
         if !program.is_file() {

@@ -30,6 +30,8 @@ pub(crate) enum Family {
 pub(crate) enum Apart {
     /// Our own programs that use client-go.
     ClientGo,
+    /// Our own controller on controller-runtime, which only a benchmark needs.
+    ControllerRuntime,
     Helm,
     /// Writes the chart's README from its values.
     HelmDocs,
@@ -43,6 +45,7 @@ impl Apart {
     fn module(self) -> &'static Module {
         match self {
             Self::ClientGo => &CLIENT_GO,
+            Self::ControllerRuntime => &CONTROLLER_RUNTIME,
             Self::Helm => &HELM,
             Self::HelmDocs => &HELM_DOCS,
             Self::KubeRouter => &KUBE_ROUTER,
@@ -53,7 +56,7 @@ impl Apart {
     /// Sets the version that the program prints, if it needs that.
     fn version_flag(self) -> &'static str {
         match self {
-            Self::ClientGo | Self::KubeRouter => "",
+            Self::ClientGo | Self::ControllerRuntime | Self::KubeRouter => "",
             Self::Helm => " -X helm.sh/helm/v4/internal/version.version=v4.3.1",
             Self::HelmDocs => " -X main.version=1.14.2",
             Self::Promtool => " -X github.com/prometheus/common/version.Version=3.16.0",
@@ -96,6 +99,11 @@ pub(crate) const PROGRAMS: &[Program] = &[
         "clientgo-elector",
         "controlplane.local/client-go",
         Apart::ClientGo,
+    ),
+    apart(
+        "controller-runtime-controller",
+        "controlplane.local/controller-runtime",
+        Apart::ControllerRuntime,
     ),
     apart("helm", "helm.sh/helm/v4/cmd/helm", Apart::Helm),
     apart(
@@ -147,6 +155,13 @@ const CLIENT_GO: Module = Module {
     go_mod: include_str!("../modules/client-go/go.mod"),
     go_sum: include_str!("../modules/client-go/go.sum"),
     sources: &[("main.go", include_str!("../modules/client-go/main.go"))],
+};
+
+const CONTROLLER_RUNTIME: Module = Module {
+    name: "controller-runtime",
+    go_mod: include_str!("../modules/controller-runtime/go.mod"),
+    go_sum: include_str!("../modules/controller-runtime/go.sum"),
+    sources: &[("main.go", include_str!("../modules/controller-runtime/main.go"))],
 };
 
 const HELM: Module = Module {
@@ -242,7 +257,7 @@ impl Sources {
             Family::Etcd | Family::Kubernetes => {
                 return Self::named(&std::env::var(VARIABLE).unwrap_or_default());
             }
-            Family::Apart(Apart::ClientGo | Apart::KubeRouter) => None,
+            Family::Apart(Apart::ClientGo | Apart::ControllerRuntime | Apart::KubeRouter) => None,
             Family::Apart(_) => Some(program.name.to_owned()),
         };
         Ok(Self {
@@ -359,7 +374,9 @@ mod tests {
             for program in PROGRAMS {
                 let module = kubernetes.module(program.family);
                 let line = match program.family {
-                    Family::Apart(Apart::ClientGo) => format!("\nmodule {}\n", program.package),
+                    Family::Apart(Apart::ClientGo | Apart::ControllerRuntime) => {
+                        format!("\nmodule {}\n", program.package)
+                    }
                     Family::Apart(_) => format!("\ntool {}\n", program.package),
                     _ => format!("\t{}\n", program.package),
                 };
@@ -380,6 +397,7 @@ mod tests {
     fn other_programs_have_one_cache_for_all_versions() {
         let all = [
             Apart::ClientGo,
+            Apart::ControllerRuntime,
             Apart::Helm,
             Apart::HelmDocs,
             Apart::KubeRouter,

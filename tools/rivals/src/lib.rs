@@ -2,13 +2,17 @@
 //!
 //! Each library has a program of its own, so that the other one adds nothing to its memory.
 
-use std::{io::Read as _, path::PathBuf, process::exit};
+#[cfg(feature = "controller")]
+mod controller;
+
+use std::{io::Read as _, path::PathBuf, process::exit, sync::Arc};
 
 use clap::Parser;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::json;
 use tokio::{
     signal::unix::{SignalKind, signal},
+    sync::{Notify, RwLock},
     task::JoinSet,
 };
 use tokio_util::sync::CancellationToken;
@@ -34,6 +38,10 @@ pub struct Options {
     /// The holder's name
     #[arg(long)]
     pub id: String,
+    /// As the work, run a controller for the N objects of the namespace objects-N
+    #[cfg_attr(feature = "controller", arg(long, value_name = "N"))]
+    #[cfg_attr(not(feature = "controller"), arg(skip))]
+    objects: Option<usize>,
 }
 
 /// The work for one Lease. It prints when it begins and ends.
@@ -42,20 +50,26 @@ pub struct Work {
     /// The name of the Lease.
     pub lease: String,
     id: String,
-    is_running: bool,
+    /// Each reconcile of a controller holds this for reading, so the work ends only when they have.
+    is_running: Arc<RwLock<bool>>,
+    begun: Arc<Notify>,
 }
 
 impl Work {
     /// Begins or ends the work. Returns whether it ran before.
-    pub fn set_running(&mut self, is_running: bool) -> bool {
-        if is_running != self.is_running {
+    pub async fn set_running(&mut self, is_running: bool) -> bool {
+        let ran = std::mem::replace(&mut *self.is_running.write().await, is_running);
+        if is_running && !ran {
+            self.begun.notify_one();
+        }
+        if is_running != ran {
             print(
                 if is_running { "elected" } else { "ended" },
                 &self.id,
                 &self.lease,
             );
         }
-        std::mem::replace(&mut self.is_running, is_running)
+        ran
     }
 }
 
@@ -76,15 +90,23 @@ where
         let work = Work {
             lease: lease.clone(),
             id: options.id.clone(),
-            is_running: false,
+            is_running: Arc::default(),
+            begun: Arc::default(),
         };
+        #[cfg(feature = "controller")]
+        if let Some(objects) = options.objects {
+            controller::start(options, objects, &work)?;
+        }
         tasks.spawn(compete(work, stop.clone()));
     }
     tokio::spawn(async move {
         terminate.recv().await;
         stop.cancel();
     });
-    print("ready", &options.id, "");
+    // A controller says this itself, when its cache is full.
+    if options.objects.is_none() {
+        print("ready", &options.id, "");
+    }
     while let Some(ended) = tasks.join_next().await {
         ended??;
     }

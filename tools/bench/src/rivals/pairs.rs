@@ -75,7 +75,7 @@ pub(super) struct Trial<'a> {
 pub(super) struct Pair {
     pub(super) leader: Elector,
     pub(super) standby: Elector,
-    elected: Instant,
+    pub(super) elected: Instant,
 }
 
 impl Trial<'_> {
@@ -86,18 +86,28 @@ impl Trial<'_> {
 
     /// The same, with more options for the leader.
     pub(super) fn start_with(&self, kubeconfig: &Path, options: &[String]) -> Result<Pair, Error> {
+        self.start_both_with(kubeconfig, options, &[])
+    }
+
+    /// The same, with more options for each.
+    pub(super) fn start_both_with(
+        &self,
+        kubeconfig: &Path,
+        for_leader: &[String],
+        for_standby: &[String],
+    ) -> Result<Pair, Error> {
         let Self {
             stage, side, lease, ..
         } = self;
         let one = std::slice::from_ref(lease);
-        let leader = side.start(kubeconfig, lease, "leader", one, options)?;
+        let leader = side.start(kubeconfig, lease, "leader", one, for_leader)?;
         leads(&leader, 1)?;
         let elected = Instant::now();
         sleep(
             side.period()
                 .mul_f64((f64::from(self.nth) * GOLDEN_RATIO).fract()),
         );
-        let standby = stage.start(*side, lease, "standby", one)?;
+        let standby = side.start(stage.plane.kubeconfig_path(), lease, "standby", one, for_standby)?;
         let ready = standby.wait_for(|event| event.event == What::Ready, LIMIT);
         ready.ok_or("a standby did not start")?;
         Ok(Pair {

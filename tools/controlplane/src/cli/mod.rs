@@ -55,7 +55,7 @@ enum Subcommands {
     /// You can interrupt this, and programs that are finished are kept. If another build is running, this waits for it.
     Build {
         /// etcd, kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, kubelet,
-        /// clientgo-elector, helm, helm-docs, kube-router, promtool
+        /// clientgo-elector, controller-runtime-controller, helm, helm-docs, kube-router, promtool
         programs: Vec<String>,
     },
     /// Print the path of a program, and install or build it if necessary

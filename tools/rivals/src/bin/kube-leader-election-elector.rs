@@ -26,12 +26,16 @@ async fn main() -> Result<(), Error> {
         async move {
             while !stop.is_cancelled() {
                 match lock.try_acquire_or_renew().await {
-                    Ok(result) => _ = work.set_running(matches!(result, LeaseLockResult::Acquired(_))),
+                    Ok(result) => {
+                        _ = work
+                            .set_running(matches!(result, LeaseLockResult::Acquired(_)))
+                            .await
+                    }
                     Err(error) => eprintln!("{error}"),
                 }
                 stop.run_until_cancelled(sleep(ASKS_EVERY)).await;
             }
-            if work.set_running(false) {
+            if work.set_running(false).await {
                 lock.step_down().await?;
             }
             Ok(())

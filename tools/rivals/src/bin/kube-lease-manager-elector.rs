@@ -20,9 +20,10 @@ async fn main() -> Result<(), Error> {
             let (mut leads, task) = manager.build().await?.watch().await;
             while let Some(changed) = stop.run_until_cancelled(leads.changed()).await {
                 changed?;
-                work.set_running(*leads.borrow_and_update());
+                let is_leader = *leads.borrow_and_update();
+                work.set_running(is_leader).await;
             }
-            work.set_running(false);
+            work.set_running(false).await;
             // Without a receiver, the task releases the Lease and ends.
             drop(leads);
             task.await??;

@@ -1,0 +1,72 @@
+//! `leasewarden-controller`: the controller of `make bench-controller` under an `Election` with the default settings, as in
+//! `examples/controller.rs`. It prints what happens in the format of `leasewarden_harness::electors`.
+
+mod reconciler;
+
+use std::{error::Error, io::Read as _, path::PathBuf, sync::Arc, time::Duration};
+
+use clap::Parser;
+use futures_util::StreamExt as _;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use leasewarden::{LeaderElector, LeaseLockService};
+use leasewarden_harness::now;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::reconciler::{Print, control};
+
+/// Runs a controller with warm standbys, and prints what happens
+#[derive(Debug, Parser)]
+struct Options {
+    /// The kubeconfig
+    #[arg(long)]
+    kubeconfig: PathBuf,
+    /// The namespace of the Lease
+    #[arg(long)]
+    namespace: String,
+    /// The name of the Lease
+    #[arg(long)]
+    lease: String,
+    /// The holder's name
+    #[arg(long)]
+    id: String,
+    /// The number N of objects in the namespace objects-N
+    #[arg(long)]
+    objects: usize,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let options = Options::parse();
+    // When the standard input is closed, the benchmark is gone.
+    std::thread::spawn(|| {
+        let _ = std::io::stdin().read_to_end(&mut Vec::new());
+        std::process::exit(3);
+    });
+    let mut terminate = signal(SignalKind::terminate())?;
+    let kubeconfig = Kubeconfig::read_from(&options.kubeconfig)?;
+    let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    let client = kube::Client::try_from(config.clone())?;
+    let locks = LeaseLockService::builder(config)
+        .namespace(options.namespace)
+        .build()?;
+    let election = LeaderElector::new(locks)
+        .name(&options.id)?
+        .campaign(&options.lease)?;
+
+    let print: Print =
+        Arc::new(move |event| println!("{}", json!({"at": now(), "event": event, "id": options.id})));
+    let (gate, announce) = (election.clone(), Arc::clone(&print));
+    let elected = election.elected().inspect(move |()| announce("elected"));
+    let controller = control(
+        client,
+        options.objects,
+        elected,
+        move |work| gate.run(work),
+        print,
+    );
+    tokio::select! {
+        _ = terminate.recv() => Ok(election.resign(Duration::from_secs(25)).await?),
+        ended = tokio::spawn(controller) => Err(format!("the controller has ended: {ended:?}").into()),
+    }
+}

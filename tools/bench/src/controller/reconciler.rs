@@ -1,0 +1,66 @@
+//! The controller of `make bench-controller`. All Rust libraries run this one, so `tools/rivals` compiles this file too.
+//!
+//! It has the shape of `examples/controller.rs`: a standby keeps its cache filled and skips each reconcile, and a new leader reconciles
+//! everything. One object is always being reconciled, so that a leader is at work when it gets SIGTERM. The others need nothing.
+
+use std::{
+    collections::HashSet,
+    convert::Infallible,
+    sync::{Arc, Once},
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::{
+    Api, Client, ResourceExt as _,
+    runtime::{
+        Controller,
+        controller::{self, Action},
+        watcher,
+    },
+};
+
+/// Prints a line with this event.
+pub(crate) type Print = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// Reconciles the `objects` of the namespace `objects-N`. `gate` runs a reconcile if this process leads.
+///
+/// Prints `ready` when each object has reached the gate. Prints `effect` when the first reconcile begins, and whenever one of the busy
+/// object ends.
+pub(crate) async fn control<F>(
+    client: Client,
+    objects: usize,
+    elected: impl Stream<Item = ()> + Send + 'static,
+    gate: impl Fn(BoxFuture<'static, Action>) -> F,
+    print: Print,
+) where
+    F: Future<Output = Option<Action>> + Send + 'static,
+{
+    let mut seen = HashSet::new();
+    let gated = move |object: Arc<ConfigMap>, print: Arc<Print>| {
+        if seen.len() < objects && seen.insert(object.name_any()) && seen.len() == objects {
+            print("ready");
+        }
+        gate(reconcile(object, print).boxed())
+            .map(|done| Ok::<_, Infallible>(done.unwrap_or(Action::await_change())))
+    };
+    let api = Api::namespaced(client, &format!("objects-{objects}"));
+    Controller::new(api, watcher::Config::default())
+        .with_config(controller::Config::default().concurrency(16))
+        .reconcile_all_on(elected)
+        .run(gated, |_, never, _| match *never {}, Arc::new(print))
+        .for_each(|_| std::future::ready(()))
+        .await;
+}
+
+async fn reconcile(object: Arc<ConfigMap>, print: Arc<Print>) -> Action {
+    static FIRST: Once = Once::new();
+    FIRST.call_once(|| print("effect"));
+    if object.name_any() != "object-0" {
+        return Action::await_change();
+    }
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    print("effect");
+    Action::requeue(Duration::ZERO)
+}
