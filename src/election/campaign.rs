@@ -9,7 +9,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{
     coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished},
     elector::LeaderElector,
-    leader::{Leader, Shown},
+    leader::{self, Leader, Shown},
     leadership::Leadership,
     permissions::Permissions,
     stream::DeploymentMode,
@@ -78,11 +78,14 @@ impl State {
 impl LeaderElector {
     /// Competes for `stream` in the background, and returns at once. The [`Election`] tells you whether this process leads.
     ///
+    /// It runs on the thread that renews the locks, so it goes on if your runtime is blocked or ends.
+    ///
     /// # Errors
-    /// [`CoordinatorError::Invalid`] if the name cannot be used, or [`CoordinatorError::NoRuntime`] outside a Tokio runtime.
+    /// [`CoordinatorError::Invalid`] if the name cannot be used.
     pub fn campaign(&self, stream: impl AsRef<str>) -> Result<Election, CoordinatorError> {
         let stream = StreamName::new(stream)?;
-        let (show, leader) = watch::channel(Leader::Unknown);
+        let runtime = self.locks.clock().runtime();
+        let (show, leader) = leader::channel(&runtime);
         let mut elector = self.clone();
         elector.leader = Some(show.clone());
         let coordinator = LeaderElectionCoordinator::new(elector);
@@ -91,6 +94,8 @@ impl LeaderElector {
         coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
             lead(leadership, publish.clone(), show.clone())
         })?;
+        // On a runtime that nobody drives, the loop would win the lock and never lead, with both probes green.
+        let _entered = runtime.enter();
         coordinator.start_all()?;
         Ok(Election(Arc::new(Campaign {
             coordinator,
@@ -208,6 +213,8 @@ impl Election {
     ///
     /// Calling and reading this sends no request. On Leases, the standby's watch keeps it current. With other stores, a standby reads the
     /// lock once a second for it.
+    ///
+    /// The channel cannot change while you borrow its value, so clone that before you await anything.
     pub fn leader(&self) -> watch::Receiver<Leader> {
         self.0.leader.clone()
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{runtime::Handle, sync::watch, task::spawn_blocking, time::sleep};
 
 use super::instance::Instance;
 use crate::lock::{Notes, pause_reason, replica_name};
@@ -14,10 +14,29 @@ const POLL: Duration = Duration::from_secs(1);
 pub enum Leader {
     /// This process.
     ThisProcess,
-    /// The process with this [name](super::LeaderElector::name), which is that of its Pod by default.
+    /// The process with this [name](super::LeaderElector::name), which is that of its Pod by default. Never the name of this process, so
+    /// you can forward a request to it.
     Other(String),
-    /// Nobody that this process knows of: the stream is paused or changing hands, or the store cannot be reached.
+    /// Nobody that this process knows of: the stream is paused or changing hands, the store cannot be reached, or the holder has the name
+    /// of this process.
     Unknown,
+}
+
+/// A channel whose sender never waits for the receiver. In a plain one, a program that borrows the value would block all renewals.
+pub(super) fn channel(runtime: &Handle) -> (watch::Sender<Leader>, watch::Receiver<Leader>) {
+    let (sender, mut latest) = watch::channel(Leader::Unknown);
+    let (relay, receiver) = watch::channel(Leader::Unknown);
+    runtime.spawn(async move {
+        while latest.changed().await.is_ok() {
+            let (relay, leader) = (relay.clone(), latest.borrow_and_update().clone());
+            let _ = spawn_blocking(move || set(&relay, leader)).await;
+        }
+    });
+    (sender, receiver)
+}
+
+fn set(sender: &watch::Sender<Leader>, leader: Leader) {
+    sender.send_if_modified(|shown| std::mem::replace(shown, leader) != *shown);
 }
 
 /// Shows a leader until it is dropped.
@@ -25,8 +44,7 @@ pub(super) struct Shown<'a>(pub(super) &'a watch::Sender<Leader>);
 
 impl Shown<'_> {
     pub(super) fn set(&self, leader: Leader) {
-        self.0
-            .send_if_modified(|shown| std::mem::replace(shown, leader) != *shown);
+        set(self.0, leader);
     }
 }
 
@@ -44,11 +62,13 @@ impl Instance {
         };
         let (shown, locks) = (Shown(leader), &self.elector.locks);
         let show = |holder: Option<&str>| {
-            // The store has this instance's id before the work begins. A request that is routed there would go round in a circle.
-            let other = holder.filter(|holder| *holder != self.id.as_str() && pause_reason(holder).is_none());
-            shown.set(other.map_or(Leader::Unknown, |holder| {
-                Leader::Other(replica_name(holder).to_owned())
-            }));
+            let name = holder
+                .filter(|holder| pause_reason(holder).is_none())
+                .map(replica_name);
+            // The lock has our own name before the work begins, after a loss, and after a restart of the container. A request that is
+            // routed there would go round in a circle.
+            let other = name.filter(|name| *name != self.elector.name);
+            shown.set(other.map_or(Leader::Unknown, |name| Leader::Other(name.to_owned())));
         };
         if let Some(Notes(store)) = locks.notes() {
             store.watch_holder(&self.stream, &show).await;

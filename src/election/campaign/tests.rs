@@ -4,6 +4,7 @@ use std::{
 };
 
 use tokio::{
+    runtime::Builder,
     task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
@@ -250,4 +251,53 @@ async fn the_watchdog_drops_work_without_progress() {
     assert_took(began, 9.0);
     leads(&election).await;
     assert_eq!(store.end().0, Some(Outcome::Stalled));
+}
+
+/// As in elastic/cloudbeat#336, the lock outlasts the process that has held it.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_container_is_not_told_to_forward_requests_to_itself() {
+    let locks = InMemoryLockService::new();
+    locks.take_over(&StreamName::new("orders").unwrap(), "a_1f0c");
+    let [a, b] = ["a", "b"].map(|name| elector(&locks, name).campaign("orders").unwrap());
+    sleep(secs(2.0)).await;
+    assert_eq!(*a.leader().borrow(), Leader::Unknown);
+    assert_eq!(*b.leader().borrow(), Leader::Other("a".to_owned()));
+}
+
+/// In linkerd/linkerd2#15506, the task of the election had ended, and the probes stayed green.
+#[test]
+fn the_election_does_not_need_the_runtime_in_which_it_began() {
+    let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
+    let campaign = || {
+        elector(&InMemoryLockService::new(), "a")
+            .campaign("orders")
+            .unwrap()
+    };
+    let idle = runtime();
+    let elections = [
+        campaign(),
+        idle.block_on(async { campaign() }),
+        runtime().block_on(async { campaign() }),
+    ];
+    for election in elections {
+        runtime().block_on(async {
+            leads(&election).await;
+            election.resign(LIMIT).await.unwrap();
+        });
+    }
+}
+
+#[tokio::test]
+async fn a_borrowed_leader_does_not_block_the_thread_that_renews() {
+    let locks = InMemoryLockService::new();
+    let a = elector(&locks, "a").campaign("orders").unwrap();
+    leads(&a).await;
+    let b = elector(&locks, "b").campaign("orders").unwrap();
+    let mut leader = b.leader();
+    let borrowed = leader.wait_for(|leader| *leader != Leader::Unknown).await;
+    a.resign(LIMIT).await.unwrap();
+    leads(&b).await;
+    drop(borrowed);
+    let shown = timeout(LIMIT, leader.wait_for(|leader| *leader == Leader::ThisProcess));
+    assert!(shown.await.unwrap().is_ok());
 }
