@@ -7,7 +7,7 @@ use super::{
     process::{Fault, HOUR, Process, SECOND, stream},
     server::Server,
 };
-use crate::{election::Permissions, lock::InMemoryLockService};
+use crate::{election::Permissions, lease::Naming, lock::InMemoryLockService};
 
 fn denying(verbs: &[&'static str]) -> (Server, Process) {
     let server = Server::new();
@@ -33,6 +33,14 @@ async fn missing_after(seconds: u32, permissions: &Permissions) -> Option<String
 async fn a_store_without_permissions_is_ready_at_once() {
     let permissions = Permissions::check(&InMemoryLockService::new(), &stream("orders"));
     assert_eq!(permissions.problem(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_that_can_have_no_lease_is_never_ready() {
+    let a = Process::with_naming(&Server::new(), "a", Naming::Exact);
+    let permissions = Permissions::check(&a.locks, &stream("Shop.example.com"));
+    sleep(HOUR).await;
+    assert!(permissions.problem().unwrap().contains("cannot be the name"));
 }
 
 #[tokio::test(start_paused = true)]
