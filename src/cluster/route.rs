@@ -141,6 +141,7 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
         None if variable(name).is_empty() || is_direct(server, &variable("NO_PROXY")) => return Ok(None),
         None => (variable(name), name),
     };
+    #[allow(deprecated, reason = "hyper-util has `build_lossy` only since 0.1.23")]
     let proxy = Matcher::builder().all(url).build().intercept(server);
     match proxy.filter(|proxy| scheme(proxy) != "socks4" && scheme(proxy) != "socks4a") {
         // The URL may have a password.
@@ -171,6 +172,7 @@ fn is_direct(server: &Uri, no_proxy: &str) -> bool {
     };
     let listed: Vec<_> = no_proxy.split(',').map(plain).collect();
     let all = listed.iter().any(|entry| entry == "*");
+    #[allow(deprecated, reason = "hyper-util has `build_lossy` only since 0.1.23")]
     let matcher = Matcher::builder()
         .all("http://proxy")
         .no(listed.join(","))
