@@ -209,7 +209,7 @@ impl Election {
         Box::pin(items.fuse())
     }
 
-    /// Watches who leads, to show that or to route requests. It may lag, so never decide by it whether to work.
+    /// Watches who leads, to show that or to route requests. It may lag by up to the TTL, so never decide by it whether to work.
     ///
     /// Calling and reading this sends no request. On Leases, the standby's watch keeps it current. With other stores, a standby reads the
     /// lock once a second for it.
@@ -252,7 +252,9 @@ impl Election {
     /// 15 s. After a denial, it is false until you grant what the log names. So a rolling update stops before it has replaced the Pods
     /// that can lead. A permission that you take away later is not noticed here.
     pub fn is_ready(&self) -> bool {
-        self.0.coordinator.is_ready() && self.0.permissions.problem().is_none()
+        // The check backs off, so it may not know yet of a permission with which this process has already won.
+        let may_lead = self.0.permissions.problem().is_none() || self.0.state.borrow().term.is_some();
+        self.0.coordinator.is_ready() && may_lead
     }
 }
 

@@ -7,7 +7,7 @@ use super::{
     process::{Fault, HOUR, Process, SECOND, stream},
     server::Server,
 };
-use crate::{election::Permissions, lease::Naming, lock::InMemoryLockService};
+use crate::{LeaderElector, election::Permissions, lease::Naming, lock::InMemoryLockService};
 
 fn denying(verbs: &[&'static str]) -> (Server, Process) {
     let server = Server::new();
@@ -41,6 +41,16 @@ async fn a_stream_that_can_have_no_lease_is_never_ready() {
     let permissions = Permissions::check(&a.locks, &stream("Shop.example.com"));
     sleep(HOUR).await;
     assert!(permissions.problem().unwrap().contains("cannot be the name"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_that_leads_is_ready_whatever_its_last_check_said() {
+    let (_server, a) = denying(&["update"]);
+    let elector = LeaderElector::new(a.locks.clone());
+    let elections = [(); 2].map(|()| elector.campaign("orders").unwrap());
+    sleep(SECOND * 30).await;
+    assert_ne!(elections[0].is_leader(), elections[1].is_leader());
+    assert!(elections.iter().all(|one| one.is_ready() == one.is_leader()));
 }
 
 #[tokio::test(start_paused = true)]
