@@ -2,7 +2,7 @@
 
 use std::{error::Error, time::Duration};
 
-use leasewarden::{Election, LeaderElector, LeaseLockService};
+use leasewarden::{Election, Leader, LeaderElector, LeaseLockService};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::sleep,
@@ -23,10 +23,14 @@ async fn tick(election: Election) {
     loop {
         if election.is_leader() {
             println!("a short piece of work");
-        } else {
-            println!("the leader is {:?}", *election.leader().borrow());
         }
         election.run(send_invoices()).await; // longer work. A standby skips it
+        let leader = election.leader().borrow().clone();
+        match leader {
+            Leader::ThisProcess => println!("this Pod leads"),
+            Leader::Other(pod) => println!("{pod} leads"),
+            Leader::Unknown => println!("no leader is known"),
+        }
         sleep(Duration::from_secs(1)).await;
     }
 }

@@ -115,7 +115,7 @@ pub use kube;
 pub use mongodb;
 
 #[doc(inline)]
-pub use election::{Election, LeaderElector, Leadership};
+pub use election::{Election, Leader, LeaderElector, Leadership};
 #[doc(inline)]
 pub use lease::LeaseLockService;
 #[doc(inline)]
