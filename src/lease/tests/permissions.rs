@@ -39,7 +39,7 @@ async fn a_store_without_permissions_is_ready_at_once() {
 async fn a_stream_that_can_have_no_lease_is_never_ready() {
     let a = Process::with_naming(&Server::new(), "a", Naming::Exact);
     let permissions = Permissions::check(&a.locks, &stream("Shop.example.com"));
-    sleep(HOUR).await;
+    sleep(SECOND * 600).await;
     assert!(permissions.problem().unwrap().contains("cannot be the name"));
 }
 
