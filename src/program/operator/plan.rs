@@ -152,7 +152,10 @@ fn priority(
     let is_due = refresh_at(before).is_none_or(|due| due <= now);
     let refresh = match (&before.expiration_time, &wanted.expiration_time) {
         (None, wanted) => wanted.is_some() && !is_over_budget,
-        (Some(shown), Some(wanted)) => wanted < shown || (is_due && wanted != shown),
+        // The server records a write only to the second, so the expiry after a renewal can seem a second earlier than the one before.
+        (Some(shown), Some(wanted)) => {
+            wanted.0.as_second() + 1 < shown.0.as_second() || (is_due && wanted != shown)
+        }
         // It stays while it is true. Otherwise, two operators with different settings would add and remove it without a pause.
         (Some(_), None) => is_due || wanted.holder_identity.is_none(),
     };

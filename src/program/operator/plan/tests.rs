@@ -144,6 +144,16 @@ fn an_expiry_that_another_replica_wrote_stays() {
 }
 
 #[test]
+fn an_expiry_that_seems_one_second_earlier_is_not_worth_a_write() {
+    let shown = first(&lease("a", 1, 102), 102);
+    for (written, priority) in [(101, None), (100, Some(Priority::Refresh))] {
+        let mut renewed = lease("a", 1, 102);
+        renewed.lock.expiry = Some(second(written + 15));
+        assert_eq!(planned(&shown, Some(&renewed), 103).priority, priority);
+    }
+}
+
+#[test]
 fn the_history_is_bounded_and_has_each_leadership_once() {
     let mut status = ChangeStreamLeaderStatus::default();
     for transitions in 1..30 {
