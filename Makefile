@@ -129,7 +129,7 @@ bench-rivals: ## Only compare leader election with other libraries, and draw the
 	@$(MAKE) bench-election ARGS='--only rivals --plot docs/images/rivals.svg --plot-ttl docs/images/ttl.svg $(ARGS)'
 
 .PHONY: bench-controller
-bench-controller: bench-programs ## Measure the time from SIGTERM to a controller's next reconcile, also with other libraries (8 minutes; ARGS=--help)
+bench-controller: bench-programs ## Measure the time from SIGTERM to a controller's next reconcile, also with other libraries (7 minutes; ARGS=--help)
 	cargo build --locked --release $(RIVALS) --features controller --target-dir $(dir $(BIN))
 	@$(dir $(BIN))release/leasewarden-bench controller $(ARGS)
 
