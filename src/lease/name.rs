@@ -100,6 +100,11 @@ impl Naming {
         };
         Some(other.lease(stream)).filter(|twin| *twin != self.lease(stream) && other.check(stream).is_ok())
     }
+
+    /// Whether this derives a name for `stream`, while replicas with exact names would use another Lease.
+    pub(crate) fn has_exact_twin(&self, stream: &str) -> bool {
+        *self == Self::Derived && self.twin(stream).is_some()
+    }
 }
 
 /// The option, for messages that users of the program and of the library read.

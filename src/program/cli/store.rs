@@ -72,7 +72,7 @@ impl Store {
             return Ok(store.locks()?);
         }
         let (config, mut naming) = self.locks.clone().config().await?;
-        if naming.twin(stream.as_str()).is_some() {
+        if naming.has_exact_twin(stream.as_str()) {
             naming = LeaseReader::new(config.clone(), naming)?
                 .following(Some(stream))
                 .await?

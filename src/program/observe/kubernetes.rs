@@ -70,8 +70,7 @@ impl LeaseReader {
     ///
     /// If the stream has both Leases, the one that is held counts, or else the one that was written last.
     pub(crate) async fn following(mut self, stream: Option<&StreamName>) -> Result<Self, LockError> {
-        let stream = stream
-            .filter(|stream| self.naming == Naming::Derived && self.naming.twin(stream.as_str()).is_some());
+        let stream = stream.filter(|stream| self.naming.has_exact_twin(stream.as_str()));
         let Some(stream) = stream else { return Ok(self) };
         let leases = self.api::<ObservedLease>(false);
         let read = async |name: &str| match leases.get_opt(name).await {
@@ -153,7 +152,7 @@ impl LeaseReader {
         if row.exists() {
             return Ok(());
         }
-        let exact = if self.naming == Naming::Derived && self.naming.twin(&row.name).is_some() {
+        let exact = if self.naming.has_exact_twin(&row.name) {
             ". For a Lease of another library with this name, add --exact-name"
         } else {
             ""
