@@ -1,4 +1,4 @@
-//! Who leads a stream, as far as this process knows. Nothing decides by it.
+//! Tracks the leader of a stream, for display and routing. No decision of the election depends on it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::lock::{Notes, pause_reason, replica_name};
 
 const POLL: Duration = Duration::from_secs(1);
 
-/// Who leads, from [`Election::leader`](super::Election::leader).
+/// The leader of a stream, as far as this process knows. Get it from [`Election::leader`](super::Election::leader).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Leader {
     /// This process.
