@@ -115,7 +115,7 @@ leasewarden_once() {
         leasewarden_settings || return
         leasewarden_clock
         local lw_asked=$lw_now lw_heard=$lw_now lw_until=0 lw_event=waiting lw_part='' lw_reason='' lw_code='' lw_token=''
-        local lw_instance='' lw_pause=''
+        local lw_instance='' lw_pause='' lw_problem=''
         lw_was_stopped=''
         # The end of curl releases the lock, so it ignores signals to all processes of a service.
         exec {lw_lines}< <(
@@ -139,12 +139,22 @@ leasewarden_once() {
         esac
         ! leasewarden_is_shut_down || break
         # curl says how long it has tried, which is no new reason.
-        [ "${lw_reason//[0-9]/}" = "$lw_reported" ] ||
-            leasewarden_fail "cannot lead ${lw_stream@Q} through $lw_base: $lw_reason. Trying again"
+        [ "${lw_reason//[0-9]/}" = "$lw_reported" ] || leasewarden_warn_of_retry "$lw_reason"
         lw_reported=${lw_reason//[0-9]/}
         sleep 1
     done
     return 143
+}
+
+leasewarden_warn_of_retry() { leasewarden_fail "cannot lead ${lw_stream@Q} through $lw_base: $1. Trying again"; }
+
+# Says why the server cannot compete, once for each outage of its store. The detail may have times, and so differ in each line.
+leasewarden_note_waiting() {
+    local lw_before=$lw_problem lw_pattern='"code":"([^"]*)".*"detail":"(([^"\]|\\.)*)"'
+    lw_problem=''
+    [[ $1 =~ $lw_pattern ]] || return 0
+    lw_problem=${BASH_REMATCH[1]}
+    [ "$lw_problem" = "$lw_before" ] || leasewarden_warn_of_retry "${BASH_REMATCH[2]//\\\"/\"}"
 }
 
 # Succeeds when we lead. Fails if this connection will not get us there.
@@ -282,6 +292,7 @@ leasewarden_read() {
                 lw_pause=$(leasewarden_number progress_ms "$lw_line")
             fi
             ;;
+        *'"event":"waiting"'*) leasewarden_note_waiting "$lw_line" ;;
         *'"code":"'*'"detail":"'*) lw_event=ended lw_reason=$lw_line lw_code=$(leasewarden_number status "$lw_line") ;;
         *'"event":"'* | '') ;;
         'status '[0-9][0-9][0-9]) lw_code=${lw_line#status } ;;
