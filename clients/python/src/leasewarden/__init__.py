@@ -8,9 +8,9 @@ Times are in seconds, or a `timedelta`.
 `url` is the server's address, by default `LEASEWARDEN_URL` or http://127.0.0.1:7070.
 """
 
+from ._endings import Cancelled
 from ._leadership import Leadership, lead, lead_until_shutdown, run_job
 from ._locks import acquire, release, renew
-from ._reports import Cancelled
 from ._server import LockError
 
 __all__ = [

@@ -15,8 +15,9 @@ from http.client import HTTPConnection, HTTPException
 from threading import Event, Lock, Thread
 from typing import Protocol
 
-from ._options import Options
-from ._reports import DEADLINE, Cancelled, Reports
+from ._endings import Cancelled
+from ._options import Options, warn_once
+from ._reports import DEADLINE, Reports
 from ._server import Json, LockError, Server
 
 RETRY_PAUSE = 1
@@ -24,6 +25,7 @@ RETRY_PAUSE = 1
 _SILENCE = 15
 # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
 _PASSING = {409, 502, 503, 504}
+NO_CLEAR = "`stopping` and `lost` stay set, so `clear` does nothing. Use an event of your own"
 
 _log = logging.getLogger("leasewarden")
 
@@ -34,6 +36,13 @@ class Flag(Protocol):
     def is_set(self) -> bool: ...
 
 
+class _Latch(Event):
+    """Otherwise one part of the work could hide the end of the leadership from the others."""
+
+    def clear(self) -> None:
+        warn_once(NO_CLEAR)
+
+
 class Campaign:
     """After it has set one of its events, it calls `notify`, from any thread."""
 
@@ -41,7 +50,8 @@ class Campaign:
         self.stream, self._url, self._body = options.stream, options.url, options.body
         self._deadline = None if options.wait is None else time.monotonic() + options.wait
         self.reports = Reports(self.stream, self._url)
-        self.decided, self.stopping, self.lost, self._closed = Event(), Event(), Event(), Event()
+        self.decided, self.stopping, self.lost, self._closed = Event(), _Latch(), _Latch(), Event()
+        self.was_lost = False
         self._shutdown, self._notify = shutdown, notify
         self._outcome: int | Exception = Cancelled()
         self._until = 0.0
@@ -76,11 +86,11 @@ class Campaign:
 
     def end(self, error: BaseException | None) -> None:
         """Notes the outcome, and tells the work that it no longer leads. The lock stays held until `close`."""
-        is_lost = self._until > 0 and not self.remaining()
-        if is_lost and not self.lost.is_set():
+        self.was_lost = self._until > 0 and not self.remaining()
+        if self.was_lost and not self.lost.is_set():
             # This process was paused, and the work has noticed the end before the thread that reads the lines.
             _log.warning("no longer leading %r: the lock was not renewed in time", self.stream)
-        self.reports.settle(error, is_valid=self.is_valid(), is_lost=is_lost)
+        self.reports.settle(error, is_valid=self.is_valid(), is_lost=self.was_lost)
         self._set(self.lost, self.stopping)
 
     def close(self, patience: float = DEADLINE) -> None:
@@ -115,8 +125,9 @@ class Campaign:
                 os.close(self._socket.detach())
         # The old events may be locked by threads that do not exist in the child.
         self.reports = Reports(self.stream, self._url)
-        self.stopping = self.lost = self._closed = Event()
+        self.stopping = self.lost = self._closed = _Latch()
         self.lost.set()
+        self._until = 0
 
     def _set(self, *events: Event) -> None:
         for event in events:
@@ -157,7 +168,7 @@ class Campaign:
                         raise LockError({"status": 503, "code": "unknown", "detail": detail}) from error
                     if repr(error) != reported and not self._closed.is_set():
                         reported = repr(error)
-                        _log.warning("cannot lead %r through %s: %r. Trying again", stream, server.url, error)
+                        _warn_of_retry(server, stream, repr(error))
                 self._closed.wait(min(RETRY_PAUSE, self.time_left()))
         except Exception as error:
             self._outcome = error
@@ -195,14 +206,23 @@ class Campaign:
         self._closed.wait()
 
 
+def _warn_of_retry(server: Server, stream: str, reason: str) -> None:
+    _log.warning("cannot lead %r through %s: %s. Trying again", stream, server.url, reason)
+
+
 def _terms(server: Server, connection: HTTPConnection, stream: str, options: Json) -> Iterator[tuple[Json, float]]:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
-    asked = time.monotonic()
+    asked, problem = time.monotonic(), None
     reply = server.post(connection, stream, "lead", options)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
         if line["event"] == "ended":
             raise LockError(line)
+        if line["event"] == "waiting":
+            # Once for each outage of the store. The detail may have times, and so differ in each line.
+            if "detail" in line and line.get("code") != problem:
+                _warn_of_retry(server, stream, line["detail"])
+            problem = line.get("code")
         if line["event"] in ("leading", "stopping"):
             # We may read this line late, so count the time from the request.
             sent = line["sent_ms"] / 1000

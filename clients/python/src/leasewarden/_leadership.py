@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from threading import Event
 
 from ._campaign import Campaign
+from ._endings import disguised
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._turns import Run, Turns
 
@@ -154,7 +155,11 @@ def _check_plain(work: Callable[[Leadership], object]) -> None:
 
 
 def _call(work: Callable[[Leadership], object], leadership: Leadership) -> None:
+    try:
+        result = work(leadership)
+    except GeneratorExit as error:
+        raise disguised(error) from error
     # A lambda or a decorator hides an async function until it is called.
-    if inspect.iscoroutine(result := work(leadership)):
+    if inspect.iscoroutine(result):
         result.close()
         raise TypeError(_IS_ASYNC)

@@ -6,6 +6,7 @@ from contextlib import closing
 from http.client import HTTPException
 from threading import Event, Thread
 
+from ._endings import is_failure
 from ._server import Json, LockError, Server
 
 DEADLINE = 2.0
@@ -13,14 +14,8 @@ DEADLINE = 2.0
 _LAG_PAUSE = 1.0
 # The server keeps 256 bytes. It would refuse a large body, and the outcome with it.
 _MESSAGE_MAX = 300
-# What a handler of SIGINT or SIGTERM passes to `sys.exit`.
-_SIGNAL_CODES = (130, 143)
 
 _log = logging.getLogger("leasewarden")
-
-
-class Cancelled(Exception):
-    """`shutdown` was set before this process could lead."""
 
 
 class Reports:
@@ -73,10 +68,13 @@ class Reports:
         elif isinstance(error, SystemExit) and not error.code:
             # A job that is done calls `sys.exit(0)`, and so does a handler of SIGTERM.
             self._outcome = "unknown" if is_valid else "stopped"
-        elif not _is_stop(error):
+        elif is_failure(error, is_valid=is_valid):
             self.fail(type(error).__name__)
         if is_lost:
             self.fail("lost the lock")
+
+    def is_stopped(self) -> bool:
+        return self._outcome == "stopped" and self.failure is None
 
     def end(self) -> None:
         self._has_ended.set()
@@ -127,10 +125,3 @@ class Reports:
                 _log.warning("cannot report the %s of %r: %r", action, self._stream, error)
                 return False
         return True
-
-
-def _is_stop(error: BaseException) -> bool:
-    if isinstance(error, SystemExit):
-        return error.code in _SIGNAL_CODES
-    # KeyboardInterrupt and the cancellations of all frameworks do not derive from Exception.
-    return isinstance(error, Cancelled) or not isinstance(error, Exception)

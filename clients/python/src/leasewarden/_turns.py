@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ._campaign import RETRY_PAUSE, Campaign, Flag
+from ._endings import Cancelled, is_failure, must_pass
 from ._options import Options, warn_once
-from ._reports import Cancelled
 from ._server import LockError
 
 _LONGEST_PAUSE = 60
@@ -20,20 +20,30 @@ class Run:
     """One call of `run_job`. As a context manager, it swallows the errors that only mean that the job is skipped."""
 
     def __init__(self) -> None:
-        self.has_begun = False
+        self._campaign: Campaign | None = None
+
+    @property
+    def has_begun(self) -> bool:
+        return self._campaign is not None
 
     def __enter__(self) -> "Run":
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
-        is_held = isinstance(error, LockError) and error.code == "held"
-        return not self.has_begun and (is_held or isinstance(error, Cancelled))
+        if self._campaign is None:
+            return isinstance(error, Cancelled) or (isinstance(error, LockError) and error.code == "held")
+        # The call returns true in both cases.
+        if self._campaign.was_lost:
+            _log.warning("the job %r has lost its lock, so it may be unfinished, or run again", self._campaign.stream)
+        elif self._campaign.reports.is_stopped():
+            _log.warning("the job %r was stopped, so it may be unfinished", self._campaign.stream)
+        return False
 
     def begin(self, campaign: Campaign) -> None:
         # A short job never asks whether it still leads, and this process may have been busy since it got the lock.
         if not campaign.remaining():
             raise LockError({"status": 409, "code": "expired", "detail": "lost the lock before the job began"})
-        self.has_begun = True
+        self._campaign = campaign
 
 
 class Turns:
@@ -56,8 +66,17 @@ class Turns:
         try:
             yield
         except Cancelled:
-            pass
-        except Exception as error:
+            # This may come from a call inside the work, with an event other than ours.
+            self._pause = RETRY_PAUSE
+        except BaseException as error:
+            if self._begun is None and not isinstance(error, Exception):
+                raise
+            if must_pass(error):
+                # In a thread, `sys.exit` ends only that thread, and prints nothing.
+                if is_failure(error, is_valid=False):
+                    stream, kind = self._options.stream, type(error).__name__
+                    _log.error("the work of %r has raised %s, so this process no longer competes", stream, kind)
+                raise
             if not self._survives(error):
                 raise
 
@@ -79,7 +98,7 @@ class Turns:
                     "`leadership.stopping`, and stop that before you return. For a scheduled job, use `run_job`"
                 )
 
-    def _survives(self, error: Exception) -> bool:
+    def _survives(self, error: BaseException) -> bool:
         """Logs the error in either case, because nobody may ever ask a task or a thread pool for it."""
         stream, has_begun = self._options.stream, self._begun is not None
         event = f"the work of {stream!r} has failed" if has_begun else f"cannot lead {stream!r}"

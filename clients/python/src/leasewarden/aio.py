@@ -15,8 +15,9 @@ from contextlib import (
     suppress,
 )
 
-from ._campaign import Campaign
+from ._campaign import NO_CLEAR, Campaign
 from ._cancellation import insistently
+from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
 from ._options import Options, Seconds, check_work, must_enter, warn_once
@@ -34,6 +35,11 @@ _IGNORES = "ignores its cancellation, and may run beside the next leader. Check 
 _IS_PLAIN = "it blocks the event loop. Define it with `async def`, and call blocking code with `asyncio.to_thread`"
 
 _log = logging.getLogger("leasewarden")
+
+
+class _Latch(asyncio.Event):
+    def clear(self) -> None:
+        warn_once(NO_CLEAR)
 
 
 class Leadership(BaseLeadership):
@@ -157,7 +163,7 @@ async def run_job(
 async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
     options.is_entered = True
     loop = asyncio.get_running_loop()
-    decided, stopping, lost = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    decided, stopping, lost = asyncio.Event(), _Latch(), _Latch()
 
     def copy_events() -> None:
         for source, copy in (campaign.decided, decided), (campaign.stopping, stopping), (campaign.lost, lost):
@@ -238,14 +244,6 @@ async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyn
                 turns.begin()
                 try:
                     await _supervise(work, leadership, options.ttl)
-                except asyncio.CancelledError as error:
-                    if leadership._is_cancelled:
-                        raise
-                    # Work that awaits a cancelled task gets this error, although nobody wants the election to end.
-                    if turns.restart:
-                        raise RuntimeError("something that the work awaited was cancelled") from error
-                    _log.error("the work of %r was cancelled, so this process no longer competes", options.stream)
-                    raise
                 finally:
                     turns.is_cancelled = leadership._is_cancelled
                 turns.returned(leadership._campaign)
@@ -281,6 +279,8 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
+        except GeneratorExit as error:
+            exits.append(disguised(error))
 
     task = asyncio.create_task(run())
     try:
@@ -298,8 +298,13 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
         await task
         if not exits:
             raise
-    if not (task.cancelled() and leadership.lost.is_set()):
-        await task
+    try:
+        task.result()
+    except asyncio.CancelledError as error:
+        # The work has awaited a cancelled task. That is a usual way to stop, and otherwise a failure.
+        if leadership.is_valid():
+            leadership.fail(type(error).__name__)
+            raise disguised(error) from error
     if exits:
         raise exits[0]
 
