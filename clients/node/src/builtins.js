@@ -7,9 +7,9 @@ const load = process.getBuiltinModule ?? require;
 module.exports = {
   childProcess: /** @type {import("node:child_process")} */ (load("node:child_process")),
   consumers: /** @type {import("node:stream/consumers")} */ (load("node:stream/consumers")),
+  events: /** @type {typeof import("node:events")} */ (load("node:events")),
   fs: /** @type {import("node:fs")} */ (load("node:fs")),
   http: /** @type {import("node:http")} */ (load("node:http")),
   https: /** @type {import("node:https")} */ (load("node:https")),
-  timers: /** @type {import("node:timers/promises")} */ (load("node:timers/promises")),
   util: /** @type {import("node:util")} */ (load("node:util")),
 };

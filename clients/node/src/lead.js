@@ -5,11 +5,11 @@
 /** @import * as api from "./api.js" */
 /** @import { Term } from "./leadership.js" */
 /** @import { Options } from "./options.js" */
-const { setTimeout: sleep } = require("./builtins.js").timers;
 const { Leadership } = require("./leadership.js");
 const { checkOptions } = require("./options.js");
 const { Reports } = require("./reports.js");
 const { LockError, Server } = require("./server.js");
+const { onAbort, pause } = require("./signals.js");
 
 const RETRY_PAUSE_MS = 1000;
 // The server sends a line at least every 5 s. After this time without one, a standby connects again.
@@ -36,17 +36,28 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
     const connection = new AbortController();
     const close = () => connection.abort();
     const silence = setTimeout(() => connection.abort(new Error("the server does not answer, or the event loop was blocked")), SILENCE_MS);
-    signal?.addEventListener("abort", close);
+    const ignoreSignal = onAbort(signal, close);
+    /** @type {(reason: string) => string} */
+    const cannotLead = (reason) => `cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}`;
+    /** @type {(reason: string) => void} */
+    const warn = (reason) => process.emitWarning(`${cannotLead(reason)}. Trying again`, "Leasewarden");
+    /** @type {string | undefined} */
+    let problem;
     try {
       const body = { wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs };
-      const terms = readTerms(server, body, connection.signal, () => silence.refresh());
+      const terms = readTerms(server, body, connection.signal, ({ code, detail }) => {
+        silence.refresh();
+        // Once for each outage of the store. The detail may have times, and so differ in each line.
+        if (detail && code !== problem) warn(detail);
+        problem = code;
+      });
       let { value: term } = await terms.next();
       while (term.until <= performance.now()) term = (await terms.next()).value;
       connection.signal.throwIfAborted();
       if (!term.stopping) {
         // From now on, only the leadership closes the connection, after it has sent an outcome.
         clearTimeout(silence);
-        signal?.removeEventListener("abort", close);
+        ignoreSignal();
         const reports = new Reports(url, stream, term);
         const leadership = new Leadership(stream, term, terms, connection, reports, signal);
         await reports.begin(leadership.remaining());
@@ -61,26 +72,22 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
       close();
       signal?.throwIfAborted();
       if (error instanceof LockError && !(PASSING.includes(error.status) && timeLeft())) throw error;
-      const text = `cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}`;
-      if (!timeLeft()) throw new LockError({ status: 503, code: "unknown", detail: `${text}. Is \`leasewarden serve\` running?` });
-      if (reason !== reported) process.emitWarning(`${text}. Trying again`, "Leasewarden");
+      if (!timeLeft()) throw new LockError({ status: 503, code: "unknown", detail: `${cannotLead(reason)}. Is \`leasewarden serve\` running?` });
+      if (reason !== reported) warn(reason);
       reported = reason;
     } finally {
       clearTimeout(silence);
-      signal?.removeEventListener("abort", close);
+      ignoreSignal();
     }
     await pause(Math.min(RETRY_PAUSE_MS, timeLeft()), signal);
   }
 }
 
-/** @type {(ms: number, signal?: AbortSignal) => Promise<void>} */
-const pause = (ms, signal) => sleep(ms, undefined, { signal }).catch(() => {});
-
 /**
  * @param {Server} server
  * @param {object} options
  * @param {AbortSignal} signal closes the connection
- * @param {() => void} onWaiting
+ * @param {(line: {code?: string, detail?: string}) => void} onWaiting
  * @returns {AsyncGenerator<Term, never>}
  */
 async function* readTerms(server, options, signal, onWaiting) {
@@ -93,7 +100,7 @@ async function* readTerms(server, options, signal, onWaiting) {
     for (const json of lines) {
       const line = server.parse(json, ["event"]);
       if (line.event === "ended") throw new LockError(line);
-      if (line.event === "waiting") onWaiting();
+      if (line.event === "waiting") onWaiting(line);
       if (line.event === "leading" || line.event === "stopping") {
         // We may read this line late, so count the time from the request.
         asked = Math.min(asked, performance.now() - line.sent_ms);
@@ -105,4 +112,4 @@ async function* readTerms(server, options, signal, onWaiting) {
   throw new Error("the connection has ended");
 }
 
-module.exports = { RETRY_PAUSE_MS, compete, lead, pause };
+module.exports = { RETRY_PAUSE_MS, compete, lead };

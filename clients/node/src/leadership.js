@@ -4,7 +4,10 @@
 
 /** @import * as api from "./api.js" */
 /** @import { Reports } from "./reports.js" */
+const { events } = require("./builtins.js");
+const { attempt } = require("./errors.js");
 const { LONGEST_TIMER_MS } = require("./reports.js");
+const { onAbort } = require("./signals.js");
 
 /** @typedef {api.Grant & {stopping: boolean, instance?: string, progressMs?: number}} Term */
 
@@ -16,6 +19,8 @@ class Leadership {
   lost = this.#lost.signal;
   /** How the work has ended, if it did so by itself. @type {"failed" | "returned" | undefined} */
   ending = undefined;
+  /** Whether the lock was lost before the work ended. */
+  wasLost = false;
   #stream;
   #until;
   #connection;
@@ -39,9 +44,10 @@ class Leadership {
     this.#until = first.until;
     this.#connection = connection;
     this.#reports = reports;
-    const stop = () => this.#stopping.abort();
-    shutdown?.addEventListener("abort", stop);
-    this.stopping.addEventListener("abort", () => shutdown?.removeEventListener("abort", stop));
+    // The work may pass these to any number of calls. Node.js refuses the signals of jsdom, which have no limit.
+    attempt(() => events.setMaxListeners(0, this.stopping, this.lost), undefined);
+    const ignoreShutdown = onAbort(shutdown, () => this.#stopping.abort());
+    onAbort(this.stopping, ignoreShutdown);
     this.#watchDeadline();
     this.#follow(terms).catch((error) => this.#lose(error));
   }
@@ -76,7 +82,8 @@ class Leadership {
     if (!this.#released) {
       if (this.#reports.hasFailed) this.ending = "failed";
       else if (this.isValid()) this.ending = "returned";
-      if (!this.remaining()) {
+      this.wasLost = !this.remaining();
+      if (this.wasLost) {
         this.#reports.fail("lost the lock");
         // No timer has noticed that yet if the work has blocked the event loop.
         this.#lose("the lock was not renewed in time. Does the work block the event loop?");

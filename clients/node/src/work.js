@@ -4,10 +4,11 @@
 
 /** @import * as api from "./api.js" */
 /** @import { Leadership } from "./leadership.js" */
-const { inspect, types } = require("./builtins.js").util;
-const { RETRY_PAUSE_MS, compete, pause } = require("./lead.js");
+const { describe, isAbortOf, typeOf } = require("./errors.js");
+const { RETRY_PAUSE_MS, compete } = require("./lead.js");
 const { checkOptions, checkWork, warnOnce } = require("./options.js");
 const { LockError, checkTarget } = require("./server.js");
+const { pause } = require("./signals.js");
 
 const LONGEST_PAUSE_MS = 60000;
 
@@ -25,7 +26,7 @@ async function runJob(stream, work, given) {
   let leadership;
   try {
     leadership = await compete(stream, options);
-    await perform(leadership, work, options.signal);
+    await perform(leadership, work, options.signal, stream);
   } catch (error) {
     const isHeld = !leadership && error instanceof LockError && error.code === "held";
     if (!isHeld && !isAbort(error, options.signal, leadership)) throw error;
@@ -66,7 +67,7 @@ async function leadUntilShutdown(stream, work, given) {
         throw failure.error;
       }
       const next = signal?.aborted ? " during the shutdown" : `. Competing again in ${(pauseMs / 1000).toFixed(1)} s`;
-      process.emitWarning(event + next, { type: "Leasewarden", detail: inspect(failure.error) });
+      process.emitWarning(event + next, { type: "Leasewarden", detail: describe(failure.error) });
     } else if (leadership?.ending === "returned" && !options.minHoldMs) {
       warnOnce(
         `the work of ${name} has returned while this process leads, so each replica will run it in turn. If it has started a ` +
@@ -84,15 +85,22 @@ async function leadUntilShutdown(stream, work, given) {
  * @param {Leadership} leadership
  * @param {(leadership: Leadership) => Promise<T> | T} work
  * @param {AbortSignal} [signal]
+ * @param {string} [job] its name, if the work is one
  */
-async function perform(leadership, work, signal) {
+async function perform(leadership, work, signal, job) {
   try {
     return await work(leadership);
   } catch (error) {
     if (!isAbort(error, signal, leadership)) leadership.fail(typeOf(error));
     throw error;
   } finally {
-    await leadership.finish("finished");
+    const released = leadership.finish("finished");
+    // `runJob` returns true in both cases. A warning is printed later, so it comes before the wait: the process may exit next.
+    if (job !== undefined && (leadership.wasLost || !leadership.ending)) {
+      const event = leadership.wasLost ? "has lost its lock, so it may be unfinished, or run again" : "was stopped, so it may be unfinished";
+      process.emitWarning(`the job ${JSON.stringify(job)} ${event}`, "Leasewarden");
+    }
+    await released;
   }
 }
 
@@ -101,23 +109,6 @@ async function perform(leadership, work, signal) {
  * @param {AbortSignal} [signal]
  * @param {Leadership} [leadership]
  */
-function isAbort(error, signal, leadership) {
-  // fetch throws a signal's reason, and the modules of Node.js throw an error that has it as its cause.
-  const causes = [error, isError(error) && error.cause];
-  return [signal, leadership?.stopping, leadership?.lost].some((each) => each?.aborted && causes.includes(each.reason));
-}
-
-/**
- * In Jest, the errors of Node.js itself belong to another class `Error`.
- * @param {unknown} value
- * @returns {value is Error}
- */
-const isError = (value) => value instanceof Error || types.isNativeError(value);
-
-/** @param {unknown} error its text may have the user's data, so that is never sent */
-function typeOf(error) {
-  if (!isError(error)) return `threw a value of type ${typeof error}`;
-  return error.name === "Error" ? error.constructor.name : error.name;
-}
+const isAbort = (error, signal, leadership) => isAbortOf(error, [signal, leadership?.stopping, leadership?.lost]);
 
 module.exports = { leadOnce, leadUntilShutdown, runJob };
