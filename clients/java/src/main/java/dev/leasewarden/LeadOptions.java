@@ -1,6 +1,5 @@
 package dev.leasewarden;
 
-import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Set;
@@ -14,7 +13,7 @@ import java.util.concurrent.ConcurrentHashMap;
  * </pre>
  */
 public final class LeadOptions {
-    private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
+    private static final Log LOG = new Log(Leasewarden.class);
     private static final Set<String> WARNINGS = ConcurrentHashMap.newKeySet();
     private static final Duration LONGEST = Duration.ofDays(36_500);
 
@@ -99,7 +98,7 @@ public final class LeadOptions {
             WARNINGS.clear();
         }
         if (WARNINGS.add(text)) {
-            LOG.log(Level.WARNING, text);
+            LOG.warn(text);
         }
     }
 }

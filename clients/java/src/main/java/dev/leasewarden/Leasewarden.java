@@ -1,7 +1,6 @@
 package dev.leasewarden;
 
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.net.http.HttpRequest;
 import java.time.Duration;
 import java.util.Objects;
@@ -25,7 +24,7 @@ import java.util.function.LongSupplier;
  * </pre>
  */
 public final class Leasewarden implements AutoCloseable {
-    private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
+    private static final Log LOG = new Log(Leasewarden.class);
     /** The server answers within a minute, even if its store does not. */
     static final Duration TIMEOUT = Duration.ofSeconds(65);
     /** The server sends a line at least every 5 s. After this time without one, a standby connects again. */
@@ -83,9 +82,10 @@ public final class Leasewarden implements AutoCloseable {
      * work has thrown, so call {@link #fail} then, or use {@link Leasewarden#leadOnce}.
      */
     public final class Leadership implements AutoCloseable {
-        private final CompletableFuture<Void> stopping = new CompletableFuture<>();
-        private final CompletableFuture<Void> lost = new CompletableFuture<>();
+        private final Event stopping = new Event();
+        private final Event lost = new Event();
         private final CompletableFuture<Void> closed = new CompletableFuture<>();
+        private final String stream;
         private final Lines lines;
         private final Reports reports;
         private String lastLine;
@@ -93,9 +93,13 @@ public final class Leasewarden implements AutoCloseable {
         /** Null during the wait. */
         private Grant grant;
         private boolean isStopping;
+        private boolean wasLost;
+        /** The thread in which {@link #perform} runs the work. */
+        private volatile Thread worker;
         private volatile boolean isClosed;
 
         private Leadership(String stream, HttpRequest request) {
+            this.stream = stream;
             reports = new Reports(server, stream);
             lines = new Lines(server.http, request);
         }
@@ -107,7 +111,7 @@ public final class Leasewarden implements AutoCloseable {
 
         /** How long you still lead without a renewal, also after a request to stop. Zero after a loss. */
         public synchronized Duration remaining() {
-            return isClosed || lost.isDone() ? Duration.ZERO : Duration.ofNanos(Math.max(0, grant.until() - System.nanoTime()));
+            return isClosed || lost.hasHappened() ? Duration.ZERO : Duration.ofNanos(Math.max(0, grant.until() - System.nanoTime()));
         }
 
         /** The fencing token. */
@@ -115,14 +119,14 @@ public final class Leasewarden implements AutoCloseable {
             return grant.token();
         }
 
-        /** Completes when you should finish your work: the server asks for it, the client shuts down, or the lock is lost. */
+        /** Completes when you should finish your work: the server asks for it, the client shuts down, or the lock is lost. Each call returns a new future. */
         public CompletableFuture<Void> stopping() {
-            return stopping;
+            return stopping.future();
         }
 
-        /** Completes when you no longer lead, also after {@link #close}. Stop at once. */
+        /** Completes when you no longer lead, also after {@link #close}. Stop at once. Each call returns a new future. */
         public CompletableFuture<Void> lost() {
-            return lost;
+            return lost.future();
         }
 
         /** Tells the watchdog that the work is alive. This only notes the time, so you can call it for each event. */
@@ -145,7 +149,8 @@ public final class Leasewarden implements AutoCloseable {
             open.remove(this);
             closed.complete(null);
             // Last, because a callback may call System.exit, which waits for a shutdown hook that waits for us.
-            end();
+            askToStop();
+            lost.happen(Runnable::run);
         }
 
         /** Sets the outcome, unless the work has failed, or was asked to stop. */
@@ -154,35 +159,58 @@ public final class Leasewarden implements AutoCloseable {
                 return;
             }
             if (remaining().isZero()) {
+                wasLost = true;
                 reports.fail("lost the lock");
+                // If this process was paused, the work may notice the end before the thread that reads the lines.
+                lose("the lock was not renewed in time");
             }
             reports.settle(isValid() && !Thread.currentThread().isInterrupted() ? outcome : "stopped");
         }
 
         /** Runs the work, and closes this with its outcome. */
-        private <E extends Exception> Turns.Ending perform(Work<E> work) throws E, IOException {
+        private <E extends Exception> Turns.Ending perform(Work<E> work, boolean isJob) throws E, IOException {
+            worker = Thread.currentThread();
             try {
                 work.run(this);
                 var ending = reports.hasFailed() ? Turns.Ending.FAILED : isValid() ? Turns.Ending.RETURNED : Turns.Ending.STOPPED;
                 settle("finished");
                 return ending;
             } catch (Throwable e) {
-                if (e instanceof InterruptedException || e instanceof CancellationException) {
-                    settle("stopped");
-                } else {
+                // Work that joins a cancelled future gets a CancellationException. That is a usual way to stop, and otherwise a failure.
+                if (!(e instanceof InterruptedException || e instanceof CancellationException && !isValid())) {
                     // The text of an exception may have the user's data.
                     reports.fail(e.getClass().getName());
                 }
+                settle("stopped");
                 throw e;
             } finally {
+                // Before the release, because the JVM may halt after it.
+                if (isJob) {
+                    warnOfUnfinishedJob();
+                }
                 close();
+            }
+        }
+
+        /** {@link Leasewarden#runJob} returns true in both cases. */
+        private synchronized void warnOfUnfinishedJob() {
+            if (wasLost) {
+                LOG.warn("the job " + Json.quote(stream) + " has lost its lock, so it may be unfinished, or run again");
+            } else if (reports.isStopped()) {
+                LOG.warn("the job " + Json.quote(stream) + " was stopped, so it may be unfinished");
             }
         }
 
         /** Returns false if somebody asks for a stop before the work can begin. */
         private boolean awaitElection() throws IOException, InterruptedException {
             var first = nextGrant(SILENCE);
-            while (first == null) {
+            for (String problem = null; first == null; ) {
+                // Once for each outage of the store. The detail may have times, and so differ in each line.
+                var code = Json.text(lastLine, "code");
+                if (code != null && !code.equals(problem)) {
+                    LOG.warn(cannotLead(stream, Json.text(lastLine, "detail")) + ". Trying again");
+                }
+                problem = code;
                 first = nextGrant(SILENCE);
             }
             // If the server has read the request late, all grants of this connection are short by that time.
@@ -221,14 +249,14 @@ public final class Leasewarden implements AutoCloseable {
             return Grant.parse(line, asked + sent);
         }
 
-        private void follow(String stream) {
+        private void follow() {
             try {
                 while (true) {
                     extend(nextGrant(remaining()));
                 }
             } catch (IOException | InterruptedException | RuntimeException e) {
-                if (!isClosed && end()) {
-                    LOG.log(Level.WARNING, "no longer leading " + Json.quote(stream) + ": " + e);
+                if (!isClosed) {
+                    lose(e);
                 }
             }
         }
@@ -243,19 +271,20 @@ public final class Leasewarden implements AutoCloseable {
             }
         }
 
-        /** Returns false if it had already ended. */
-        private boolean end() {
-            var isFirst = lost.complete(null);
+        private synchronized void lose(Object reason) {
+            var isFirst = lost.happen(Leasewarden::startDaemon);
             askToStop();
-            return isFirst;
+            if (isFirst) {
+                LOG.warn("no longer leading " + Json.quote(stream) + ": " + reason);
+            }
         }
 
         private synchronized void askToStop() {
             if (grant == null) {
                 lines.close();
             } else if (!isStopping) {
-                // A callback may wait for the work, and must not keep us from reading renewals.
-                startDaemon(() -> stopping.complete(null));
+                // A callback may wait for the work, and must hold up neither the renewals nor the callbacks of others.
+                startDaemon(() -> stopping.happen(Leasewarden::startDaemon));
             }
             isStopping = true;
         }
@@ -296,7 +325,7 @@ public final class Leasewarden implements AutoCloseable {
             var leads = false;
             try {
                 if (!isShutDown() && leadership.awaitElection()) {
-                    startDaemon(() -> leadership.follow(stream));
+                    startDaemon(leadership::follow);
                     leads = true;
                     return leadership;
                 }
@@ -308,13 +337,13 @@ public final class Leasewarden implements AutoCloseable {
                 if (e instanceof LockException refusal && (isOver || !PASSING.contains(refusal.status))) {
                     throw e;
                 }
-                var text = "cannot lead " + Json.quote(stream) + " through " + server.url + ": " + e;
+                var text = cannotLead(stream, e);
                 if (isOver) {
                     throw new LockException(503, "unknown", text + ". Is `leasewarden serve` running?");
                 }
                 if (!isShutDown() && !text.equals(reported)) {
                     reported = text;
-                    LOG.log(Level.WARNING, text + ". Trying again");
+                    LOG.warn(text + ". Trying again");
                 }
             } finally {
                 if (!leads) {
@@ -326,11 +355,15 @@ public final class Leasewarden implements AutoCloseable {
         throw new CancellationException("the client was shut down before it could lead");
     }
 
+    private String cannotLead(String stream, Object reason) {
+        return "cannot lead " + Json.quote(stream) + " through " + server.url + ": " + reason;
+    }
+
     /** Waits until this process leads, runs {@code work}, and releases the lock. An exception is reported as a failure, with its type only. */
     public <E extends Exception> void leadOnce(String stream, LeadOptions options, Work<E> work)
             throws E, IOException, InterruptedException {
         Objects.requireNonNull(work, "work");
-        lead(stream, options).perform(work);
+        lead(stream, options).perform(work, false);
     }
 
     /** The same, with only a TTL. */
@@ -370,7 +403,7 @@ public final class Leasewarden implements AutoCloseable {
             }
             throw e;
         }
-        leadership.perform(work);
+        leadership.perform(work, true);
         return true;
     }
 
@@ -390,7 +423,7 @@ public final class Leasewarden implements AutoCloseable {
             try {
                 leadership = compete(stream, options);
                 turns.begin();
-                turns.end(leadership.perform(work));
+                turns.end(leadership.perform(work, false));
             } catch (Throwable e) {
                 if (leadership == null && e instanceof CancellationException) {
                     return;
@@ -427,12 +460,14 @@ public final class Leasewarden implements AutoCloseable {
 
     /**
      * Shuts down, and waits until all leaderships are closed. In a shutdown hook, this lets your work finish after SIGTERM. The work must
-     * then not call {@code System.exit}, which waits for the hook.
+     * then not call {@code System.exit}, which waits for the hook. Inside the work, this only shuts down.
      */
     @Override
     public void close() {
         shutdown();
-        open.forEach(leadership -> leadership.closed.join());
+        if (open.stream().noneMatch(leadership -> leadership.worker == Thread.currentThread())) {
+            open.forEach(leadership -> leadership.closed.join());
+        }
     }
 
     /** Takes the lock. Throws a {@link LockException} if another instance holds it. */

@@ -1,7 +1,6 @@
 package dev.leasewarden;
 
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
 import java.util.concurrent.CompletionException;
@@ -13,7 +12,7 @@ import java.util.concurrent.TimeUnit;
 final class Reports {
     static final String HEADER = "Leasewarden-Reports";
 
-    private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
+    private static final Log LOG = new Log(Leasewarden.class);
     private static final long DEADLINE_MS = 2000;
     /** The server keeps 256 bytes. It would refuse a large body, and the outcome with it. */
     private static final int MESSAGE_MAX = 300;
@@ -60,6 +59,10 @@ final class Reports {
 
     synchronized boolean hasFailed() {
         return failure != null;
+    }
+
+    synchronized boolean isStopped() {
+        return failure == null && "stopped".equals(outcome);
     }
 
     /** Sets the outcome, unless there is one. */
@@ -116,7 +119,7 @@ final class Reports {
                 Thread.currentThread().interrupt();
             }
         }
-        LOG.log(Level.WARNING, "cannot report the " + action + " of " + Json.quote(stream) + ": " + problem);
+        LOG.warn("cannot report the " + action + " of " + Json.quote(stream) + ": " + problem);
         return false;
     }
 }

@@ -1,13 +1,13 @@
 package dev.leasewarden;
 
 import java.io.IOException;
-import java.lang.System.Logger.Level;
 import java.net.ConnectException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
+import java.util.function.Predicate;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
@@ -25,7 +25,7 @@ import net.javacrumbs.shedlock.support.Utils;
  * </pre>
  */
 public final class ShedLockProvider implements ExtensibleLockProvider {
-    private static final System.Logger LOG = System.getLogger(ShedLockProvider.class.getName());
+    private static final Log LOG = new Log(ShedLockProvider.class);
     private static final Duration SHORTEST_TRY = Duration.ofSeconds(5);
 
     private final Leasewarden locks;
@@ -34,7 +34,10 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
         this.locks = locks;
     }
 
-    /** Is empty if the lock is held. Throws a {@link LockException} if the server cannot tell. */
+    /**
+     * Is empty if the lock is held. Throws a {@link LockException} if the server cannot tell. While its store is silent, this tries for half
+     * of {@code lockAtLeastFor}, and at most a minute. A later try could repeat the run of another replica.
+     */
     @Override
     public Optional<SimpleLock> lock(LockConfiguration task) {
         // ShedLock reads a plain number as milliseconds.
@@ -42,8 +45,10 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
         LeadOptions.checked("lockAtLeastFor of " + Json.quote(task.getName()), task.getLockAtLeastFor(), 100);
         // A name for each attempt, so that the threads of one process exclude each other too.
         var lock = new Lock(task, Utils.getHostname() + "_" + UUID.randomUUID());
+        var end = earlier(task.getLockAtLeastUntil().minus(task.getLockAtLeastFor().dividedBy(2)), in(Duration.ofMinutes(1)));
+        Request begin = limit -> locks.beginJob(task.getName(), lock.instance, task.getLockAtMostFor());
         try {
-            return lock.hold(() -> locks.beginJob(task.getName(), lock.instance, task.getLockAtMostFor()));
+            return lock.hold(() -> lock.retry("lock", begin, end, e -> !isOfSilentStore(e)));
         } catch (LockException e) {
             // Perhaps only the answer was lost. Then the task would run nowhere until the lock expires.
             if (!(e.getCause() instanceof ConnectException || isFinal(e.getCause()))) {
@@ -86,7 +91,7 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
             try {
                 return new Lock(task, instance).hold(() -> retry("extend", renewal, end));
             } catch (LockException e) {
-                LOG.log(Level.WARNING, "gave up extending " + name + ". Its task may run twice after lockAtMostFor: " + e.getCause());
+                LOG.warn("gave up extending " + name + ". Its task may run twice after lockAtMostFor: " + e.getCause());
                 throw e;
             }
         }
@@ -116,7 +121,7 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
             } catch (IOException | InterruptedException e) {
                 isInterrupted |= e instanceof InterruptedException;
                 if (isFinal(e)) {
-                    LOG.log(Level.WARNING, "cannot release " + name + ": " + e);
+                    LOG.warn("cannot release " + name + ": " + e);
                 } else {
                     Leasewarden.startDaemon(() -> freeInBackground(request, end));
                 }
@@ -130,23 +135,27 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
             try {
                 retry("release", request, end);
             } catch (IOException | InterruptedException e) {
-                LOG.log(Level.WARNING, "gave up releasing " + name + ". It expires after lockAtMostFor: " + e);
+                LOG.warn("gave up releasing " + name + ". It expires after lockAtMostFor: " + e);
             }
         }
 
-        /** Tries at least once, and throws the last error. */
         private void retry(String action, Request request, Instant end) throws IOException, InterruptedException {
+            retry(action, request, end, ShedLockProvider::isFinal);
+        }
+
+        /** Tries at least once, and throws the last error. */
+        void retry(String action, Request request, Instant end, Predicate<IOException> isFinal) throws IOException, InterruptedException {
             for (var isFirst = true; ; isFirst = false) {
                 try {
                     var left = until(earlier(in(Leasewarden.TIMEOUT), end));
                     request.send(left.compareTo(SHORTEST_TRY) > 0 ? left : SHORTEST_TRY);
                     return;
                 } catch (IOException e) {
-                    if (isFinal(e) || until(end).isNegative()) {
+                    if (isFinal.test(e) || until(end).isNegative()) {
                         throw e;
                     }
                     if (isFirst) {
-                        LOG.log(Level.WARNING, "cannot " + action + " " + name + ": " + e + ". Trying again");
+                        LOG.warn("cannot " + action + " " + name + ": " + e + ". Trying again");
                     }
                 }
                 Thread.sleep(500);
@@ -157,6 +166,10 @@ public final class ShedLockProvider implements ExtensibleLockProvider {
     /** A wrong request, or a lock that is no longer ours. */
     private static boolean isFinal(Throwable error) {
         return error instanceof Leasewarden.LockException refusal && Set.of(400, 404, 409).contains(refusal.status);
+    }
+
+    private static boolean isOfSilentStore(IOException error) {
+        return error instanceof Leasewarden.LockException refusal && refusal.status == 503 && refusal.code.equals("unknown");
     }
 
     private static Instant in(Duration time) {

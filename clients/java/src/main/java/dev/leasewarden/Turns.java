@@ -1,6 +1,5 @@
 package dev.leasewarden;
 
-import java.lang.System.Logger.Level;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ThreadLocalRandom;
@@ -9,7 +8,7 @@ import java.util.concurrent.ThreadLocalRandom;
 final class Turns {
     static final long PAUSE_MILLIS = 1000;
     private static final long LONGEST_PAUSE_MILLIS = 60_000;
-    private static final System.Logger LOG = System.getLogger(Leasewarden.class.getName());
+    private static final Log LOG = new Log(Leasewarden.class);
 
     /** How work has ended that has not thrown. */
     enum Ending { RETURNED, FAILED, STOPPED }
@@ -53,13 +52,14 @@ final class Turns {
         // Work often wraps its interrupt. The exceptions of a future wrap that of another thread.
         var isOfFuture = error instanceof ExecutionException || error instanceof CompletionException;
         var isInterrupt = error.getCause() instanceof InterruptedException && !isOfFuture;
-        if (options.restart && !isMistake && !isInterrupt && !(error instanceof VirtualMachineError)) {
+        var isFatal = error instanceof VirtualMachineError && !(error instanceof StackOverflowError);
+        if (options.restart && !isMistake && !isInterrupt && !isFatal) {
             pause = backOff();
-            LOG.log(Level.ERROR, event + (isShutDown ? " during the shutdown" : ". Competing again in " + pause + " ms"), error);
+            LOG.error(event + (isShutDown ? " during the shutdown" : ". Competing again in " + pause + " ms"), error);
             return true;
         }
         var advice = begun == null || options.restart ? "" : ". To compete again after a failure, use LeadOptions.restart";
-        LOG.log(Level.ERROR, event + ", so this process no longer competes" + advice, error);
+        LOG.error(event + ", so this process no longer competes" + advice, error);
         return false;
     }
 
