@@ -79,7 +79,7 @@ install() { # language, folder
             javac=(javac --release 17 -Xlint:all -Werror -encoding UTF-8)
             "${javac[@]}" -cp leasewarden.jar -d client Client.java
             "${javac[@]}" -cp "leasewarden.jar:libraries/*" -sourcepath "$work/java/src/stand-ins" -d adapters Contract.java
-            [ -n "$release" ] || "${javac[@]}" -cp "leasewarden.jar:libraries/*" -d adapters Mistakes.java ShedLockJob.java
+            [ -n "$release" ] || "${javac[@]}" -cp "leasewarden.jar:libraries/*" -d adapters Mistakes.java Promises.java ShedLockJob.java
             ;;
     esac
 }

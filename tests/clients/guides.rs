@@ -2,18 +2,25 @@
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
-use leasewarden_harness::{Process, Signal, built, command, eventually_within, leasewarden, output};
+use leasewarden_harness::{Process, Signal, Store, built, command, eventually_within, leasewarden, output};
 use tempfile::TempDir;
 
-use crate::client::{installed, java};
+use crate::{
+    client::{installed, java},
+    server::Server,
+};
 
 /// Java compiles the program at each start.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The first block of this language in the page.
 fn program(page: &str, language: &str) -> String {
+    block(page, language, 0)
+}
+
+fn block(page: &str, language: &str, index: usize) -> String {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(page)).unwrap();
-    let (_, rest) = page.split_once(&format!("```{language}\n")).unwrap();
+    let rest = page.split(&format!("```{language}\n")).nth(index + 1).unwrap();
     rest.split_once("```").unwrap().0.to_owned()
 }
 
@@ -66,6 +73,25 @@ async fn python() {
         .args(["-u", "orders.py"])
         .env("PYTHONPATH", installed("python", None));
     follow(folder.path(), &mut replica, Signal::INT, "ConnectionError").await;
+}
+
+#[tokio::test]
+async fn python_with_asyncio_and_as_a_scheduled_job() {
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+    let start = |program: String| {
+        let mut python = command("python3");
+        python.args(["-u", "-c", &program]);
+        python.env("PYTHONPATH", installed("python", None));
+        Process::start(python.env("LEASEWARDEN_URL", &server.url))
+    };
+    let mut replica = start(block("python.md", "python", 1));
+    replica.prints("processed an order").await;
+    assert!(replica.ends_after(Signal::TERM).await.success());
+    for ran in ["True", "False"] {
+        let mut job = start(program("scheduled-jobs.md", "python"));
+        assert_eq!(job.prints("ran here:").await, ran);
+    }
 }
 
 #[tokio::test]

@@ -13,6 +13,7 @@ mod jobs;
 mod languages;
 mod losses;
 mod mistakes;
+mod promises;
 mod protocol;
 mod recipes;
 mod scripted;

@@ -1,0 +1,221 @@
+import static dev.leasewarden.LeadOptions.defaults;
+import static java.time.Duration.ofSeconds;
+
+import dev.leasewarden.LeadOptions;
+import dev.leasewarden.Leasewarden;
+import dev.leasewarden.ShedLockProvider;
+import java.io.IOException;
+import java.net.Proxy;
+import java.net.URI;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayDeque;
+import java.util.List;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.logging.Logger;
+import java.util.regex.Pattern;
+import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.support.LockException;
+
+/** The promises of the client for Java. See ../promises.rs. */
+final class Promises {
+    private static final Logger LOG = Logger.getLogger(Leasewarden.class.getName());
+    private static final List<String> SAID = new CopyOnWriteArrayList<>();
+    private static final LeadOptions JOB = defaults().minHold(Duration.ZERO);
+
+    private interface Check {
+        void run(Leasewarden client, String stream) throws Exception;
+    }
+
+    private interface Call {
+        void run() throws Exception;
+    }
+
+    public static void main(String[] args) throws Exception {
+        LOG.setFilter(record -> SAID.add(record.getMessage()));
+        promise("e2 j1 a job says why it waits and outlasts a silent store", (client, stream) -> {
+            assert client.runJob("silent", JOB, leadership -> {});
+            logged("the store of \"silent\" is silent", 2);
+        });
+        promise("e3 whatever is thrown is a failure", (client, stream) -> {
+            for (var error : List.of(new AssertionError(), new StackOverflowError(), new Throwable(), new CancellationException())) {
+                var name = stream + error.getClass().getSimpleName();
+                raises(error.getClass(), () -> client.runJob(name, JOB, leadership -> sneak(error)));
+                restartsAfter(name, error);
+                var failed = "failed " + error.getClass().getName() + ",";
+                hasOutcomes(name, failed + failed + "stopped,");
+            }
+            logged("Competing again", 4);
+            raises(OutOfMemoryError.class, () -> restartsAfter(stream, new OutOfMemoryError()));
+            logged("no longer competes", 1);
+        });
+        promise("j4 a job that is stopped or loses its lock says so", (client, stream) -> {
+            assert client.runJob(stream, JOB, leadership -> {});
+            logged("the job", 0);
+            for (var action : List.of("lose", "stop")) {
+                assert client.runJob(stream, JOB, leadership -> {
+                    ask(stream, action);
+                    leadership.stopping().join();
+                });
+            }
+            raises(CancellationException.class, () -> client.runJob(stream, JOB, leadership -> {
+                client.close(); // must not wait for this work
+                throw new CancellationException();
+            }));
+            assert !client.runJob(stream, JOB, leadership -> sneak(new AssertionError()));
+            hasOutcomes(stream, "finished,failed lost the lock,stopped,stopped,");
+            logged("has lost its lock", 1);
+            logged("was stopped", 2);
+        });
+        promise("l1 each caller has its own future", Promises::eachCallerHasItsOwnFuture);
+        promise("fail asks only its own work to stop and close reports it", (client, stream) -> {
+            try (var leadership = client.lead(stream); var other = client.lead(stream + 2)) {
+                leadership.fail("no disk");
+                leadership.stopping().join();
+                assert !leadership.remaining().isZero() && other.isValid();
+            }
+            hasOutcomes(stream, "failed no disk,");
+            hasOutcomes(stream + 2, "unknown,");
+        });
+        promise("the options reach the server", (client, stream) -> {
+            client.lead(stream).close();
+            client.lead(stream, defaults().ttl(ofSeconds(60)).watchdog(ofSeconds(2)).minHold(ofSeconds(3))).close();
+            assert ask(stream, "bodies").equals("ttl_ms=15000,min_hold_ms=3000 ttl_ms=60000 watchdog_ms=2000,");
+        });
+        promise("an interrupt or a shutdown ends the wait", (client, stream) -> {
+            var soon = CompletableFuture.delayedExecutor(200, TimeUnit.MILLISECONDS);
+            soon.execute(Thread.currentThread()::interrupt);
+            raises(InterruptedException.class, () -> client.lead("waits"));
+            soon.execute(client::shutdown);
+            raises(CancellationException.class, () -> client.lead("waits"));
+        });
+        promise("restart doubles its pause and outlasts a denial but not a mistake", (client, stream) -> {
+            raises(Leasewarden.LockException.class, () -> restartsAfter("wrong"));
+            restartsAfter("denied", new IOException(), new IOException());
+            var pauses = Pattern.compile("again in (\\d+) ms").matcher(SAID.toString());
+            for (var most = 1000; most <= 4000; most *= 2) {
+                assert pauses.find() && most / 2 <= Long.parseLong(pauses.group(1)) && Long.parseLong(pauses.group(1)) <= most : SAID;
+            }
+        });
+        promise("j1 shedlock outlasts a silent store for half of its hold", (client, stream) -> {
+            var provider = new ShedLockProvider(client);
+            Runnable fails = () -> sneak(new ArithmeticException());
+            raises(ArithmeticException.class, () -> new DefaultLockingTaskExecutor(provider).executeWithLock(fails, task("flaky", 600)));
+            // ShedLock hides the exception.
+            hasOutcomes("flaky", "finished,");
+            var down = task("down", 4);
+            raises(LockException.class, () -> provider.lock(down));
+            assert Instant.now().isAfter(down.getLockAtLeastUntil().minusSeconds(2));
+            assert ask("down", "bodies").split(",").length <= 6;
+        });
+
+        var client = new Leasewarden();
+        Runtime.getRuntime().addShutdownHook(new Thread(client::close));
+        System.out.println("all kept");
+        client.runJob("last", JOB, leadership -> {
+            new Thread(() -> System.exit(0)).start();
+            leadership.stopping().join();
+            while (Logger.getLogger("").getHandlers().length > 0) {
+                Thread.sleep(10);
+            }
+        });
+    }
+
+    private static void eachCallerHasItsOwnFuture(Leasewarden client, String stream) throws Exception {
+        try (var leadership = client.lead(stream)) {
+            leadership.stopping().orTimeout(1, TimeUnit.MILLISECONDS).exceptionally(error -> null).join();
+            leadership.stopping().complete(null);
+            leadership.lost().cancel(true);
+            assert leadership.isValid();
+
+            // Each callback blocks until all have begun. Nobody keeps their futures.
+            var all = new CountDownLatch(5);
+            Runnable meet = () -> {
+                all.countDown();
+                while (all.getCount() > 0) {
+                    CompletableFuture.runAsync(() -> {}, CompletableFuture.delayedExecutor(20, TimeUnit.MILLISECONDS)).join();
+                }
+            };
+            leadership.lost().thenRun(meet);
+            leadership.lost().thenRun(meet);
+            leadership.stopping().thenRun(meet);
+            CompletableFuture.anyOf(leadership.stopping(), leadership.lost()).thenRun(meet);
+            var kept = leadership.stopping();
+            var usedLate = leadership.stopping();
+            // These would not fit into the heap.
+            for (var polls = 0; polls < 1_000_000; polls++) {
+                assert !leadership.stopping().isDone();
+            }
+            usedLate.thenRun(meet);
+            usedLate = null;
+            System.gc();
+            ask(stream, "lose");
+            all.await();
+            kept.join();
+            assert leadership.lost().isDone() && leadership.stopping().isDone();
+        }
+    }
+
+    private static void promise(String name, Check check) throws Exception {
+        SAID.clear();
+        check.run(new Leasewarden(), name.replace(' ', '_'));
+        System.out.println("kept: " + name);
+    }
+
+    /** See stub.py. */
+    private static String ask(String stream, String action) throws IOException {
+        var url = URI.create(System.getenv("LEASEWARDEN_URL") + "/" + stream + "/" + action).toURL();
+        try (var reply = url.openConnection(Proxy.NO_PROXY).getInputStream()) {
+            return new String(reply.readAllBytes());
+        }
+    }
+
+    /** On a busy machine, they may arrive after the call has ended. */
+    private static void hasOutcomes(String stream, String outcomes) throws Exception {
+        var expected = List.of(outcomes.split(",")).stream().sorted().toList();
+        for (var tries = 0; !List.of(ask(stream, "outcomes").split(",")).stream().sorted().toList().equals(expected); tries++) {
+            assert tries < 300 : ask(stream, "outcomes");
+            Thread.sleep(100);
+        }
+    }
+
+    private static void logged(String text, int times) {
+        assert SAID.stream().filter(line -> line.contains(text)).count() == times : text + ": " + SAID;
+    }
+
+    private static void raises(Class<? extends Throwable> kind, Call call) {
+        Throwable thrown = null;
+        try {
+            call.run();
+        } catch (Throwable e) {
+            thrown = e;
+        }
+        assert thrown != null && thrown.getClass() == kind : thrown;
+    }
+
+    private static void restartsAfter(String stream, Throwable... errors) throws Exception {
+        var client = new Leasewarden();
+        var left = new ArrayDeque<>(List.of(errors));
+        client.leadUntilShutdown(stream, defaults().ttl(ofSeconds(600)).restart(), leadership -> {
+            if (!left.isEmpty()) {
+                sneak(left.remove());
+            }
+            client.shutdown();
+        });
+    }
+
+    /** As Kotlin and Lombok throw checked exceptions. */
+    @SuppressWarnings("unchecked")
+    private static <E extends Throwable> void sneak(Throwable error) throws E {
+        throw (E) error;
+    }
+
+    private static LockConfiguration task(String name, long atLeastSeconds) {
+        return new LockConfiguration(Instant.now(), name, Duration.ofHours(1), ofSeconds(atLeastSeconds));
+    }
+}

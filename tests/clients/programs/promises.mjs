@@ -1,0 +1,157 @@
+// The promises of the client for Node.js. See ../promises.rs.
+
+import assert from "node:assert/strict";
+import { getEventListeners, getMaxListeners, once } from "node:events";
+import { get } from "node:http";
+import { text } from "node:stream/consumers";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { LockError, lead, leadOnce, leadUntilShutdown, runJob } from "leasewarden";
+
+const url = String(process.env.LEASEWARDEN_URL);
+/** @type {string[]} */
+const said = [];
+process.on("warning", (warning) => said.push(`${warning.name}: ${warning.message}`));
+
+/** See stub.py. @type {(stream: string, action: string) => Promise<string>} */
+const ask = async (stream, action) => text((await once(get(`${url}/${stream}/${action}`), "response"))[0]);
+/** @type {(signal: AbortSignal) => Promise<unknown>} */
+const aborted = async (signal) => signal.aborted || once(signal, "abort");
+/** @type {(error: unknown) => () => never} */
+const throws = (error) => () => {
+  throw error;
+};
+
+/** @type {(part: string, times: number) => Promise<void>} */
+async function logged(part, times) {
+  await nextTurn();
+  assert.equal(said.filter((line) => line.includes(part)).length, times, `${part}: ${said}`);
+}
+
+/** @type {(stream: string, ...outcomes: string[]) => Promise<void>} */
+async function hasOutcomes(stream, ...outcomes) {
+  for (let tries = 0; tries < 1000 && (await ask(stream, "outcomes")).split(",").length <= outcomes.length; tries++) await sleep(30);
+  assert.deepEqual((await ask(stream, "outcomes")).split(",").slice(0, -1).sort(), outcomes.sort());
+}
+
+/** @type {(stream: string, errors: unknown[]) => Promise<void>} */
+function restartsAfter(stream, errors) {
+  const shutdown = new AbortController();
+  const work = () => (errors.length ? throws(errors.shift())() : shutdown.abort());
+  return leadUntilShutdown(stream, work, { ttlMs: 600000, restart: true, signal: shutdown.signal });
+}
+
+/** Each gets its name as the stream. @type {Record<string, (stream: string) => Promise<void>>} */
+const promises = {
+  async e2_j1_a_job_says_why_it_waits_and_outlasts_a_silent_store() {
+    assert(await runJob("silent", () => {}, { minHoldMs: 60000 }));
+    await logged('the store of "silent" is silent', 2);
+  },
+
+  async e3_whatever_is_thrown_is_a_failure(stream) {
+    const get = throws(new Error("a getter"));
+    const revoked = Proxy.revocable({}, {});
+    revoked.revoke();
+    /** @type {[unknown, string][]} */
+    const cases = [
+      [undefined, "threw a value of type undefined"],
+      [null, "threw a value of type object"],
+      [Symbol(), "threw a value of type symbol"],
+      [Object.create(null), "threw a value of type object"],
+      [revoked.proxy, "threw a value of type object"],
+      [Object.defineProperty(new RangeError(), "cause", { get }), "RangeError"],
+      [Object.defineProperties(new Error(), { stack: { get }, name: { get } }), "threw a value of type object"],
+      [new (class extends Error {})(), "Error"],
+      [AbortSignal.abort().reason, "AbortError"],
+    ];
+    const checks = cases.map(async ([error, failure], index) => {
+      const isThrown = await runJob(stream + index, throws(error), { minHoldMs: 0 }).catch((thrown) => thrown === error && "thrown");
+      assert.equal(isThrown, "thrown");
+      await restartsAfter(stream + index, [error]);
+      await hasOutcomes(stream + index, `failed ${failure}`, `failed ${failure}`, "stopped");
+    });
+    await Promise.all(checks);
+    await logged("Competing again", cases.length);
+  },
+
+  async j4_a_job_that_is_stopped_or_loses_its_lock_says_so(stream) {
+    const shutdown = new AbortController();
+    const options = { minHoldMs: 0, signal: shutdown.signal };
+    assert(await runJob(stream, () => {}, options));
+    await logged("the job", 0);
+    for (const action of ["lose", "stop", "shutdown"]) {
+      /** @param {import("leasewarden").Leadership} leadership */
+      const work = async (leadership) => {
+        await (action === "shutdown" ? shutdown.abort() : ask(stream, action));
+        await sleep(600000, undefined, { signal: action === "lose" ? leadership.lost : leadership.stopping });
+      };
+      assert(await runJob(stream, work, options));
+    }
+    assert(!(await runJob(stream, throws(new Error()), options)));
+    await hasOutcomes(stream, "finished", "failed lost the lock", "stopped", "stopped");
+    await logged("has lost its lock", 1);
+    await logged("was stopped", 2);
+  },
+
+  async l2_streams_that_wait_lead_or_pause_share_one_signal(stream) {
+    const shutdown = new AbortController();
+    const { signal } = shutdown;
+    const limit = getMaxListeners(signal);
+    const twenty = [...Array(20).keys()];
+    await Promise.all(twenty.map((index) => runJob(`${stream}-job${index}`, () => sleep(100), { minHoldMs: 0, signal })));
+    assert.deepEqual(getEventListeners(signal, "abort"), []);
+
+    let begun = 0;
+    /** @param {import("leasewarden").Leadership} leadership */
+    const work = async (leadership) => {
+      begun++;
+      for (const index of twenty) leadership.lost.addEventListener("abort", () => index);
+      await Promise.all(twenty.map(() => aborted(leadership.stopping)));
+    };
+    const calls = twenty.flatMap((index) => [
+      leadUntilShutdown(`waits${index}`, work, { signal }),
+      leadUntilShutdown(stream + index, work, { signal }),
+      leadUntilShutdown(`${stream}-fails${index}`, (leadership) => leadership.fail("no"), { restart: true, signal }),
+    ]);
+    while (begun < 20 || !(await ask(`${stream}-fails19`, "outcomes"))) await sleep(100);
+    shutdown.abort();
+    await Promise.all(calls);
+    assert.deepEqual([getEventListeners(signal, "abort"), getMaxListeners(signal)], [[], limit]);
+    await logged("MaxListeners", 0);
+  },
+
+  async fail_asks_only_its_own_work_to_stop_and_release_reports_it(stream) {
+    const options = Object.freeze({ signal: new AbortController().signal });
+    const [leadership, other] = [await lead(stream, options), await lead(`${stream}2`, options)];
+    leadership.fail("no disk");
+    assert(leadership.stopping.aborted && leadership.remaining() > 0 && other.isValid());
+    for (const each of [leadership, other]) each.release();
+    await hasOutcomes(stream, "failed no disk");
+    await hasOutcomes(`${stream}2`, "unknown");
+  },
+
+  async the_options_reach_the_server(stream) {
+    process.env.LEASEWARDEN_URL = "no address";
+    assert.equal(await leadOnce(stream, (leadership) => leadership.token, { url }), 7);
+    await leadOnce(stream, () => {}, { url, ttlMs: 60000, watchdogMs: 2000, minHoldMs: 3000 });
+    process.env.LEASEWARDEN_URL = url;
+    assert.equal(await ask(stream, "bodies"), "ttl_ms=15000,min_hold_ms=3000 ttl_ms=60000 watchdog_ms=2000,");
+  },
+
+  async a_signal_ends_the_wait_with_its_reason() {
+    await assert.rejects(lead("waits", { signal: AbortSignal.timeout(200) }), { name: "TimeoutError" });
+  },
+
+  async restart_doubles_its_pause_and_outlasts_a_denial_but_not_a_mistake() {
+    await assert.rejects(restartsAfter("wrong", []), LockError);
+    await restartsAfter("denied", [1, 2]);
+    const [first, second, third] = [...said.join().matchAll(/again in (\S+) s/g)].map((match) => Number(match[1]));
+    assert(0.5 <= first && first <= 1 && 1 <= second && second <= 2 && 2 <= third && third <= 4, said.join());
+  },
+};
+
+for (const [name, check] of Object.entries(promises)) {
+  said.length = 0;
+  await check(name);
+  console.log("kept:", name);
+}
+console.log("all kept");

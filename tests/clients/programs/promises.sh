@@ -1,0 +1,57 @@
+# shellcheck shell=bash
+# The promises of the client for bash. See ../promises.rs.
+set -euo pipefail
+trap 'echo "broken in line $LINENO"' ERR
+# shellcheck source=clients/bash/leasewarden.sh
+source "${0%/*}/leasewarden.sh"
+
+# See stub.py.
+ask() { curl --silent --noproxy '*' "$LEASEWARDEN_URL/$1/$2"; }
+
+# On a busy machine, the outcome may arrive after the call has ended.
+has_outcome() {
+    for _ in {1..100}; do
+        [ -z "$(ask "$1" outcomes)" ] || break
+        sleep 0.3
+    done
+    [ "$(ask "$1" outcomes)" = "$2," ]
+}
+
+# E2: it says why it waits, once for each outage, and keeps its connection. The default TTL is 15 s.
+lead silent true 2>log
+[ "$(grep -c 'cannot lead .*: the store of "silent" is silent: z*. Trying again$' log)" = 2 ]
+[ "$(ask silent bodies)" = ttl_ms=15000, ]
+
+# An exit code after a request to stop is no failure.
+fails_to_stop() {
+    trap 'exit 3' TERM
+    ask moved stop
+    while true; do sleep 0.1; done
+}
+lead moved fails_to_stop && status=0 || status=$?
+[ "$status" = 76 ]
+has_outcome moved stopped
+
+# After a loss, SIGKILL ends a process that ignores SIGTERM, and has left the group. It would keep the pipe open.
+strays() {
+    trap '' TERM
+    setsid sh -c 'touch strayed; exec sleep 1000' &
+    until [ -e strayed ]; do sleep 0.1; done
+    ask lost lose
+    wait
+}
+lead lost strays | cat && status=0 || status=$?
+[ "$status" = 76 ]
+has_outcome lost "failed lost the lock"
+
+# SIGHUP ends `lead_until_shutdown`, and then reaches the script's own trap.
+hangs_up() {
+    kill -HUP $$
+    sleep 1000
+}
+trap 'touch trapped' HUP
+lead_until_shutdown hangup hangs_up
+[ -e trapped ]
+has_outcome hangup stopped
+
+echo "all kept"
