@@ -15,11 +15,11 @@ use super::{
     decode::decode,
     error::{FollowError, HandlerError, WRITE_DEADLINE, summarize, within},
     failure::Failure,
-    fault::Fault,
+    fault::panicked,
 };
 use crate::support::{telemetry::CHANGE_STREAM, text::shorten};
 
-pub(super) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
+pub(crate) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
 
 /// The most bytes of a position in the log. It contains the key, which can be long.
 const POSITION_MAX: usize = 300;
@@ -114,7 +114,7 @@ impl DeadLetters {
             // A panic may be why this is a letter, and must not keep the later ones from their turn.
             let attempt = async { handler(decode(&RawDocumentBuf::from_bytes(bytes)?)?).await };
             let result = AssertUnwindSafe(attempt).catch_unwind().await;
-            if let Err(error) = result.unwrap_or_else(|panic| Err(Fault::of_panic(panic).error)) {
+            if let Err(error) = result.unwrap_or_else(|panic| Err(panicked("the handler", &*panic))) {
                 let error = summarize(&*error);
                 tracing::warn!(target: CHANGE_STREAM, %stream, %error, "a dead letter of {stream} has failed again, at the position {}", shorten(&position, POSITION_MAX));
                 let update = self
@@ -137,12 +137,10 @@ impl DeadLetters {
 
     /// One query for each letter, because a cursor would expire under a slow handler.
     async fn next(&self, stream: &str, after: &str) -> Result<Option<Letter>, FollowError> {
-        // Positions are hexadecimal.
-        let later = doc! { "$gt": id(stream, after, i32::MAX), "$lt": id(stream, "~", 0) };
         let letters = self.collection.clone_with_type::<Letter>();
         let fields = doc! { "position": "$_id.position", "parts": true, "complete": true };
         let find = letters
-            .find_one(doc! { "_id": later, "_id.part": 0 })
+            .find_one(letters_after(stream, after))
             .sort(doc! { "_id": 1 });
         within(WRITE_DEADLINE, find.projection(fields)).await
     }
@@ -173,6 +171,13 @@ struct Letter {
     parts: i32,
     #[serde(rename = "complete")]
     is_complete: bool,
+}
+
+/// Matches the letters of `stream` after a position, without their further parts. All are after the empty position.
+pub(crate) fn letters_after(stream: &str, position: &str) -> Document {
+    // Positions are hexadecimal.
+    let later = doc! { "$gt": id(stream, position, i32::MAX), "$lt": id(stream, "~", 0) };
+    doc! { "_id": later, "_id.part": 0 }
 }
 
 fn id(stream: &str, position: &str, part: i32) -> Document {

@@ -12,7 +12,7 @@ use std::{
 use futures_util::FutureExt;
 use mongodb::bson::Document;
 use serde::de::DeserializeOwned;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{
     advice::{naming, note_stream},
@@ -20,7 +20,7 @@ use super::{
     decode::decode,
     error::{FollowError, HandlerError, describe, summarize},
     event::{Event, age},
-    failure::{Decision, Failure},
+    failure::{Decision, Failure, pause},
     fault::{Fault, Stage},
     follower::Settings,
     handler::Handler,
@@ -178,7 +178,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         let Some(position) = start(settings, leadership, checkpoint, stored, deadline).await? else {
             return Ok(());
         };
-        let mut reader = Reader::new(&settings.source, position, deadline);
+        let mut reader = Reader::new(&settings.source, leadership, position, deadline);
         let size = if H::TAKES_BATCHES { LARGEST_BATCH } else { 1 };
         while !leadership.is_stop_requested() {
             reader.set_deadline(self.streak.deadline());
@@ -217,6 +217,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             let Err(fault) = self.attempt(batch, checkpoint).await? else {
                 return Ok(());
             };
+            leadership.progress();
             let (count, error) = (batch.len(), summarize(&*fault.error));
             tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} failed on a batch of {count} events, and tries them one by one");
         }
@@ -308,6 +309,8 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         let (attempt, is_transient) = (used.saturating_add(1), fault.is_transient());
         self.failing = Some((event.position.clone(), if is_transient { used } else { attempt }));
         leadership.set_problem(Some(WorkProblem::FailingEvents));
+        // The next leader would count from 1. So the watchdog limits each call of the handler or the hook, and not their sum.
+        leadership.progress();
 
         let (name, error, cause) = (event.name(), summarize(&*fault.error), Arc::new(fault.error));
         let failure = Failure {
@@ -323,23 +326,22 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             Some(hook) => hook.call(failure).await,
             None => Ok({ failure }.retry_or_stop()),
         };
+        leadership.progress();
         let skip_to = Some(event.position.token());
         let end = match decision {
-            Ok(Decision::Retry(mut pause)) => {
+            Ok(Decision::Retry(mut left)) => {
                 tracing::warn!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and tries again");
                 // Each of these writes also notices if the command line has skipped the event.
-                while (attempt > 1 || pause >= SAVE_INTERVAL) && !leadership.is_stop_requested() {
+                while (attempt > 1 || left >= SAVE_INTERVAL) && !leadership.is_stop_requested() {
                     checkpoint.record(error.clone(), Some(event), skip_to).await?;
-                    let Some(rest) = pause.checked_sub(IDLE_SAVE_INTERVAL) else {
+                    let Some(rest) = left.checked_sub(IDLE_SAVE_INTERVAL) else {
                         break;
                     };
-                    let _ = timeout(IDLE_SAVE_INTERVAL, leadership.stop_requested()).await;
-                    pause = rest;
+                    pause(leadership, IDLE_SAVE_INTERVAL).await;
+                    left = rest;
                 }
-                if !pause.is_zero() {
-                    let _ = timeout(pause, leadership.stop_requested()).await;
-                }
-                return Ok(Decision::Retry(pause));
+                pause(leadership, left).await;
+                return Ok(Decision::Retry(left));
             }
             Ok(Decision::Skip) => {
                 tracing::error!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and skips it");

@@ -3,18 +3,21 @@
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 
 use mongodb::bson::{Document, RawDocument};
+use tokio::time::timeout;
 
 use super::{error::HandlerError, event::Event};
-use crate::StreamName;
+use crate::{Leadership, StreamName};
 
 /// The default's pauses between attempts. Most faults pass at once, and a pause at each of them would cost most of the rate.
 const PAUSES_MS: [u64; 4] = [0, 100, 500, 2000];
+/// How often a pause shows progress. A watchdog must allow more anyway, because a quiet stream shows it once a second.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The answer of a failure hook to a [`Failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision {
-    /// Tries the event again after this pause. A request to stop ends the pause.
+    /// Tries the event again after this pause. A request to stop ends the pause, and a watchdog does not.
     Retry(Duration),
     /// Moves the checkpoint past the event. It never comes again.
     Skip,
@@ -73,4 +76,18 @@ impl Failure {
         let pause = PAUSES_MS.get(self.attempt as usize - 1);
         pause.map_or(Decision::Stop, |&ms| Decision::Retry(Duration::from_millis(ms)))
     }
+}
+
+/// Waits for the next attempt, or for a request to stop. Nothing hangs meanwhile, so the watchdog must not end the leadership.
+pub(super) async fn pause(leadership: &Leadership, time: Duration) {
+    let show_progress = async {
+        while !leadership.is_stop_requested() {
+            leadership.progress();
+            let _ = timeout(PROGRESS_INTERVAL, leadership.stop_requested()).await;
+        }
+    };
+    if !time.is_zero() {
+        let _ = timeout(time, show_progress).await;
+    }
+    leadership.progress();
 }

@@ -57,6 +57,15 @@ fn reads_as_transient(text: &str) -> bool {
         && !kind.contains(&format!("Error code {NO_SUCH_TRANSACTION} "))
 }
 
+/// A panic of the user's code, as an error.
+pub(super) fn panicked(who: &str, panic: &(dyn Any + Send)) -> HandlerError {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text
+        .or(panic.downcast_ref::<&str>().copied())
+        .unwrap_or("no message");
+    format!("{who} panicked: {text}").into()
+}
+
 impl Fault {
     pub(super) fn of_server(error: &Error) -> Self {
         let hint = "the event is larger than 16 MB. End the pipeline with the stage {$changeStreamSplitLargeEvent: {}}";
@@ -76,12 +85,8 @@ impl Fault {
     }
 
     pub(super) fn of_panic(panic: Box<dyn Any + Send>) -> Self {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text
-            .or(panic.downcast_ref::<&str>().copied())
-            .unwrap_or("no message");
         Self {
-            error: format!("the handler panicked: {text}").into(),
+            error: panicked("the handler", &*panic),
             stage: Stage::Panic(panic),
         }
     }

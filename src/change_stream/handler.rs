@@ -1,11 +1,11 @@
 //! One shape for the closures that users pass, so that one loop serves all of them.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, future::BoxFuture};
 use mongodb::{ClientSession, change_stream::event::ChangeStreamEvent};
 
-use super::error::HandlerError;
+use super::{error::HandlerError, fault::panicked};
 
 type Events<T> = Vec<ChangeStreamEvent<T>>;
 
@@ -85,12 +85,17 @@ impl<T, E, H: AsyncFnMut(Events<T>, &mut ClientSession) -> Result<(), E>> Handle
 /// A closure that a follower keeps. Each call uses up a clone, which is the only way to store an async closure whose future is `Send`.
 pub(super) struct Hook<A, R>(Arc<dyn Fn(A) -> BoxFuture<'static, Result<R, HandlerError>> + Send + Sync>);
 
-impl<A, R> Hook<A, R> {
+impl<A: Send + 'static, R: 'static> Hook<A, R> {
+    /// A panic becomes an error, so that the checkpoint records it, and `--skip` can get past it.
     pub(super) fn new<F>(hook: impl FnOnce(A) -> F + Clone + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<R, HandlerError>> + Send + 'static,
     {
-        Self(Arc::new(move |argument| Box::pin(hook.clone()(argument))))
+        Self(Arc::new(move |argument| {
+            let hook = hook.clone();
+            let call = AssertUnwindSafe(async move { hook(argument).await }).catch_unwind();
+            Box::pin(call.map(|result| result.unwrap_or_else(|panic| Err(panicked("the hook", &*panic)))))
+        }))
     }
 
     pub(super) fn call(&self, argument: A) -> BoxFuture<'static, Result<R, HandlerError>> {

@@ -30,6 +30,7 @@ mod start;
 #[allow(unused_imports, reason = "only the program uses them")]
 pub(crate) use self::{
     checkpoint::{CHECKPOINTS, abort_transaction, origin},
+    dead_letters::{DEAD_LETTERS, letters_after},
     position::Position,
 };
 pub use dead_letters::DeadLetters;

@@ -12,7 +12,7 @@ use super::{
     position::Position,
     source::{Batch, Cursor, Source, Span, event},
 };
-use crate::stores::mongodb::error::code;
+use crate::{Leadership, stores::mongodb::error::code};
 
 /// The server does not find the position, or the pipeline changes `_id`.
 const CHANGE_STREAM_FATAL_ERROR: i32 = 280;
@@ -44,6 +44,8 @@ struct Standstill {
 
 pub(super) struct Reader<'a> {
     source: &'a Source,
+    /// Each step of a search is progress, because the next leader would have to begin it again.
+    leadership: &'a Leadership,
     deadline: Duration,
     /// All events up to here have been returned.
     position: Position,
@@ -57,9 +59,15 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(source: &'a Source, position: Position, deadline: Duration) -> Self {
+    pub(super) fn new(
+        source: &'a Source,
+        leadership: &'a Leadership,
+        position: Position,
+        deadline: Duration,
+    ) -> Self {
         Self {
             source,
+            leadership,
             deadline,
             position,
             resume: Resume::ByToken,
@@ -93,6 +101,7 @@ impl<'a> Reader<'a> {
                 .take_if(|window| !window.last.position.is_after(&self.position))
             {
                 self.cursor = None;
+                self.leadership.progress();
                 if window.size < LARGEST_WINDOW {
                     self.window = self.next_window(window.size * 2).await?;
                 }
@@ -202,6 +211,7 @@ impl<'a> Reader<'a> {
             FollowError::Mongo(cause) if !error.is_transient() => (code(cause), cause),
             _ => return Err(error),
         };
+        self.leadership.progress();
         match (code, &self.window) {
             (Some(CHANGE_STREAM_FATAL_ERROR), _)
                 if self.resume == Resume::ByToken && self.position.is_event() =>

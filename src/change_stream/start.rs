@@ -86,6 +86,7 @@ pub(super) async fn start(
         },
         () = leadership.stop_requested() => return Ok(None),
     }
+    leadership.progress();
     let (mut set, mut unset) = (doc! { "resumeToken": first.token() }, doc! { "rebuild": true });
     match here {
         Some(here) => set.insert("origin", here),
