@@ -1,6 +1,7 @@
 //! `leasewarden checkpoint`, with the real program and real followers.
 
 mod advice;
+mod letters;
 
 use std::{
     process::{Command, Stdio},
@@ -12,9 +13,14 @@ use leasewarden_harness::{
     Mongo, Namespace, Output, Process, Release, Signal, built, command, eventually, leasewarden, output,
     within,
 };
-use mongodb::bson::doc;
+use mongodb::{bson::doc, options::ChangeStreamOptions};
 use serde_json::{Value, json};
-use tokio::{join, net::TcpSocket, select, sync::mpsc};
+use tokio::{
+    join,
+    net::TcpSocket,
+    select,
+    sync::{Notify, mpsc},
+};
 
 use crate::shop::{STREAM, Shop, replica_set, with_open_transaction};
 
@@ -24,17 +30,8 @@ fn checkpoint(shop: &Shop, options: &[&str]) -> Command {
     command
 }
 
-/// Repeats the command only if the follower has saved in between. The command then changes nothing, and asks for that.
 async fn run(shop: &Shop, options: &[&str]) -> Output {
-    eventually(("checkpoint", options), async || {
-        let output = output(&mut checkpoint(shop, options)).await;
-        if output.stderr.contains("has moved since it was shown") {
-            Err(output)
-        } else {
-            Ok(output)
-        }
-    })
-    .await
+    output(&mut checkpoint(shop, options)).await
 }
 
 async fn shown(shop: &Shop) -> Value {
@@ -65,7 +62,15 @@ async fn checkpoint_shows_and_changes_a_position_in_mongodb() {
             it_writes_only_after_a_yes_and_if_the_position_has_not_moved(shop("asked").await).await;
             a_follower_that_retries_for_ever_goes_on_after_a_skip(shop("retries").await).await;
         },
-        async { an_open_transaction_does_not_block_a_change(shop("hangs").await).await },
+        async {
+            an_open_transaction_does_not_block_a_change(shop("hangs").await).await;
+            a_follower_may_move_during_the_question(shop("moves").await).await;
+            letters::it_counts_dead_letters_and_shows_their_replay(
+                shop("letters").await,
+                shop("apart").await,
+            )
+            .await;
+        },
         async {
             a_checkpoint_on_a_single_server_takes_the_position_from_the_source(shop("source").await).await;
             an_unreachable_server_is_named_without_the_password().await;
@@ -230,6 +235,59 @@ async fn it_writes_only_after_a_yes_and_if_the_position_has_not_moved(shop: Shop
     terminal.write("y\n");
     terminal.output().await.assert(0, "audit goes on from now");
     shop.follow(shop.orders()).await.handles([2]).await;
+}
+
+async fn a_follower_may_move_during_the_question(shop: Shop) {
+    shop.follow(shop.orders()).await.stop().await;
+    let follower = shop
+        .orders()
+        .options(ChangeStreamOptions::builder().batch_size(1).build());
+    let position = async || {
+        let stored = shop.checkpoint(doc! {}).await;
+        stored
+            .get_document("resumeToken")
+            .unwrap()
+            .get_str("_data")
+            .unwrap()
+            .to_owned()
+    };
+    for (id, option, is_behind) in [
+        (0, "--from-now", true),
+        (2, "--from-now", false),
+        (3, "--keep-position", false),
+        (4, "--rebuild", false),
+    ] {
+        let (leadership, turn) = (shop.lead().await, Notify::new());
+        let following = follower.run_batches(&leadership, async |_| {
+            turn.notified().await;
+            Ok(())
+        });
+        let changing = async {
+            shop.checkpoint(doc! { "token": leadership.token().unwrap().get() })
+                .await;
+            if is_behind {
+                shop.insert([id, id + 1]).await;
+            }
+            let (mut terminal, shown) = (ask(&shop, option).await, position().await);
+            if !is_behind {
+                shop.insert([id]).await;
+            }
+            turn.notify_one();
+            shop.checkpoint(doc! { "resumeToken._data": { "$gt": shown } })
+                .await;
+            let moved = position().await;
+            terminal.write("y\n");
+            terminal.output().await.success();
+            // It drops the backlog, but never goes back to an event that was handled.
+            let now = position().await;
+            assert!(if is_behind { now > moved } else { now >= moved }, "{option}");
+        };
+        select! {
+            ended = following => panic!("{ended:?}"),
+            () = changing => {}
+        }
+    }
+    assert!(shown(&shop).await["rebuild"].is_object());
 }
 
 async fn a_follower_that_retries_for_ever_goes_on_after_a_skip(shop: Shop) {

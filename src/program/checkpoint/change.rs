@@ -14,6 +14,17 @@ pub(crate) struct Change {
     pub(crate) result: &'static str,
     set: Document,
     unset: &'static [&'static str],
+    if_moved: IfMoved,
+}
+
+/// What a change does if a follower has moved the position since it was shown.
+enum IfMoved {
+    /// The obstacle is gone, so the change would lose events for nothing.
+    Refuse,
+    /// The change does not depend on the position.
+    Write,
+    /// The later position wins, so that no event is handled twice. If another leader has got the stream going, the change is refused.
+    KeepLater,
 }
 
 impl Change {
@@ -41,6 +52,7 @@ impl Change {
             result: "goes on after the skipped event",
             set: doc! { "resumeToken": position },
             unset: &[],
+            if_moved: IfMoved::Refuse,
         })
     }
 
@@ -69,6 +81,11 @@ impl Change {
             result: "goes on from now",
             set: doc! { "resumeToken": now },
             unset: &["rebuild", "origin"],
+            if_moved: if checkpoint.last_error().is_some_and(|error| error.blocks) {
+                IfMoved::Refuse
+            } else {
+                IfMoved::KeepLater
+            },
         }
     }
 
@@ -92,6 +109,7 @@ impl Change {
             result: "will be rebuilt",
             set,
             unset: &[],
+            if_moved: IfMoved::Write,
         }
     }
 
@@ -115,13 +133,26 @@ impl Change {
             result: "keeps its position, and accepts the next leader",
             set: doc! { "token": 0_i64 },
             unset: &["origin"],
+            if_moved: IfMoved::Write,
+        }
+    }
+
+    /// Filters with their updates. The first that matches is written.
+    pub(super) fn writes(&self, shown: &Checkpoint) -> Vec<(Document, Document)> {
+        let write = |same: &[&str], operator: &str| (shown.with_same(same), self.update(operator));
+        let if_unmoved = write(&["resumeToken", "rebuild"], "$set");
+        match self.if_moved {
+            IfMoved::Refuse => vec![if_unmoved],
+            IfMoved::Write => vec![write(&[], "$set")],
+            // Positions of one source sort in the order of the stream. One that no leader can move may be from another source.
+            IfMoved::KeepLater => vec![if_unmoved, write(&["token", "rebuild"], "$max")],
         }
     }
 
     /// Each update removes `session`, so that the running follower cannot save its own position over it.
-    pub(super) fn update(&self) -> Document {
+    fn update(&self, operator: &str) -> Document {
         let unset = self.unset.iter().chain(&["session"]);
         let unset: Document = unset.map(|&field| (field.to_owned(), true.into())).collect();
-        doc! { "$set": &self.set, "$unset": unset, "$currentDate": { "time": true } }
+        doc! { operator: &self.set, "$unset": unset, "$currentDate": { "time": true } }
     }
 }

@@ -12,10 +12,10 @@ use mongodb::{
     options::ReturnDocument,
 };
 
-use super::{Change, Checkpoint};
+use super::{Change, Checkpoint, Letters};
 use crate::{
     LockError, StreamName,
-    change_stream::{CHECKPOINTS, abort_transaction, origin},
+    change_stream::{CHECKPOINTS, DEAD_LETTERS, abort_transaction, origin},
     program::admin::Admin,
     stores::{
         MongoLockService,
@@ -75,6 +75,22 @@ impl Checkpoints {
         Ok(Checkpoint { document, origin })
     }
 
+    /// The dead letters in this database, or why they cannot be counted. That must not keep anybody from repairing the checkpoint.
+    pub(crate) async fn letters(&self, stream: &StreamName) -> Result<Letters, String> {
+        let sum_up = self.server.connection.call(|store| async {
+            let letters = store.database.collection::<Document>(DEAD_LETTERS);
+            match letters.aggregate(Letters::pipeline(stream)).await {
+                Ok(mut sums) => Ok(Ok(sums.try_next().await?.unwrap_or_default())),
+                Err(error) if code(&error) == Some(UNAUTHORIZED) => {
+                    Ok(Err(format!("this user lacks `find` on {DEAD_LETTERS}")))
+                }
+                Err(error) => Err(error),
+            }
+        });
+        let sums = sum_up.await.map_err(|error| error.to_string())??;
+        Ok(Letters::new(&self.database, stream, &sums))
+    }
+
     /// Says which streams have a checkpoint.
     async fn others(&self) -> Result<String, LockError> {
         let find = self.call(async |all| {
@@ -112,30 +128,35 @@ impl Checkpoints {
         Ok(serialize_to_document(&watch.await??)?)
     }
 
-    /// Writes the change, unless the checkpoint has moved since it was read. Returns the new checkpoint.
+    /// Writes the change, unless it no longer fits the checkpoint. Returns the new checkpoint.
     pub(crate) async fn write(
         &self,
         read: Checkpoint,
         change: &Change,
     ) -> Result<Checkpoint, Box<dyn Error>> {
+        for (filter, update) in change.writes(&read) {
+            if let Some(document) = self.update(&filter, &update).await? {
+                return Ok(Checkpoint { document, ..read });
+            }
+        }
+        Err("nothing was changed, because the position has moved since it was shown. The stream may work again, so look at it again".into())
+    }
+
+    /// Returns the new document, or `None` if the filter does not match.
+    async fn update(&self, filter: &Document, update: &Document) -> Result<Option<Document>, Box<dyn Error>> {
         for _ in 0..WRITE_ATTEMPTS {
             let write = self.call(async |all| {
-                let update = all.find_one_and_update(read.unmoved(), change.update());
+                let update = all.find_one_and_update(filter.clone(), update.clone());
                 let update = update.return_document(ReturnDocument::After);
                 match update.max_time(WRITE_LIMIT).await {
                     Err(error) if code(&error) == Some(MAX_TIME_EXPIRED) => Ok(Written::Blocked),
-                    answer => Ok(answer?.map_or(Written::Moved, Written::Done)),
+                    answer => Ok(Written::Done(answer?)),
                 }
             });
             match write.await {
-                Ok(Written::Done(document)) => return Ok(Checkpoint { document, ..read }),
-                Ok(Written::Moved) => {
-                    return Err("nothing was changed, because the position has moved since it was shown. Look at it again. To stop a \
-                                follower that still works, use `leasewarden pause`"
-                        .into());
-                }
+                Ok(Written::Done(document)) => return Ok(document),
                 Ok(Written::Blocked) => {
-                    self.call(async |all| abort_transaction(&all, read.unmoved()).await)
+                    self.call(async |all| abort_transaction(&all, filter.clone()).await)
                         .await?;
                 }
                 Err(LockError::Unknown(why)) => {
@@ -154,7 +175,6 @@ impl Checkpoints {
 }
 
 enum Written {
-    Done(Document),
-    Moved,
+    Done(Option<Document>),
     Blocked,
 }

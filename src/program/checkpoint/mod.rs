@@ -1,14 +1,16 @@
 //! Reads and changes the checkpoint of a change stream, for `leasewarden checkpoint`.
 //!
-//! `stored` says what the document means, `change` turns a request into an update and says what that loses, and `database` talks to
-//! MongoDB. `docs/checkpoints.md` has the format.
+//! `stored` says what the document means, `change` turns a request into an update and says what that loses, `letters` sums up the
+//! dead letters, and `database` talks to MongoDB. `docs/checkpoints.md` has the format.
 
 mod change;
 mod database;
+mod letters;
 mod stored;
 
 pub(crate) use self::{
     change::Change,
     database::Checkpoints,
+    letters::Letters,
     stored::{Checkpoint, time_of},
 };

@@ -66,8 +66,8 @@ impl Checkpoint {
         })
     }
 
-    /// Matches the document while its position and its rebuild are these.
-    pub(super) fn unmoved(&self) -> Document {
+    /// Matches the document while these fields are as they were read.
+    pub(super) fn with_same(&self, fields: &[&str]) -> Document {
         let same = |field: &str| {
             let condition = match self.document.get(field) {
                 Some(value) => doc! { "$eq": value },
@@ -75,7 +75,7 @@ impl Checkpoint {
             };
             (field.to_owned(), condition.into())
         };
-        ["_id", "resumeToken", "rebuild"].into_iter().map(same).collect()
+        ["_id"].iter().chain(fields).copied().map(same).collect()
     }
 }
 
@@ -84,6 +84,6 @@ pub(crate) fn time_of(position: &Document) -> Option<Timestamp> {
     Timestamp::from_second(Position::new(position.clone())?.time().time.into()).ok()
 }
 
-fn date(document: &Document) -> Option<Timestamp> {
+pub(super) fn date(document: &Document) -> Option<Timestamp> {
     Timestamp::from_millisecond(document.get_datetime("time").ok()?.timestamp_millis()).ok()
 }

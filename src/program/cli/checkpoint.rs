@@ -12,7 +12,7 @@ use super::store::read_url;
 use crate::{
     StreamName,
     program::{
-        checkpoint::{Change, Checkpoint, Checkpoints, time_of},
+        checkpoint::{Change, Checkpoint, Checkpoints, Letters, time_of},
         print::{NONE, between, is_confirmed, note, step, without_secrets},
         usage::usage,
     },
@@ -22,14 +22,15 @@ use crate::{
 ///
 ///   leasewarden checkpoint orders --mongodb mongodb://localhost/shop
 ///
-/// This shows the position of the follower and its last error. That error blocks
-/// the stream if the position has not moved since. Its text says which option helps:
+/// This shows the position of the follower, its dead letters in that database, and
+/// its last error. That error blocks the stream if the position has not moved since.
+/// Its text says which option helps:
 ///
 ///   leasewarden checkpoint orders --skip
 ///
-/// Each change first says what will be lost, and asks. It is written only if the
-/// position is still the one that was shown. A running follower cannot overwrite it,
-/// and starts again from the new checkpoint. Its open transaction is aborted.
+/// Each change first says what will be lost, and asks. --skip and --from-now change
+/// nothing if a blocked stream has gone on meanwhile. A running follower starts again
+/// from the new checkpoint. Its open transaction is aborted.
 ///
 /// This command needs no Kubernetes. It always uses the primary and a majority. For
 /// a change, log in as the same user as the follower.
@@ -129,17 +130,23 @@ impl Args {
 pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let url = args.url()?;
     let database = Checkpoints::new(&url).map_err(usage)?;
-    let mut checkpoint = database.read(&args.stream).await?;
     let (place, now) = (without_secrets(&url), database.now().await?);
-    if args.output == Output::Text {
-        step(&format!("{:14}{}", "Stream:", args.stream))?;
-        for (name, value) in [("Database:", Some(place.clone()))]
-            .into_iter()
-            .chain(fields(&checkpoint, now))
-        {
+    let letters = database.letters(&args.stream).await;
+    let checkpoint = database.read(&args.stream).await;
+    // The letters may have a database of their own.
+    let has_letters = letters.as_ref().is_ok_and(|letters| letters.count > 0);
+    if args.output == Output::Text && (checkpoint.is_ok() || has_letters) {
+        let mut lines = vec![
+            ("Stream:", Some(args.stream.to_string())),
+            ("Database:", Some(place.clone())),
+        ];
+        lines.extend(checkpoint.iter().flat_map(|checkpoint| fields(checkpoint, now)));
+        lines.extend(letter_fields(&letters, now));
+        for (name, value) in lines {
             step(&format!("{name:14}{}", value.as_deref().unwrap_or(NONE)))?;
         }
     }
+    let mut checkpoint = checkpoint?;
     if let Some(change) = args.change(&database, &checkpoint).await? {
         change.warnings.iter().for_each(note);
         if !args.yes {
@@ -158,7 +165,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         }
     }
     if args.output == Output::Json {
-        let document = document(&args.stream, &place, &checkpoint, now);
+        let document = document(&args.stream, &place, &checkpoint, letters.ok(), now);
         format!("{document:#}").split('\n').try_for_each(step)?;
     }
     Ok(())
@@ -175,8 +182,14 @@ fn confirm(question: &str) -> Result<(), String> {
 }
 
 /// The name and the value of each line.
-fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Vec<(&'static str, Option<String>)> {
-    let ago = |time: Timestamp| format!("{time:.0} ({} ago)", between(time, now));
+type Fields = Vec<(&'static str, Option<String>)>;
+
+fn with_age(time: Timestamp, now: Timestamp) -> String {
+    format!("{time:.0} ({} ago)", between(time, now))
+}
+
+fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Fields {
+    let ago = |time| with_age(time, now);
     let position = checkpoint.position();
     let rebuild = match checkpoint.rebuild_position().and_then(time_of) {
         Some(time) => format!("pending. The stream then goes on from {}", ago(time)),
@@ -215,8 +228,38 @@ fn fields(checkpoint: &Checkpoint, now: Timestamp) -> Vec<(&'static str, Option<
     fields
 }
 
+fn letter_fields(letters: &Result<Letters, String>, now: Timestamp) -> Fields {
+    let first = |text| vec![("Dead letters:", Some(text))];
+    let letters = match letters {
+        Ok(letters) if letters.count > 0 => letters,
+        Ok(_) => return first("0 in this database".to_owned()),
+        Err(why) => return first(format!("<unknown>: {why}")),
+    };
+    let mut fields = first(letters.count.to_string());
+    fields.push(("  Oldest:", letters.oldest.map(|time| with_age(time, now))));
+    if letters.incomplete > 0 {
+        let advice = "MongoDB could not send their events, so a replay leaves them. Repair your results, and delete them";
+        fields.push(("  Incomplete:", Some(format!("{}. {advice}", letters.incomplete))));
+    }
+    if letters.can_be_replayed() {
+        let advice = "fix the cause. Then make this call in one process, with your MongoDB client and your function handle(event)";
+        fields.extend([
+            ("  Replay:", Some(advice.to_owned())),
+            ("    Rust:", Some(letters.rust.clone())),
+            ("    Python:", Some(letters.python.clone())),
+        ]);
+    }
+    fields
+}
+
 /// Scripts rely on this shape.
-fn document(stream: &StreamName, place: &str, checkpoint: &Checkpoint, now: Timestamp) -> Value {
+fn document(
+    stream: &StreamName,
+    place: &str,
+    checkpoint: &Checkpoint,
+    letters: Option<Letters>,
+    now: Timestamp,
+) -> Value {
     let position = |position| {
         let time = time_of(position);
         let age = time.map(|time| now.duration_since(time).as_secs().max(0));
@@ -237,6 +280,12 @@ fn document(stream: &StreamName, place: &str, checkpoint: &Checkpoint, now: Time
             "event": error.event,
             "blocks": error.blocks,
             "skippable": error.blocks && error.skip_to.is_some(),
+        })),
+        "deadLetters": letters.map(|letters| json!({
+            "count": letters.count,
+            "incomplete": letters.incomplete,
+            "oldest": letters.oldest,
+            "replay": letters.can_be_replayed().then(|| json!({"rust": letters.rust, "python": letters.python})),
         })),
     })
 }
