@@ -58,10 +58,10 @@ async fn follow(shop: Database, leadership: Leadership) {
 
 /// Copies the order as it is now. So it does no harm if an event comes twice, or late.
 async fn copy(shop: &Database, event: ChangeStreamEvent<Document>) -> Result<(), HandlerError> {
-    let Some(key) = event.document_key else {
+    let Some(id) = event.document_key.and_then(|mut key| key.remove("_id")) else {
         return Ok(());
     };
-    let totals = shop.collection::<Order>("totals");
+    let (key, totals) = (doc! { "_id": id }, shop.collection::<Order>("totals"));
     match shop.collection::<Order>("orders").find_one(key.clone()).await? {
         Some(order) => _ = totals.replace_one(key, order).upsert(true).await?,
         None => _ = totals.delete_one(key).await?,

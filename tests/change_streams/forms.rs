@@ -12,7 +12,7 @@ use mongodb::{
     Client, ClientSession, Collection, Database,
     bson::{Document, doc},
     change_stream::event::ChangeStreamEvent,
-    error::ErrorKind,
+    error::{ErrorKind, RETRYABLE_WRITE_ERROR},
 };
 use serde::de::DeserializeOwned;
 use tokio::net::TcpSocket;
@@ -126,8 +126,10 @@ pub(crate) async fn c11_each_form_of_a_closure_works(shop: Shop) {
 fn with_the_guides_hook(follower: Follower, shop: Database) -> Follower {
     let letters = DeadLetters::new(&shop);
     let follower = follower.on_failure(async move |failure| {
-        let kind = failure.error().downcast_ref::<mongodb::error::Error>().map(|error| &*error.kind);
-        let is_outage = matches!(kind, Some(ErrorKind::Io(_) | ErrorKind::ServerSelection { .. }));
+        let is_outage = failure.error().downcast_ref::<mongodb::error::Error>().is_some_and(|error| match *error.kind {
+            ErrorKind::Io(_) | ErrorKind::ServerSelection { .. } | ErrorKind::ConnectionPoolCleared { .. } => true,
+            _ => error.contains_label(RETRYABLE_WRITE_ERROR),
+        });
         // Your own hook replaces the default's retries, which get past a failover.
         if is_outage || failure.attempt() < 5 {
             return Ok(Decision::Retry(Duration::from_secs(1)));

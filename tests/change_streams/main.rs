@@ -38,6 +38,10 @@ fn the_guides_show_the_tested_programs() {
             include_str!("../../docs/change-streams-python.md"),
             include_str!("../../examples/follow.py"),
         ),
+        (
+            include_str!("../../docs/change-streams-python.md"),
+            include_str!("../../examples/mirror.py"),
+        ),
     ] {
         let (_comment, code) = program.split_once("\n\n").unwrap();
         assert!(guide.contains(code), "the guide does not show this:\n{code}");

@@ -5,9 +5,12 @@ use std::{future::pending, time::Duration};
 use leasewarden::{LeaderElector, Ttl, change_stream::FollowError};
 use leasewarden_harness::{Namespace, within};
 use mongodb::bson::doc;
-use tokio::{select, time::sleep};
+use tokio::{join, select, time::sleep};
 
-use crate::shop::{STREAM, Shop, replica_set};
+use crate::{
+    batches::skipping,
+    shop::{STREAM, Shop, replica_set, request_stop},
+};
 
 /// Opening a stream can take seconds on a busy machine.
 const WATCHDOG: Duration = Duration::from_secs(8);
@@ -15,7 +18,30 @@ const WATCHDOG: Duration = Duration::from_secs(8);
 #[tokio::test]
 async fn w7_a_watchdog_spares_a_quiet_stream_of_mongodb_and_ends_a_handler_that_hangs() {
     let mongo = replica_set(&[]).await;
-    let shop = Shop::new(&mongo, "quiet").await;
+    let (quiet, slow) = (Shop::new(&mongo, "quiet").await, Shop::new(&mongo, "slow").await);
+    join!(only_a_hang_stalls(quiet), a_failed_batch_is_progress(slow));
+}
+
+/// The batch and the first single event together take longer than the watchdog allows.
+async fn a_failed_batch_is_progress(shop: Shop) {
+    shop.backlog(0..2).await;
+    let elector = LeaderElector::new(shop.locks.peer())
+        .watchdog(2 * WATCHDOG)
+        .unwrap();
+    let (leadership, (follower, skipped)) = (elector.lead(STREAM).await.unwrap(), skipping(shop.orders()));
+    let following = follower.run_batches(&leadership, async |events| {
+        if events[0].document_key == Some(doc! { "_id": 0 }) {
+            sleep(WATCHDOG).await;
+            return Err("timed out".into());
+        }
+        request_stop(&leadership);
+        Ok(())
+    });
+    within("it gets to the second event", following).await.unwrap();
+    assert_eq!(skipped.lock().unwrap().len(), 1);
+}
+
+async fn only_a_hang_stalls(shop: Shop) {
     shop.follow(shop.orders()).await.stop().await;
     let elector = LeaderElector::new(shop.locks.peer()).watchdog(WATCHDOG).unwrap();
     let (leadership, follower) = (elector.lead(STREAM).await.unwrap(), shop.orders());

@@ -6,11 +6,13 @@ import logging
 import os
 import signal
 import sys
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from threading import Event
 from typing import Any
 
+from bson import Timestamp
 from leasewarden import Leadership, lead
 from leasewarden.change_stream import DeadLetters, Failure, Follower, FollowError, Retry, Skip, Stop
 from pymongo import MongoClient
@@ -21,6 +23,10 @@ from pymongo.server_api import ServerApi
 
 STREAM = "audit"
 DECISIONS: dict[str, Retry | Skip | Stop] = {"retry": Retry(0.1), "wait": Retry(3600), "skip": Skip(), "stop": Stop()}
+
+
+class Panic(BaseException):
+    """As `pyo3_runtime.PanicException`."""
 
 
 def connect(url: str) -> Database[dict[str, Any]]:
@@ -38,7 +44,10 @@ calls = itertools.count(1)
 def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> None:
     order = event["documentKey"]["_id"] if "documentKey" in event else 0
     if order == settings.get("refuse") or ("fail_every" in settings and next(calls) % settings["fail_every"] == 0):
-        raise ValueError(f"refused by process {os.getpid()}")
+        time.sleep(settings.get("slow", 0))
+        raise (Panic if settings.get("panics") else ValueError)(f"refused by process {os.getpid()}")
+    if order == settings.get("hang"):
+        Event().wait()
     if "updateDescription" in event:
         records.updates.insert_one(event["updateDescription"]["updatedFields"], session=session)
     inserted = records.handler.insert_one({"order": order, "document": event.get("fullDocument")}, session=session)
@@ -50,19 +59,24 @@ def handle(event: Mapping[str, Any], session: ClientSession | None = None) -> No
 
 
 def decide(failure: Failure) -> Retry | Skip | Stop:
+    time.sleep(settings.get("slow", 0))
     step = settings["hook"][: failure.attempt][-1]
+    if step == "panic":
+        raise Panic("undecided")
     if step == "store":
         DeadLetters(home).store(failure)
         return Skip()
     record = {name: getattr(failure, name) for name in ("stream", "attempt", "key", "position", "complete")}
     records.hook.insert_one(record | {"error": str(failure.error), "event": bytes(failure.event.raw[:10_000])})
-    return DECISIONS[step]
+    return Retry(settings["watchdog"] + 1) if step == "outwait" else DECISIONS[step]
 
 
 def rebuild(leadership: Leadership) -> None:
     records.rebuild.insert_one({"checkpoint": home["_leasewarden_checkpoints"].find_one()})
     if settings["rebuild"] == "hang":
         Event().wait()
+    if settings["rebuild"] == "panic":
+        raise Panic("not rebuilt")
     if settings["rebuild"] == "give-up":
         leadership.stopping.wait()
 
@@ -78,11 +92,12 @@ def main() -> str:
         dead_letters=DeadLetters(home) if settings.get("dead_letters") else None,
         rebuild=rebuild if "rebuild" in settings else None,
         rebuild_when_lost=settings.get("rebuild_when_lost", False),
+        start_at_operation_time=Timestamp(settings["since"], 0) if "since" in settings else None,
         **{name: value for name, value in settings.items() if name.startswith("full_document")},
     )
     shutdown = Event()
     signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
-    with lead(STREAM, ttl=settings.get("ttl", 600), shutdown=shutdown) as leadership:
+    with lead(STREAM, ttl=settings.get("ttl", 600), watchdog=settings.get("watchdog"), shutdown=shutdown) as leadership:
         if settings["transactions"]:
             follower.run_in_transactions(leadership, handle)
         else:

@@ -18,7 +18,7 @@ use leasewarden::{
 use mongodb::{
     Client, ClientSession, Database,
     action::Action,
-    bson::{Binary, Document, doc, spec::BinarySubtype},
+    bson::{Binary, Document, Timestamp, doc, spec::BinarySubtype},
     change_stream::event::ChangeStreamEvent,
     options::{
         ChangeStreamOptions, ClientOptions, FullDocumentBeforeChangeType, FullDocumentType, ServerApi,
@@ -26,7 +26,10 @@ use mongodb::{
     },
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::sleep,
+};
 
 use super::shop::STREAM;
 
@@ -42,9 +45,13 @@ pub(super) struct Settings {
     transactions: bool,
     /// In seconds. By default, no row lasts until a renewal.
     ttl: Option<u64>,
+    /// In seconds.
+    watchdog: Option<u64>,
     /// Follow the database instead of its collection `orders`.
     database: bool,
     pipeline: Vec<Document>,
+    /// The starting point, as Unix time.
+    since: Option<u32>,
     full_document: Option<FullDocumentType>,
     full_document_before_change: Option<FullDocumentBeforeChangeType>,
     /// Rust reads each document as an [`Order`].
@@ -52,6 +59,12 @@ pub(super) struct Settings {
 
     /// The handler refuses this order.
     refuse: Option<i32>,
+    /// Each refusal takes this many seconds, and so does each call of the failure hook.
+    slow: u64,
+    /// It refuses with a panic. In Python, that is a `BaseException`, as PyO3 raises it.
+    panics: bool,
+    /// It never returns from this order.
+    hang: Option<i32>,
     /// It fails once in this many calls.
     fail_every: Option<u32>,
     /// For this order, it causes a duplicate key, and ignores the error.
@@ -76,6 +89,9 @@ enum Step {
     Retry,
     /// Retry after an hour.
     Wait,
+    /// Retry after more than the watchdog's time.
+    Outwait,
+    Panic,
     Skip,
     /// Store a dead letter, and skip.
     Store,
@@ -87,6 +103,7 @@ enum Step {
 enum Rebuild {
     Finish,
     Hang,
+    Panic,
     /// Return without an error when a stop is requested.
     GiveUp,
 }
@@ -161,7 +178,10 @@ impl Consumer {
     {
         let mut terminate = signal(SignalKind::terminate())?;
         let locks = SqliteLockService::open(&env::var("LEASEWARDEN_STORE")?["local:".len()..])?;
-        let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(self.settings.ttl.unwrap_or(600))?);
+        let mut elector = LeaderElector::new(locks).ttl(Ttl::from_secs(self.settings.ttl.unwrap_or(600))?);
+        if let Some(seconds) = self.settings.watchdog {
+            elector = elector.watchdog(Duration::from_secs(seconds))?;
+        }
         let leadership = elector.lead(STREAM).await?;
         let clone = leadership.clone();
         let stopper = tokio::spawn(async move {
@@ -187,6 +207,7 @@ impl Consumer {
     fn configure<T: DeserializeOwned + Send + Sync>(&'static self, follower: Follower<T>) -> Follower<T> {
         let settings = &self.settings;
         let options = ChangeStreamOptions::builder()
+            .start_at_operation_time(settings.since.map(|time| Timestamp { time, increment: 0 }))
             .full_document(settings.full_document.clone())
             .full_document_before_change(settings.full_document_before_change.clone());
         let mut follower = follower
@@ -220,7 +241,13 @@ impl Consumer {
         if self.settings.refuse == Some(order)
             || self.settings.fail_every.is_some_and(|n| call.is_multiple_of(n))
         {
-            return Err(format!("refused by process {}", std::process::id()).into());
+            sleep(Duration::from_secs(self.settings.slow)).await;
+            let refusal = format!("refused by process {}", std::process::id());
+            assert!(!self.settings.panics, "{refusal}");
+            return Err(refusal.into());
+        }
+        if self.settings.hang == Some(order) {
+            pending::<()>().await;
         }
         if let Some(update) = event.update_description {
             let updates = self.records.collection::<Document>("updates");
@@ -256,10 +283,13 @@ impl Consumer {
     }
 
     async fn decide(&self, failure: Failure) -> Result<Decision, HandlerError> {
+        sleep(Duration::from_secs(self.settings.slow)).await;
         let steps = &self.settings.hook;
         let decision = match steps[steps.len().min(failure.attempt() as usize) - 1] {
             Step::Retry => Decision::Retry(Duration::from_millis(100)),
             Step::Wait => Decision::Retry(Duration::from_secs(3600)),
+            Step::Outwait => Decision::Retry(Duration::from_secs(self.settings.watchdog.unwrap() + 1)),
+            Step::Panic => panic!("undecided"),
             Step::Skip => Decision::Skip,
             Step::Stop => Decision::Stop,
             Step::Store => {
@@ -288,6 +318,7 @@ impl Consumer {
         self.records.collection("rebuild").insert_one(record).await?;
         match self.settings.rebuild {
             Some(Rebuild::Hang) => pending().await,
+            Some(Rebuild::Panic) => panic!("not rebuilt"),
             Some(Rebuild::GiveUp) => leadership.stop_requested().await,
             _ => {}
         }

@@ -1,5 +1,7 @@
 //! Rows for the failure hook and for dead letters.
 
+use std::time::Duration;
+
 use futures_util::TryStreamExt;
 use leasewarden_harness::eventually_within;
 use mongodb::{
@@ -7,11 +9,13 @@ use mongodb::{
     bson::{DateTime, Document, RawDocument, RawDocumentBuf, doc, rawdoc},
 };
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::{
     reading::{handled_whole, split, write_a_large_event},
     scene::{LIMIT, Scene, with},
     shop::STREAM,
+    watchdog::WATCHDOG,
 };
 
 const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
@@ -39,7 +43,7 @@ fn assert_names(log: &str, order: i32) {
 }
 
 /// Leaves a checkpoint with the orders 1 to 3 after it.
-async fn three_orders(scene: &Scene<'_>) {
+pub(super) async fn three_orders(scene: &Scene<'_>) {
     scene.save_now().await;
     scene.shop.insert(1..=3).await;
 }
@@ -105,10 +109,10 @@ pub(super) async fn transient_errors_as_text_cost_no_event(scene: Scene<'_>) {
     behind_an_index_build(scene, true).await;
 }
 
-/// An index build that waits for another transaction makes each new one fail with `LockTimeout`.
+/// An index build that waits for another transaction makes each new one fail with `LockTimeout`. That outlasts the watchdog.
 async fn behind_an_index_build(scene: Scene<'_>, as_text: bool) {
     let _consumer = scene
-        .start(&json!({"dead_letters": true, "ttl": 20, "as_text": as_text}))
+        .start(&json!({"dead_letters": true, "ttl": 20, "watchdog": WATCHDOG, "as_text": as_text}))
         .await;
     scene.shop.insert([0]).await;
     scene.handled([0]).await;
@@ -132,6 +136,7 @@ async fn behind_an_index_build(scene: Scene<'_>, as_text: bool) {
         })
         .await;
         scene.shop.insert(1..=5).await;
+        sleep(Duration::from_secs(WATCHDOG + 1)).await;
         eventually_within(LIMIT, "the problem shows", async || {
             assert_eq!(letters(&scene).distinct("error", doc! {}).await.unwrap(), []);
             let status = scene.leasewarden(&["status", "-owide"]).await;
@@ -234,7 +239,7 @@ fn letters(scene: &Scene<'_>) -> Collection<Document> {
 }
 
 /// The only dead letter, which must be that of order 2, and must have this many parts.
-async fn the_letter(scene: &Scene<'_>, parts: usize) -> Document {
+pub(super) async fn the_letter(scene: &Scene<'_>, parts: usize) -> Document {
     let all = letters(scene)
         .find(doc! {})
         .sort(doc! { "_id": 1 })
@@ -284,6 +289,36 @@ pub(super) async fn dead_letters_are_replayed_by_both_languages(mut scene: Scene
     scene.handled([1, 3, 2]).await;
 }
 
+pub(super) async fn a_panic_is_a_failure_like_any_other(scene: Scene<'_>) {
+    three_orders(&scene).await;
+    let refusing = json!({"refuse": 2, "panics": true});
+    let undecided = scene.start(&with(&refusing, json!({"hook": ["panic"]}))).await;
+    undecided.fails("the failure hook failed").await;
+    let cause =
+        doc! { "lastError.message": { "$regex": "undecided" }, "lastError.skipTo": { "$exists": true } };
+    scene.shop.checkpoint(cause).await;
+
+    let storing = scene.start(&with(&refusing, json!({"hook": ["store"]}))).await;
+    scene.handled([1, 3]).await;
+    storing.stop().await;
+    scene
+        .spawn(&with(&refusing, json!({"replay": true})))
+        .await
+        .leaves(1)
+        .await;
+
+    scene.checkpoint(&["--rebuild", "--yes"]).await;
+    scene
+        .start(&json!({"rebuild": "panic"}))
+        .await
+        .fails("the rebuild failed")
+        .await;
+    scene
+        .shop
+        .checkpoint(doc! { "lastError.message": { "$regex": "not rebuilt" } })
+        .await;
+}
+
 async fn replay_all(scene: &Scene<'_>) {
     scene.spawn(&json!({"replay": true})).await.leaves(0).await;
     assert_eq!(letters(scene).count_documents(doc! {}).await.unwrap(), 0);
@@ -297,6 +332,8 @@ pub(super) async fn a_dead_letter_holds_more_than_16_mb(mut scene: Scene<'_>) {
     write_a_large_event(&scene).await;
     scene.handled([1, 3]).await;
     the_letter(&scene, 3).await;
+    let shown = scene.checkpoint(&[]).await;
+    assert!(shown.contains("Dead letters: 1\n"), "{shown}");
     scene.change_language();
     replay_all(&scene).await;
     handled_whole(&scene, &[1, 3, 2]).await;

@@ -9,6 +9,7 @@ mod positions;
 mod proxy;
 mod reading;
 mod scene;
+mod watchdog;
 
 use std::{env, panic::AssertUnwindSafe, time::Instant};
 
@@ -21,6 +22,7 @@ use self::{
     positions::*,
     reading::*,
     scene::{Scene, Servers},
+    watchdog::*,
 };
 use super::{replicas, shop};
 
@@ -49,6 +51,10 @@ macro_rules! table {
 const TABLE: &[Row] = table! {
     a_member_that_stops_replicating_is_left: Plain;
     c2_a_frozen_connection_is_given_up: Plain;
+    the_watchdog_spares_a_slow_hook_and_its_pause: Plain;
+    the_watchdog_spares_slow_attempts_but_not_a_hang: Transactions;
+    the_watchdog_spares_the_search_for_a_bad_event: Plain;
+    a_quiet_stream_shows_its_skips_and_its_lag_and_does_not_stall: Plain;
     c8_a_handler_that_fails_now_and_then_keeps_its_lock: Plain, Transactions;
     transient_errors_behind_an_index_build_cost_no_event: Transactions;
     transient_errors_as_text_cost_no_event: Transactions;
@@ -69,14 +75,18 @@ const TABLE: &[Row] = table! {
     c7_required_images_work_on_a_database: Transactions;
     c10_a_projection_and_a_local_read_concern_work: Plain, Transactions;
     c12_it_goes_on_after_skip_and_from_now: Plain;
+    the_command_line_works_beside_a_busy_follower: Plain, Transactions;
     a_missing_image_reaches_the_hook: Plain;
     an_expression_that_throws_reaches_the_hook: Transactions;
     a_client_with_the_strict_api_finds_a_bad_event: Transactions;
     the_hook_retries_stops_and_skips: Plain, Transactions;
     the_checkpoint_waits_for_the_dead_letter: Plain, Transactions;
     dead_letters_are_replayed_by_both_languages: Plain, Swapped;
+    a_panic_is_a_failure_like_any_other: Transactions;
     a_dead_letter_holds_more_than_16_mb: Plain, Swapped;
     a_dead_letter_holds_invalid_text: Plain;
+    a_starting_point_applies_only_without_a_position: Plain;
+    a_view_is_an_error: Plain;
     only_the_first_start_rebuilds: Transactions;
     a_killed_rebuild_is_repeated_at_the_same_position: Plain, Swapped;
     a_rebuild_that_returns_at_a_stop_is_repeated: Plain;

@@ -1,13 +1,14 @@
 //! Rows for the checkpoint: where it is kept, who goes on at it, and what happens if its position is missing or of no use.
 
-use std::time::Duration;
+use std::{cell::Cell, time::Duration};
 
 use futures_util::TryStreamExt;
+use leasewarden_harness::eventually_within;
 use mongodb::bson::{Document, doc};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{scene::Scene, shop::STREAM};
+use super::scene::{LIMIT, Scene};
 
 /// Copies the orders and the checkpoint, as `mongodump` and `mongorestore` do.
 async fn copy(from: &Scene<'_>, to: &Scene<'_>) {
@@ -71,27 +72,74 @@ async fn goes_on_after_a_rebuild(scene: &Scene<'_>) {
 }
 
 pub(super) async fn c12_it_goes_on_after_skip_and_from_now(scene: Scene<'_>) {
-    let change = async |scene: &Scene<'_>, flag| {
-        let arguments = ["checkpoint", STREAM, flag, "--yes", "--mongodb", &scene.shop.url];
-        scene.leasewarden(&arguments).await;
-    };
     let blocked = scene.start(&json!({"refuse": 2, "hook": ["retry"]})).await;
     scene.shop.insert(1..=3).await;
     scene
         .shop
         .checkpoint(doc! { "lastError.skipTo": { "$exists": true } })
         .await;
-    change(&scene, "--skip").await;
+    scene.checkpoint(&["--skip", "--yes"]).await;
     scene.handled([1, 3]).await;
     blocked.stop().await;
 
     let lost = scene.with_lost_position().await;
     lost.start(&json!({})).await.fails("--from-now").await;
     lost.shop.insert([4]).await;
-    change(&lost, "--from-now").await;
+    lost.checkpoint(&["--from-now", "--yes"]).await;
     lost.shop.insert([5]).await;
     let _next = lost.start(&json!({})).await;
     lost.handled([5]).await;
+}
+
+pub(super) async fn the_command_line_works_beside_a_busy_follower(scene: Scene<'_>) {
+    let _consumer = scene.start(&json!({"rebuild": "finish"})).await;
+    let last = Cell::new(0);
+    let write = async {
+        loop {
+            scene.shop.insert([last.get() + 1]).await;
+            last.set(last.get() + 1);
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let change = async {
+        for option in ["--rebuild", "--keep-position", "--from-now"] {
+            scene.checkpoint(&[option, "--yes"]).await;
+            let claimed = doc! { "session": { "$exists": true }, "rebuild": { "$exists": false } };
+            scene.shop.checkpoint(claimed).await;
+            let later = doc! { "order": { "$gt": last.get() } };
+            eventually_within(LIMIT, ("it goes on after", option), async || {
+                scene.records("handler").find_one(later.clone()).await.unwrap()
+            })
+            .await;
+        }
+    };
+    tokio::select! {
+        () = write => {}
+        () = change => {}
+    }
+    assert_eq!(scene.recorded("rebuild", 2).await.len(), 2);
+    let handled = scene.recorded("handler", 1).await;
+    let orders = Vec::from_iter(handled.iter().map(|record| record.get_i32("order").unwrap()));
+    assert!(
+        !scene.in_transactions || orders.is_sorted_by(|a, b| a < b),
+        "{orders:?}"
+    );
+}
+
+pub(super) async fn a_starting_point_applies_only_without_a_position(scene: Scene<'_>) {
+    let settings = json!({"since": jiff::Timestamp::now().as_second()});
+    for last in 1..=2 {
+        scene.shop.insert([last]).await;
+        let consumer = scene.start(&settings).await;
+        scene.handled(1..=last).await;
+        consumer.stop().await;
+    }
+}
+
+pub(super) async fn a_view_is_an_error(scene: Scene<'_>) {
+    let view = doc! { "create": "orders", "viewOn": "others" };
+    scene.shop.database.run_command(view).await.unwrap();
+    scene.spawn(&json!({})).await.fails("view").await;
 }
 
 pub(super) async fn only_the_first_start_rebuilds(scene: Scene<'_>) {

@@ -159,6 +159,12 @@ impl<'a> Scene<'a> {
         output(&mut self.store.command(arguments)).await.assert(0, "")
     }
 
+    /// Runs `leasewarden checkpoint`.
+    pub(super) async fn checkpoint(&self, options: &[&str]) -> String {
+        let arguments = ["checkpoint", STREAM, "--mongodb", &self.shop.url];
+        self.leasewarden(&[&arguments, options].concat()).await
+    }
+
     pub(super) fn checkpoints(&self) -> Collection<Document> {
         self.shop.collection("_leasewarden_checkpoints")
     }
