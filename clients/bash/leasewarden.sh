@@ -115,7 +115,7 @@ leasewarden_once() {
         leasewarden_settings || return
         leasewarden_clock
         local lw_asked=$lw_now lw_heard=$lw_now lw_until=0 lw_event=waiting lw_part='' lw_reason='' lw_code='' lw_token=''
-        local lw_instance='' lw_pause='' lw_problem=''
+        local lw_instance='' lw_pause='' lw_detail=''
         lw_was_stopped=''
         # The end of curl releases the lock, so it ignores signals to all processes of a service.
         exec {lw_lines}< <(
@@ -150,11 +150,11 @@ leasewarden_warn_of_retry() { leasewarden_fail "cannot lead ${lw_stream@Q} throu
 
 # Says why the server cannot compete, once for each outage of its store. The detail may have times, and so differ in each line.
 leasewarden_note_waiting() {
-    local lw_before=$lw_problem lw_pattern='"code":"([^"]*)".*"detail":"(([^"\]|\\.)*)"'
-    lw_problem=''
+    local lw_before=$lw_detail lw_pattern='"detail":"(([^"\]|\\.)*)"'
+    lw_detail=''
     [[ $1 =~ $lw_pattern ]] || return 0
-    lw_problem=${BASH_REMATCH[1]}
-    [ "$lw_problem" = "$lw_before" ] || leasewarden_warn_of_retry "${BASH_REMATCH[2]//\\\"/\"}"
+    lw_detail=${BASH_REMATCH[1]//\\\"/\"}
+    [ -n "$lw_before" ] || leasewarden_warn_of_retry "$lw_detail"
 }
 
 # Succeeds when we lead. Fails if this connection will not get us there.

@@ -41,15 +41,14 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
     const cannotLead = (reason) => `cannot lead ${JSON.stringify(stream)} through ${server.url}: ${reason}`;
     /** @type {(reason: string) => void} */
     const warn = (reason) => process.emitWarning(`${cannotLead(reason)}. Trying again`, "Leasewarden");
-    /** @type {string | undefined} */
-    let problem;
+    let isOutage = false;
     try {
       const body = { wait_ms: waitMs && timeLeft(), watchdog_ms: watchdogMs, min_hold_ms: minHoldMs, ttl_ms: ttlMs };
-      const terms = readTerms(server, body, connection.signal, ({ code, detail }) => {
+      const terms = readTerms(server, body, connection.signal, (detail) => {
         silence.refresh();
         // Once for each outage of the store. The detail may have times, and so differ in each line.
-        if (detail && code !== problem) warn(detail);
-        problem = code;
+        if (detail && !isOutage) warn(detail);
+        isOutage = Boolean(detail);
       });
       let { value: term } = await terms.next();
       while (term.until <= performance.now()) term = (await terms.next()).value;
@@ -87,7 +86,7 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
  * @param {Server} server
  * @param {object} options
  * @param {AbortSignal} signal closes the connection
- * @param {(line: {code?: string, detail?: string}) => void} onWaiting
+ * @param {(detail?: string) => void} onWaiting
  * @returns {AsyncGenerator<Term, never>}
  */
 async function* readTerms(server, options, signal, onWaiting) {
@@ -100,7 +99,7 @@ async function* readTerms(server, options, signal, onWaiting) {
     for (const json of lines) {
       const line = server.parse(json, ["event"]);
       if (line.event === "ended") throw new LockError(line);
-      if (line.event === "waiting") onWaiting(line);
+      if (line.event === "waiting") onWaiting(line.detail);
       if (line.event === "leading" || line.event === "stopping") {
         // We may read this line late, so count the time from the request.
         asked = Math.min(asked, performance.now() - line.sent_ms);

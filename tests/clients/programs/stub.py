@@ -64,7 +64,7 @@ class Stub(BaseHTTPRequestHandler):
         latest[stream] = self.line
         self.line({"event": "waiting"})
         for second in range(17 if stream.startswith("silent") else 0):
-            problem = {**SILENT, "detail": f'the store of "{stream}" is silent: {"z" * second}'}
+            problem = {"detail": f'the store of "{stream}" is silent: {"z" * second}'}
             self.line({"event": "waiting", **({} if second == 8 else problem)})
             time.sleep(1)
         if not stream.startswith("waits"):

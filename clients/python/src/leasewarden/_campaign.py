@@ -212,7 +212,7 @@ def _warn_of_retry(server: Server, stream: str, reason: str) -> None:
 
 def _terms(server: Server, connection: HTTPConnection, stream: str, options: Json) -> Iterator[tuple[Json, float]]:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
-    asked, problem = time.monotonic(), None
+    asked, is_outage = time.monotonic(), False
     reply = server.post(connection, stream, "lead", options)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
@@ -220,9 +220,9 @@ def _terms(server: Server, connection: HTTPConnection, stream: str, options: Jso
             raise LockError(line)
         if line["event"] == "waiting":
             # Once for each outage of the store. The detail may have times, and so differ in each line.
-            if "detail" in line and line.get("code") != problem:
+            if "detail" in line and not is_outage:
                 _warn_of_retry(server, stream, line["detail"])
-            problem = line.get("code")
+            is_outage = "detail" in line
         if line["event"] in ("leading", "stopping"):
             # We may read this line late, so count the time from the request.
             sent = line["sent_ms"] / 1000

@@ -204,13 +204,13 @@ public final class Leasewarden implements AutoCloseable {
         /** Returns false if somebody asks for a stop before the work can begin. */
         private boolean awaitElection() throws IOException, InterruptedException {
             var first = nextGrant(SILENCE);
-            for (String problem = null; first == null; ) {
+            for (var isOutage = false; first == null; ) {
                 // Once for each outage of the store. The detail may have times, and so differ in each line.
-                var code = Json.text(lastLine, "code");
-                if (code != null && !code.equals(problem)) {
-                    LOG.warn(cannotLead(stream, Json.text(lastLine, "detail")) + ". Trying again");
+                var detail = Json.text(lastLine, "detail");
+                if (detail != null && !isOutage) {
+                    LOG.warn(cannotLead(stream, detail) + ". Trying again");
                 }
-                problem = code;
+                isOutage = detail != null;
                 first = nextGrant(SILENCE);
             }
             // If the server has read the request late, all grants of this connection are short by that time.
