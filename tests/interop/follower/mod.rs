@@ -2,6 +2,7 @@
 
 #[path = "../../change_streams/faults.rs"]
 mod faults;
+mod guide;
 #[path = "../../change_streams/replicas.rs"]
 #[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
 mod replicas;
@@ -38,6 +39,7 @@ async fn python_never_skips_events_of_mongodb_in_silence() {
     python_takes_over_from_rust(shop("mixed").await).await;
     python_loses_no_event_and_handles_none_late(shop("python").await).await;
     expanded_events_can_be_turned_off(shop("expanded").await).await;
+    guide::its_programs_work_as_printed(&mongo).await;
 }
 
 async fn audits(shop: &Shop, count: i32) {

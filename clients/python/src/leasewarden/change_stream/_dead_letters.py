@@ -10,7 +10,7 @@ from bson import decode
 from pymongo.database import Database
 
 from ._checkpoint import own_collection
-from ._errors import check_function, check_result, describe
+from ._errors import check_function, check_result, describe, failure_of
 from ._events import RAW, Document, Event, order
 from ._failures import Failure
 from ._requests import DEADLINE
@@ -79,7 +79,8 @@ class DeadLetters:
             parts = [letter, *filter(None, map(self._letters.find_one, ids[1:]))]
         try:
             check_result(handler(decode(b"".join(part["event"] for part in parts), self._codec_options)))
-        except Exception as error:
+        except BaseException as raised:
+            error = failure_of(raised)
             text = "a dead letter of %s has failed again, at the position %.300s: %s"
             _log.warning(text, stream, position, describe(error), exc_info=error)
             with pymongo.timeout(DEADLINE):

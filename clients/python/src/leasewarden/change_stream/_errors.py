@@ -1,10 +1,13 @@
 """Why a follower ends, what to do then, and which errors of MongoDB pass by themselves."""
 
 import inspect
+import shlex
+from contextlib import suppress
 from dataclasses import dataclass
 
 from pymongo.errors import ConnectionFailure, NetworkTimeout, OperationFailure, PyMongoError
 
+from .._endings import must_pass
 from ._events import Document, Event
 
 # The kinds of errors, as the Rust library names them in a lock.
@@ -76,7 +79,7 @@ class Fatal(Exception):
     """Becomes a `FollowError`, once the follower has recorded it."""
 
     kind: str
-    cause: Exception | None = None
+    cause: BaseException | None = None
     event: Event | None = None
     skip_to: Document | None = None
     """The position after the obstacle, for `leasewarden checkpoint --skip`."""
@@ -84,7 +87,7 @@ class Fatal(Exception):
 
     def explain(self, stream: str) -> str:
         text = self.text or _TEXTS.get(self.kind, self.kind)
-        text = text.format(event=self.event, command=f"leasewarden checkpoint {stream}")
+        text = text.format(event=self.event, command=f"leasewarden checkpoint {shlex.quote(stream)}")
         return f"{text}: {describe(self.cause)}" if self.cause else text
 
 
@@ -126,9 +129,18 @@ def explained(error: OperationFailure) -> OperationFailure:
     return OperationFailure(f"{_HINTS[error.code]} ({text})" if error.code in _HINTS else text, error.code)
 
 
+def failure_of(error: BaseException) -> BaseException:
+    """Returns what the user's code has raised, also a panic of an extension. An exit or a cancellation goes on."""
+    if must_pass(error):
+        raise error
+    return error
+
+
 def describe(error: BaseException) -> str:
-    # pymongo would append the server's whole reply.
-    text = str(error).partition(", full error: ")[0] if isinstance(error, PyMongoError) else str(error)
+    text = ""
+    with suppress(Exception):  # a broken `__str__` must not keep an event from its dead letter
+        # pymongo would append the server's whole reply.
+        text = str(error).partition(", full error: ")[0] if isinstance(error, PyMongoError) else str(error)
     return shorten(f"{type(error).__name__}: {text}" if text else type(error).__name__)
 
 

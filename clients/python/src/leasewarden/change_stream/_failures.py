@@ -14,7 +14,7 @@ _PAUSES = (0, 0.1, 0.5, 2)
 class Failure:
     """An event could not be read, decoded, handled or committed."""
 
-    error: Exception
+    error: BaseException
     attempt: int
     """Counts from 1, for each event and leader. Transient transaction errors do not count."""
     key: Document | None
@@ -30,7 +30,7 @@ class Failure:
 
 @dataclass(frozen=True)
 class Retry:
-    """Try the event again after this pause. A request to stop ends it."""
+    """Try the event again after this pause. A request to stop ends it, and a watchdog does not."""
 
     seconds: float = 0
 

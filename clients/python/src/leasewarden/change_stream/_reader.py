@@ -1,7 +1,7 @@
 """Reads whole events after a position, also where the server will not resume, or cannot send an event."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from pymongo.errors import NetworkTimeout, OperationFailure
 
@@ -34,8 +34,10 @@ class _Standstill(Exception):
 
 
 class Reader:
-    def __init__(self, source: Source, requests: Requests, position: Document) -> None:
+    def __init__(self, source: Source, requests: Requests, position: Document, progress: Callable[[], None]) -> None:
         self._source, self._requests = source, requests
+        # Each step of a search is progress, because the next leader would have to begin it again.
+        self._progress = progress
         self.position = position
         """All events up to here were yielded."""
         self._quiet_at: Document | None = None
@@ -69,6 +71,7 @@ class Reader:
             except _Standstill:
                 pass
             except _BadEvent:
+                self._progress()
                 # The error has cost the whole batch. One by one, the events before the bad one arrive.
                 if is_stepping:
                     yield self._search()
@@ -132,6 +135,7 @@ class Reader:
         stubs, reached = self._stubs(_STEPS)
         suspects, count = [stub for stub in stubs if not stub.is_invalidate], 1
         while suspects:
+            self._progress()
             some = suspects[:count]
             try:
                 event = self._first_of(some)

@@ -16,7 +16,7 @@ from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeou
 from .._leadership import Leadership
 from . import _errors as errors
 from ._checkpoint import Checkpoint
-from ._errors import Changed, Fatal, FollowError, Stopped, check_result, describe, explained, is_passing
+from ._errors import Changed, Fatal, FollowError, Stopped, check_result, describe, explained, failure_of, is_passing
 from ._events import RAW, Document, Event, age
 from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
 from ._reader import Reader
@@ -30,6 +30,8 @@ _SAVE_INTERVAL = 1
 _IDLE_SAVE_INTERVAL = 10
 # A hook that skips every event keeps the stream moving, although no work gets done.
 _SKIPS_AS_PROBLEM = 10
+# How often a pause shows progress. A watchdog must allow more anyway, because a quiet stream shows it once a second.
+_PROGRESS_INTERVAL = 0.1
 
 _log = logging.getLogger("leasewarden")
 
@@ -103,7 +105,7 @@ class Run:
     def _follow(self) -> None:
         source = self._settings.source
         position = start(self._leadership, self._requests, source, self._checkpoint, self._settings.rebuild)
-        reader = Reader(source, self._requests, position)
+        reader = Reader(source, self._requests, position, self._reports.progress)
         self._saved_at = time.monotonic()
         try:
             for event in reader:
@@ -136,6 +138,8 @@ class Run:
         retries = 0
         while failed := self._attempt(event):
             self._reports.set_problem("failing-events")
+            # The next leader would count from 1. So the watchdog limits each call of the user's code, not their sum.
+            self._reports.progress()
             kind, error = failed
             if errors.is_transient_in_transaction(error):
                 retries += 1
@@ -145,6 +149,7 @@ class Run:
                 self._failed = event.position
                 # The handler may have failed because of a stop. That must not cost the event.
                 decision = self._decide(event, error) if self._leadership.is_valid() else Retry()
+                self._reports.progress()
             if isinstance(decision, Stop):
                 text = errors.UNDECODABLE if kind == errors.MONGO else None
                 raise Fatal(kind, error, event, event.position, text)
@@ -162,7 +167,7 @@ class Run:
                 event = again
         self._skips = 0
 
-    def _pause(self, seconds: float, event: Event, error: Exception) -> None:
+    def _pause(self, seconds: float, event: Event, error: BaseException) -> None:
         self._requests.check()
         # Each of these writes also notices if the command line has skipped the event.
         while (self._failed == event.position and self._attempts > 1) or seconds >= _SAVE_INTERVAL:
@@ -170,27 +175,35 @@ class Run:
             self._checkpoint.record(describe(error), event, event.position)
             if seconds <= _IDLE_SAVE_INTERVAL:
                 break
-            self._requests.pause(_IDLE_SAVE_INTERVAL)
+            self._wait(_IDLE_SAVE_INTERVAL)
             seconds -= _IDLE_SAVE_INTERVAL
-        self._requests.pause(seconds)
+        self._wait(seconds)
 
-    def _attempt(self, event: Event) -> tuple[str, Exception] | None:
+    def _wait(self, seconds: float) -> None:
+        """Nothing hangs between two attempts, so the watchdog must not end the leadership."""
+        end = time.monotonic() + seconds
+        while (left := end - time.monotonic()) > 0:
+            self._requests.pause(min(left, _PROGRESS_INTERVAL))
+            self._reports.progress()
+        self._requests.check()
+
+    def _attempt(self, event: Event) -> tuple[str, BaseException] | None:
         """Returns what has failed, and why. Raises the faults that are not about the event."""
         if event.error:
             return errors.UNREADABLE, event.error
         try:
             decoded = decode(event.raw, self._settings.source.codec_options)
-        except Exception as error:
-            return errors.MONGO, error
+        except BaseException as error:
+            return errors.MONGO, failure_of(error)
         if self._in_transactions:
             # After a commit with an unknown result, a late save would move the position back.
             self._save()
             self._checkpoint.start_transaction(event.position)
         try:
             check_result(self._handler(decoded, self._checkpoint.session))
-        except Exception as error:
+        except BaseException as error:
             self._checkpoint.abort()
-            return errors.HANDLER, error
+            return errors.HANDLER, failure_of(error)
         if not self._in_transactions:
             self._unsaved = event.position
             return None
@@ -202,15 +215,15 @@ class Run:
         self._saved_at = time.monotonic()
         return None
 
-    def _decide(self, event: Event, error: Exception) -> Decision:
+    def _decide(self, event: Event, error: BaseException) -> Decision:
         key, raw = event.get("documentKey"), RawBSONDocument(event.raw, RAW)
         failure = Failure(error, self._attempts, key, dict(event.position), raw, event.error is None, self._stream)
         try:
             decision = self._settings.on_failure(failure)
             if not isinstance(decision, Retry | Skip | Stop):
                 raise TypeError(f"on_failure must return Retry(seconds), Skip() or Stop(), but returned {decision!r}")
-        except Exception as own:
-            raise Fatal(errors.HOOK, own, event, event.position) from own
+        except BaseException as own:
+            raise Fatal(errors.HOOK, failure_of(own), event, event.position) from own
         return decision
 
     def _save(self) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from .._leadership import Leadership
 from ._checkpoint import Checkpoint
-from ._errors import FOREIGN, REBUILD, Fatal, check_result
+from ._errors import FOREIGN, REBUILD, Fatal, check_result, failure_of
 from ._events import Document, age, is_position
 from ._requests import Requests
 from ._source import Source
@@ -47,9 +47,11 @@ def start(
         leadership._campaign.reports.set_lag(age(first))
         try:
             check_result(rebuild(leadership))
-        except Exception as error:
+        except BaseException as error:
+            fatal = Fatal(REBUILD, failure_of(error))
             requests.check()
-            raise Fatal(REBUILD, error) from error
+            raise fatal from error
+        leadership.progress()
         # The hook may have returned early, because it was asked to stop.
         requests.check()
         checkpoint.update({"resumeToken": first, **known}, "rebuild", *([] if known else ["origin"]))
