@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use leasewarden::{LeaderElector, LockService, StreamName, Ttl, stores::MongoLockService, testkit::Contract};
+use futures_util::{
+    FutureExt,
+    future::{join, join_all},
+};
+use leasewarden::{
+    LeaderElector, LockError, LockService, StreamName, Ttl, stores::MongoLockService, testkit::Contract,
+};
 use mongodb::{Client, bson::doc};
 use tokio::time::{sleep, timeout};
 
@@ -124,7 +129,7 @@ async fn a_former_holder_that_draws_its_token_late_does_not_change_that_of_the_l
 }
 
 #[tokio::test]
-async fn a_late_release_does_not_free_a_lock_that_was_acquired_again() {
+async fn a_late_release_frees_no_lock_and_a_late_acquisition_keeps_none() {
     // Not the server of `LEASEWARDEN_TEST_MONGODB`, which may be on another machine.
     let mongo = Mongo::start_with(&[]).await;
     let port = mongo.url.rsplit([':', '/']).nth(1).unwrap();
@@ -132,6 +137,70 @@ async fn a_late_release_does_not_free_a_lock_that_was_acquired_again() {
     let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
     let locks = MongoLockService::new(&url).unwrap();
     keeps_its_lock_after_a_late_release(&locks, &network).await;
+
+    let (stream, ttl) = (StreamName::new("late").unwrap(), Ttl::from_secs(3600).unwrap());
+    let (a, b) = (instance("a"), instance("b"));
+    let late = network.delay();
+    let acquired = locks.try_acquire(&stream, &a, ttl).await;
+    assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
+    eventually("a new connection works", async || {
+        locks.release(&stream, &a).await
+    })
+    .await;
+    late.send_replace(true);
+    eventually("the acquisition arrives", async || {
+        locks.record(&stream).await.is_ok_and(|lock| lock.is_some())
+    })
+    .await;
+    let acquire = async || locks.try_acquire(&stream, &b, ttl).await;
+    eventually("another instance need not wait for the TTL", acquire).await;
+    let lock = locks.record(&stream).await.unwrap().unwrap();
+    assert!(lock.expires_at.unwrap() >= lock.acquired_at.unwrap() + ttl.as_duration());
+}
+
+#[tokio::test]
+async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outage() {
+    let mongo = Mongo::start_with(&[]).await;
+    let locks = MongoLockService::new(&format!("{}?maxPoolSize=1", mongo.url)).unwrap();
+    let (leader, ttl) = (instance("leader"), Ttl::from_secs(3600).unwrap());
+    locks.try_acquire(&orders(), &leader, ttl).await.unwrap();
+    let slow_down = async |millis: i32| {
+        let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": millis };
+        let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+        mongo.members[0].run_command(slow).await.unwrap();
+    };
+    let acquire = async |stream: &str| {
+        let stream = StreamName::new(stream).unwrap();
+        locks.try_acquire(&stream, &instance("standby"), ttl).await
+    };
+    let standbys = || join_all((0..60).map(|_| acquire("orders")));
+
+    // Together, the standbys need longer than a call may take.
+    slow_down(100).await;
+    let renew = async {
+        sleep(Duration::from_millis(50)).await;
+        locks.renew(&orders(), &leader, ttl).await
+    };
+    let (first, refusals, last, renewed) =
+        tokio::join!(biased; acquire("first"), standbys(), acquire("last"), renew);
+    renewed.unwrap();
+    for refusal in refusals {
+        assert!(matches!(refusal, Err(LockError::Held { .. })), "{refusal:?}");
+    }
+    assert!(last.unwrap().valid_until > first.unwrap().valid_until + Duration::from_millis(300));
+
+    // One after the other, they would need five minutes.
+    slow_down(6000).await;
+    let renew = async || locks.renew(&orders(), &leader, ttl).await;
+    let calls = join(standbys(), join_all((0..300).map(|_| renew())));
+    let (acquisitions, renewals) = timeout(LIMIT, calls).await.unwrap();
+    for answer in acquisitions.into_iter().chain(renewals) {
+        assert!(matches!(answer, Err(LockError::Unknown(_))), "{answer:?}");
+    }
+
+    // The driver would need minutes to clear those calls from its queue.
+    slow_down(0).await;
+    eventually("it renews its lock again", renew).await;
 }
 
 #[tokio::test]

@@ -25,6 +25,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     error::{DUPLICATE_KEY, code, explain, is_unauthorized, without_primary},
     record::{LOCKS, TOKENS},
+    turns::{Turn, Turns},
     work::is_latest,
 };
 use crate::{
@@ -33,7 +34,7 @@ use crate::{
 };
 
 /// How long a call may take.
-const LIMIT: Duration = Duration::from_secs(5);
+pub(super) const LIMIT: Duration = Duration::from_secs(5);
 /// The driver and the server give up a little earlier, so that the caller learns why.
 const REQUEST_LIMIT: Duration = Duration::from_millis(4500);
 /// How long to wait before asking for notifications again. Only replica sets have them.
@@ -51,6 +52,7 @@ pub(crate) struct Connection {
     pub(super) has_standby: CancellationToken,
     /// The driver's view of the servers.
     pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
+    turns: Turns,
     store: OnceCell<Store>,
 }
 
@@ -65,6 +67,7 @@ pub(crate) struct Store {
 impl Connection {
     pub(super) fn new(url: ConnectionString) -> Self {
         Self {
+            turns: Turns::new(url.max_pool_size),
             url,
             freed: broadcast::channel(64).0,
             has_standby: CancellationToken::new(),
@@ -73,7 +76,7 @@ impl Connection {
         }
     }
 
-    /// Sends some requests, with one time limit for all of them.
+    /// Waits for a turn, and sends some requests, with one time limit for all of them.
     pub(crate) async fn call<'a, T, F>(
         self: &'a Arc<Self>,
         requests: impl FnOnce(&'a Store) -> F,
@@ -81,18 +84,48 @@ impl Connection {
     where
         F: IntoFuture<Output = Result<T, Error>>,
     {
-        let without_primary = || self.topology.borrow().as_ref().and_then(without_primary);
+        self.call_in(self.turn().await?, requests).await
+    }
+
+    pub(super) async fn turn(&self) -> Result<Turn, LockError> {
+        self.turns.of_call().await.ok_or_else(|| self.silence())
+    }
+
+    pub(super) async fn turn_to_acquire(&self) -> Result<Turn, LockError> {
+        self.turns.of_acquisition().await.ok_or_else(|| self.silence())
+    }
+
+    /// Like [`call`](Self::call), for a caller that has its turn.
+    pub(super) async fn call_in<'a, T, F>(
+        self: &'a Arc<Self>,
+        _turn: Turn,
+        requests: impl FnOnce(&'a Store) -> F,
+    ) -> Result<T, LockError>
+    where
+        F: IntoFuture<Output = Result<T, Error>>,
+    {
         let answer = async {
             let store = self.store.get_or_try_init(|| self.connect()).await?;
             requests(store).await.map_err(|error| match *error.kind {
-                ErrorKind::ServerSelection { .. } => without_primary().unwrap_or_else(|| explain(&error)),
+                ErrorKind::ServerSelection { .. } => {
+                    self.without_primary().unwrap_or_else(|| explain(&error))
+                }
                 _ => explain(&error),
             })
         };
-        timeout(LIMIT, answer).await.unwrap_or_else(|_| {
-            let silence = || LockError::Unknown(format!("MongoDB did not answer within {LIMIT:?}"));
-            Err(without_primary().unwrap_or_else(silence))
-        })
+        let answer = timeout(LIMIT, answer).await.map_err(|_| self.silence())??;
+        self.turns.count_answer();
+        Ok(answer)
+    }
+
+    /// The error of a call that has run out of time.
+    fn silence(&self) -> LockError {
+        self.without_primary()
+            .unwrap_or_else(|| LockError::Unknown(format!("MongoDB did not answer within {LIMIT:?}")))
+    }
+
+    fn without_primary(&self) -> Option<LockError> {
+        self.topology.borrow().as_ref().and_then(without_primary)
     }
 
     async fn connect(self: &Arc<Self>) -> Result<Store, LockError> {

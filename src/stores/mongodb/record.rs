@@ -2,7 +2,7 @@
 
 use mongodb::bson::{Bson, Document, doc};
 
-use super::work;
+use super::{connection::LIMIT, work};
 use crate::{
     lock::{FencingToken, Grant, InstanceId, LockState, StreamName, Ttl},
     stores::{micros, millis, time, work::Entry},
@@ -61,15 +61,24 @@ impl Claim {
             "token": keep("$leasewarden.token", Bson::Null),
         };
         ours.extend(work);
+        // If the caller has given up, for example because this request arrives after its release, no token follows. Such a record must not
+        // keep the others out for a whole TTL. So a free lock is taken only for the time of a call, and nobody leads before `whole_ttl`.
+        let ttl = self.ttl.as_duration();
+        let lasts = doc! { "$cond": [is_over(), millis(ttl.min(LIMIT)), millis(ttl)] };
         let record = doc! {
             "_id": "$_id",
             "instanceId": { "$literal": self.instance.as_str() },
             "acquiredAt": keep("$acquiredAt", "$$NOW".into()),
-            "expiresAt": { "$add": ["$$NOW", millis(self.ttl.as_duration())] },
+            "expiresAt": { "$add": ["$$NOW", lasts] },
             "leasewarden": ours,
         };
         let is_granted = doc! { "$and": [may_have_it, { "$not": [is_late] }] };
         doc! { "$replaceWith": { "$cond": [is_granted, record, "$$ROOT"] } }
+    }
+
+    /// The value of `expiresAt` in the write that adds the token.
+    pub(super) fn whole_ttl(&self) -> Document {
+        doc! { "$max": ["$expiresAt", { "$add": ["$acquiredAt", millis(self.ttl.as_duration())] }] }
     }
 
     /// Whether the record was written by this request.

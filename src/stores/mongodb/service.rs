@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::{
     connection::{Connection, Store, update},
     record::{Claim, date, holder, mark_expired, token},
+    turns::Turn,
     url, work,
 };
 use crate::{
@@ -103,20 +104,27 @@ impl MongoLockService {
             .await
     }
 
-    async fn acquire(&self, claim: Claim) -> Result<Grant, LockError> {
-        let service = self.clone();
+    async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
+        let turn_to_acquire = self.connection.turn_to_acquire().await?;
+        let turn = self.connection.turn().await?;
+        // Only now, so that the wait does not shorten the grant.
+        let (service, claim) = (self.clone(), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
-        // The task goes on if this call is dropped, so that a release can wait for its answer.
-        let acquisition = runtime().spawn(async move {
-            let answer = service.send(&claim, false).await;
+        detached(async move {
+            let answer = service.send(turn, &claim, false).await;
+            drop(turn_to_acquire);
             service
                 .acquisitions
                 .send_modify(|claims| claims.retain(|other| *other != claim));
             answer
-        });
-        acquisition
-            .await
-            .map_err(|error| LockError::Unknown(error.to_string()))?
+        })
+        .await
+    }
+
+    async fn extend(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
+        let (service, claim) = (self.clone(), self.claim(request));
+        let turn = self.connection.turn().await?;
+        detached(async move { service.send(turn, &claim, true).await }).await
     }
 
     async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
@@ -136,18 +144,21 @@ impl MongoLockService {
             "instanceId": instance.as_str(),
             "$or": [is_another_process, is_not_late],
         };
-        let (entry, report) = (Entry::of(request), request.report.as_ref());
-        let deleted = self
-            .connection
-            .call(|store| delete(store, lock, entry.as_ref(), report));
-        deleted.await.map(drop)
+        let (entry, report) = (Entry::of(request), request.report.clone());
+        let (connection, turn) = (Arc::clone(&self.connection), self.connection.turn().await?);
+        detached(async move {
+            let deleted =
+                connection.call_in(turn, |store| delete(store, lock, entry.as_ref(), report.as_ref()));
+            deleted.await.map(drop)
+        })
+        .await
     }
 
     /// Acquires the lock, or only renews it.
-    async fn send(&self, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
+    async fn send(&self, turn: Turn, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
         let (lock, token) = self
             .connection
-            .call(|store| write(store, claim, only_renews))
+            .call_in(turn, |store| write(store, claim, only_renews))
             .await?;
         let Some(lock) = lock else {
             return Err(LockError::NotHeld(NotHeld::Released));
@@ -167,6 +178,15 @@ impl MongoLockService {
             }
         })
     }
+}
+
+/// Goes on with a call if its caller is dropped. So a release can wait for the answer to an acquisition, and the call keeps its [`Turn`]:
+/// many leaders give up at once in an outage, and each would otherwise leave a request in the driver's queue.
+async fn detached<T: Send + 'static>(
+    call: impl Future<Output = Result<T, LockError>> + Send + 'static,
+) -> Result<T, LockError> {
+    let answer = runtime().spawn(call).await;
+    answer.map_err(|error| LockError::Unknown(error.to_string()))?
 }
 
 /// Returns the record, and the token if the claim is granted.
@@ -197,7 +217,7 @@ async fn write(
         let _ = store.locks.delete_one(claim.record()).await;
     }
     let drawn = drawn?.unwrap_or_default();
-    let mut keep = doc! { "leasewarden.token": drawn.get_i64("token").ok() };
+    let mut keep = doc! { "leasewarden.token": drawn.get_i64("token").ok(), "expiresAt": claim.whole_ttl() };
     let goes_on = claim.entry.as_ref().is_some_and(|entry| !entry.ends_failures);
     if let Some(earlier) = work::carried(&drawn).filter(|_| goes_on) {
         keep.insert("leasewarden.earlier", earlier);
@@ -232,8 +252,8 @@ lock_service!(
     impl LockService for MongoLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             match request.operation {
-                Operation::Acquire => self.acquire(self.claim(&request)).await.map(Some),
-                Operation::Renew => self.send(&self.claim(&request), true).await.map(Some),
+                Operation::Acquire => self.acquire(&request).await.map(Some),
+                Operation::Renew => self.extend(&request).await.map(Some),
                 Operation::Release => self.free(&request).await.map(|()| None),
             }
         }
