@@ -89,7 +89,12 @@ recipe() { # source, language, folder
     (cd "$1" && sources . | tar -c -T -) | tar -x -C "$3"
     cd "$3"
     case $2 in
-        python) python3 -m pip install --quiet --no-warn-conflicts --target libraries --requirement requirements.txt "$package"/*.whl ;;
+        python)
+            # The COPY and RUN steps of its Dockerfile, with `app` for /app, and `libraries` for the packages of the image.
+            cp "$package"/*.whl . && mkdir app
+            sh -ec "$(sed -nE -e 's,^COPY (.*) \./$,cp \1 app,p' \
+                -e 's,^RUN (.*),(cd app; \1 --quiet --no-warn-conflicts --target ../libraries),p' Dockerfile)"
+            ;;
         node)
             npm install --ignore-scripts "$package"/*.tgz
             [ ! -f tsconfig.json ] || node_modules/.bin/tsc

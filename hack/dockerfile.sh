@@ -10,7 +10,7 @@ die() {
     exit 1
 }
 
-"$(hack/tools.sh --path hadolint)" --failure-threshold style Dockerfile
+"$(hack/tools.sh --path hadolint)" --failure-threshold style Dockerfile examples/fastapi/Dockerfile
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 grep -qx "ARG VERSION=$version" Dockerfile || die "ARG VERSION must be $version, as in Cargo.toml"

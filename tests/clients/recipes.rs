@@ -204,21 +204,20 @@ const BOTH: &[&str] = &["orders.log", "reports.log"];
 #[tokio::test]
 async fn fastapi_with_two_workers_in_each_replica() {
     let folder = recipe("fastapi");
+    // `recipe` has run the other steps of the Dockerfile.
+    let dockerfile = fs::read_to_string(folder.join("Dockerfile")).unwrap();
+    let cmd: Vec<String> = serde_json::from_str(dockerfile.split_once("\nCMD ").unwrap().1).unwrap();
     let app = |port: u16| {
         let mut uvicorn = command("python3");
-        uvicorn.args([
-            "-m",
-            "uvicorn",
-            "app:app",
-            "--workers",
-            "2",
-            "--port",
-            &port.to_string(),
-        ]);
+        uvicorn.arg(folder.join("libraries/bin").join(&cmd[0]));
+        uvicorn.args(cmd[1..].iter().map(|word| match word.as_str() {
+            "/app" => folder.join("app"),
+            "0.0.0.0" => "127.0.0.1".into(),
+            word => word.into(),
+        }));
+        uvicorn.args(["--workers", "2", "--port", &port.to_string()]);
         // On a busy machine, uvicorn would take a worker that still starts for one that hangs.
-        uvicorn
-            .args(["--timeout-worker-healthcheck", "180", "--app-dir"])
-            .arg(&folder);
+        uvicorn.args(["--timeout-worker-healthcheck", "180"]);
         uvicorn.env("PYTHONPATH", folder.join("libraries"));
         uvicorn
     };
@@ -295,6 +294,7 @@ fn each_page_shows_the_program_that_is_tested() {
     let read = |file| fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).unwrap();
     for (page, program) in [
         ("docs/fastapi.md", "examples/fastapi/app.py"),
+        ("docs/sidecar.md", "examples/fastapi/Dockerfile"),
         ("docs/express.md", "examples/express/app.cjs"),
         ("docs/spring.md", "examples/spring/src/main/java/shop/Shop.java"),
     ] {
