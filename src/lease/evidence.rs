@@ -24,8 +24,18 @@ pub(crate) fn expiry(
     now: Moment,
     wall: SystemTime,
 ) -> Option<Moment> {
+    at_age(lease, ttl.saturating_add(ALLOWANCE), date, now, wall)
+}
+
+/// The moment at which the last write is old `enough` by both clocks, without an allowance.
+pub(crate) fn at_age(
+    lease: &Lease,
+    enough: Duration,
+    date: SystemTime,
+    now: Moment,
+    wall: SystemTime,
+) -> Option<Moment> {
     let by_server = date.duration_since(lease.metadata.written?).ok()?;
-    let enough = ttl.saturating_add(ALLOWANCE);
     let age = match wall.duration_since(lease.renew_time()?) {
         Ok(by_nodes) => by_server.min(by_nodes),
         // The holder's clock or ours is wrong, so ignore both. Otherwise, an expired lock might seem to be held for days.

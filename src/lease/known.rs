@@ -43,7 +43,7 @@ pub(crate) struct InstanceState {
     pub(crate) writer: String,
     /// Stored with each write, if the instance has asked for crash takeover.
     pub(crate) container: Option<MarkHash>,
-    /// Stored with each write. No decision depends on it.
+    /// Stored with each write.
     pub(crate) report: Option<WorkReport>,
     /// See [`LockRequest::replaces`](crate::lock::LockRequest::replaces).
     pub(crate) replaces: Option<FencingToken>,
@@ -234,7 +234,11 @@ impl Known {
                 self.clocks_count = self.learned.is_none_or(|at| now.since(at) >= recent);
             }
         }
-        if let Some(date) = date.filter(|_| self.clocks_count) {
+        if let Some((date, hold)) = date.zip(lease.minimum_hold()) {
+            // No work runs, so wrong clocks cannot cause a second leader. With an allowance, a new process would skip the next run.
+            let proven = evidence::at_age(&lease, hold, date, now, wall);
+            self.proven_expiry = proven.unwrap_or(Moment::NEVER);
+        } else if let Some(date) = date.filter(|_| self.clocks_count) {
             let proven = evidence::expiry(&lease, self.contender_ttl(&lease), date, now, wall);
             self.proven_expiry = proven.unwrap_or(Moment::NEVER);
         }

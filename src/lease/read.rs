@@ -114,6 +114,14 @@ impl Lease {
             .unwrap_or(Ttl::DEFAULT.as_duration())
     }
 
+    /// How long the lock stays held, if its holder says that no work runs any more. `leaseDurationSeconds` is rounded up.
+    pub(crate) fn minimum_hold(&self) -> Option<Duration> {
+        let exact = self
+            .holder_ttl()
+            .filter(|_| self.work().is_some_and(|work| work.minimum_hold))?;
+        Some(exact.max(self.contender_ttl().saturating_sub(Duration::from_secs(1))))
+    }
+
     /// Whether `leaseDurationSeconds` is below the holder's TTL. If the lock is held, somebody else did that, and the next renewal
     /// restores it.
     pub(crate) fn is_shortened(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The reports of a leader about its work, and the record that a store keeps of them. All of it is pure.
 //!
 //! A [`WorkReport`] rides on the requests that a leader sends anyway. A store folds it into the [`WorkRecord`] that it keeps with the
-//! lock. The record outlives a leadership, because observers miss short ones. It never decides who leads.
+//! lock. The record outlives a leadership, because observers miss short ones. It never takes a lock from work that runs.
 
 use std::{sync::Arc, time::Duration};
 

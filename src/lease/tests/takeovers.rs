@@ -1,13 +1,13 @@
 //! When a standby takes over: after a release that its watch may miss, or after an expiry.
 
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     process::{Fault, HOUR, Process, SECOND, leads_after, stream},
     server::Server,
 };
-use crate::support::mutex::lock;
+use crate::{LeaderElector, support::mutex::lock};
 
 fn two() -> (Server, Process, Process) {
     let server = Server::new();
@@ -157,4 +157,29 @@ async fn after_a_backup_was_restored_a_standby_does_not_ask_without_a_pause() {
     b.locks.stream(&stream("orders")).mark_stale();
     sleep(SECOND * 10).await;
     assert!(b.sent("get").len() <= 13);
+}
+
+#[tokio::test(start_paused = true)]
+async fn j2_a_new_process_runs_a_job_two_seconds_after_the_hold_but_not_before_its_end() {
+    for millis in (0..2000).step_by(130) {
+        let (server, a, polls) = two();
+        polls.fail("list", usize::MAX, Fault::Refuse(403, 0));
+        let job = async |process: &Process| {
+            let elector = LeaderElector::new(process.locks.clone()).min_hold(SECOND * 10);
+            elector.try_lead("orders").await
+        };
+        sleep(SECOND * millis / 3000).await;
+        let began = Instant::now();
+        let leadership = job(&a).await.unwrap();
+        job(&polls).await.unwrap_err();
+        sleep(SECOND * millis / 1000).await;
+        leadership.release().await;
+        sleep_until(began + SECOND * 99 / 10).await;
+        job(&Process::new(&server, "early")).await.unwrap_err();
+        sleep_until(began + SECOND * 12).await;
+        // A process without a watch has last seen the job while it ran.
+        let new = Process::new(&server, "new");
+        let next = if millis % 260 == 0 { &new } else { &polls };
+        assert!(job(next).await.is_ok(), "after a job of {millis} ms");
+    }
 }
