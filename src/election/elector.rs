@@ -75,6 +75,8 @@ pub struct LeaderElector {
     pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.
     pub(super) releases: TaskTracker,
+    /// The minimum holds that an outage has kept from the store so far.
+    pub(super) missed_holds: TaskTracker,
 }
 
 impl LeaderElector {
@@ -98,6 +100,7 @@ impl LeaderElector {
             leader: None,
             replica: None,
             releases: TaskTracker::new(),
+            missed_holds: TaskTracker::new(),
         }
     }
 
@@ -130,8 +133,10 @@ impl LeaderElector {
     }
 
     /// Keeps each lock held for at least this long after it was acquired, even if the leadership is released earlier and the process
-    /// has exited. Use it for jobs that another instance must not run again soon afterwards. If the process crashes, or if the lock service
-    /// does not respond at the end, the lock expires after its TTL. Default: zero.
+    /// has exited. Use it for jobs that another instance must not run again soon afterwards. Default: zero.
+    ///
+    /// If the process crashes, the lock expires after its TTL. If it expires in an outage of the lock service, a warning says that the job
+    /// may run again, and this process tries in the background to acquire it for the rest of the hold.
     #[must_use]
     pub fn min_hold(mut self, min_hold: Duration) -> Self {
         self.min_hold = min_hold;
@@ -286,10 +291,15 @@ impl LeaderElector {
     }
 
     /// From now on, a call to lead fails with [`LockError::Held`] if another instance still leads after `wait`. A store that does not
-    /// answer gets `patience`, however short `wait` is. Then the call fails with the most useful error since the last answer.
+    /// answer gets `patience`, however short `wait` is, or more with a minimum hold. Then the call fails with the most useful error since the last answer.
     pub(crate) fn wait_at_most(mut self, wait: Duration, patience: Duration) -> Self {
         (self.wait, self.patience) = (wait, patience);
         self
+    }
+
+    /// Whether this process still tries to save a minimum hold. That ends if it exits.
+    pub(crate) fn misses_a_hold(&self) -> bool {
+        !self.missed_holds.is_empty()
     }
 
     /// Like [`lead`](Self::lead), but returns `None` after `stop` has completed. Unless it leads, a lock that this call acquired is

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     elector::LeaderElector,
     events::ElectionEvent,
+    hold::{Extension, Hold},
     leadership::Leadership,
     schedule::bounded,
     stop::{Stop, StopReason},
@@ -22,8 +23,8 @@ use super::{
 };
 use crate::{
     lock::{
-        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, Moment, NotHeld, Operation, Outcome,
-        StreamName, Ttl, WorkReport,
+        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, NotHeld, Operation, Outcome,
+        StreamName, WorkReport,
     },
     placement::Seat,
     support::{
@@ -62,10 +63,14 @@ impl Instance {
         let guard = self.released.clone().drop_guard();
         self.clock().runtime().spawn(async move {
             // `run` borrows `self`, because the task would keep room for it twice otherwise.
-            self.run(elected).await;
+            let missed = self.run(elected).await.map(|hold| (hold, self.miss_hold()));
             // The program may exit as soon as it learns of the release. Its last log lines must be out by then.
             flush().await;
             drop(guard);
+            if let Some((hold, _under_way)) = missed {
+                // Boxed, because few leaderships need it.
+                Box::pin(self.restore(&hold)).await;
+            }
         });
         answer
     }
@@ -78,21 +83,19 @@ impl Instance {
         self.elector.ttl.as_duration()
     }
 
-    async fn run(&self, elected: oneshot::Sender<Answer>) {
+    /// Returns the minimum hold, if the lock has expired before it was saved.
+    async fn run(&self, elected: oneshot::Sender<Answer>) -> Option<Hold> {
         let seat = self
             .elector
             .replica
             .as_ref()
             .map(|replica| replica.seat(&self.stream));
-        let Some(Elected {
+        let Elected {
             state,
             stop,
             work,
             mut accepted,
-        }) = self.compete(seat.as_ref(), elected).await
-        else {
-            return;
-        };
+        } = self.compete(seat.as_ref(), elected).await?;
         // Not from when the request was sent: a slow store could use up the hold before the work begins.
         let held_until = self.clock().now() + self.elector.min_hold;
         // Nobody would signal a loss after a panic of the lock service.
@@ -100,7 +103,7 @@ impl Instance {
         let valid_until = self.renew_until_end(&state, &work, &stop).await;
         if !state.is_closed() {
             // A clone has outlived the loss. The lock is left to expire, because that clone may still act.
-            return;
+            return None;
         }
         let was_accepted = accepted.try_recv().is_ok();
         let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);
@@ -110,16 +113,26 @@ impl Instance {
             let margin = self.ttl().saturating_sub(self.elector.ttl.holder_share());
             self.clock().sleep_until(vouched + margin).await;
         }
-        let stays_held = match valid_until {
-            // After a move, a minimum hold would keep the next leader waiting.
-            Some(valid_until) if was_accepted && !stop.has(StopReason::Moved) => {
-                self.extend_to(held_until, valid_until, &report).await
-            }
-            _ => false,
+        let hold = Hold {
+            end: held_until,
+            report,
         };
-        if !stays_held {
-            self.release(&report, valid_until.is_some()).await;
+        // After a move, a minimum hold would keep the next leader waiting.
+        if was_accepted && !stop.has(StopReason::Moved) && self.clock().now() < hold.end {
+            let reason = state.borrow().why_lost(&self.stream).reason;
+            let extension = match (valid_until, reason) {
+                (Some(valid_until), _) => Box::pin(self.extend(&hold, valid_until)).await,
+                (None, LockError::NotHeld(NotHeld::Expired | NotHeld::Stalled)) => Extension::TooLate,
+                (None, _) => Extension::Needless,
+            };
+            match extension {
+                Extension::Done => return None,
+                Extension::TooLate => return Some(hold),
+                Extension::Needless => {}
+            }
         }
+        self.release(&hold.report, valid_until.is_some()).await;
+        None
     }
 
     /// How the work has ended, now that the last clone of the [`Leadership`] is gone.
@@ -198,40 +211,6 @@ impl Instance {
             locks,
             self.released.clone(),
         )
-    }
-
-    /// Renews the lock a last time, so that it stays held until `end` without this process. Tries until `valid_until`, when the last
-    /// grant ends. Returns false if the lock should be released now.
-    async fn extend_to(&self, end: Moment, valid_until: Moment, report: &WorkReport) -> bool {
-        let clock = self.clock();
-        let report = WorkReport {
-            is_minimum_hold: true,
-            ..report.clone()
-        };
-        for failures in 1.. {
-            let now = clock.now();
-            if now >= end {
-                break;
-            }
-            if now >= valid_until {
-                return true; // The last request may have been applied. If not, the lock expires by itself.
-            }
-            let ttl = Ttl::new(end.since(now)).unwrap_or(Ttl::MAX);
-            let request = LockRequest {
-                ttl,
-                // The work has ended.
-                grace_period: Duration::ZERO,
-                ..self.request(Operation::Renew, report.clone())
-            };
-            match self.elector.locks.lock_request(request).await {
-                // `Expired`: the last grant has ended, but an extension without a reply may have been applied. Either way, the lock
-                // expires by itself.
-                Ok(_) | Err(LockError::NotHeld(NotHeld::Expired)) => return true,
-                Err(error) if error.is_definite() => break,
-                Err(_) => sleep(self.pause(failures)).await,
-            }
-        }
-        false
     }
 
     pub(super) fn request(&self, operation: Operation, report: WorkReport) -> LockRequest<'_> {

@@ -190,6 +190,14 @@ impl Leadership {
         self.0.work.end(ending);
     }
 
+    /// For a runner whose job was stopped. A service goes on elsewhere, but nobody makes up for a run.
+    pub(crate) fn warn_of_stopped_job(&self) {
+        let stream = self.0.stream.clone();
+        emit(move || {
+            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete. It is not repeated");
+        });
+    }
+
     /// Reports how far the work is behind its input, with the next renewal.
     pub(crate) fn set_lag(&self, lag: Duration) {
         self.0.work.set_lag(self.now(), lag);

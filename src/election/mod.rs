@@ -16,6 +16,7 @@ mod elector;
 mod events;
 mod fallible;
 mod fencing;
+mod hold;
 mod instance;
 mod leader;
 mod leadership;

@@ -8,7 +8,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{instance::Instance, schedule::bounded};
+use super::{
+    instance::Instance,
+    schedule::{bounded, last_try},
+};
 use crate::{
     lock::{Grant, LockError, Moment, Operation, StreamName, WorkReport, granted},
     placement::Seat,
@@ -19,6 +22,9 @@ use crate::{
         telemetry::ELECTION,
     },
 };
+
+/// A job outlasts an outage for half its minimum hold, and at most this long. Later, it could follow the hold of another replica.
+const JOB_PATIENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
 #[derive(Clone)]
@@ -43,6 +49,7 @@ impl Instance {
     ) -> Result<Grant, LockError> {
         let clock = self.clock();
         let deadline = clock.now() + self.elector.wait;
+        let too_late = clock.now() + (self.elector.min_hold / 2).min(JOB_PATIENCE_MAX);
         let (mut logged, mut has_asked) = (Logged::default(), false);
         loop {
             if clock.now() < deadline {
@@ -54,7 +61,7 @@ impl Instance {
                     () = clock.sleep_until(deadline) => {}
                 }
             }
-            match Box::pin(self.ask(deadline, was_refused, &mut logged)).await {
+            match Box::pin(self.ask(deadline, too_late, was_refused, &mut logged)).await {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
                     log_standby(&mut logged, &self.stream, &error);
                 }
@@ -93,10 +100,11 @@ impl Instance {
     }
 
     /// Sends requests until one has a definite answer. Gives up with the most useful error if a person must solve a problem, or if
-    /// the `deadline` has passed and the store has had its time.
+    /// the `deadline` has passed and the store has had its time. A store that is only silent has at least until `too_late`.
     async fn ask(
         &self,
         deadline: Moment,
+        too_late: Moment,
         was_refused: &mut bool,
         logged: &mut Logged,
     ) -> Result<Grant, LockError> {
@@ -119,7 +127,20 @@ impl Instance {
                         .await,
                 );
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
-                let Err(error) = answer else { return answer };
+                let error = match answer {
+                    Ok(grant)
+                        if self.clock().now()
+                            < last_try(&grant, self.elector.ttl, self.elector.grace_period) =>
+                    {
+                        return Ok(grant);
+                    }
+                    // The work would lose the lock as soon as it has begun, and a job would not run again.
+                    Ok(_) => LockError::Unknown(format!(
+                        "the lock service answered only after {:.1?}",
+                        asked.elapsed()
+                    )),
+                    Err(error) => error,
+                };
                 if error.is_definite() {
                     *was_refused = true;
                     if action_required_since.is_some() {
@@ -132,7 +153,9 @@ impl Instance {
                     log_standby(&mut logged_action, &self.stream, &error);
                     // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an
                     // answer neither resets this time nor ends the wait: the problem may or may not be solved.
-                    if asked - *action_required_since.get_or_insert(asked) >= self.ttl() {
+                    if asked - *action_required_since.get_or_insert(asked) >= self.ttl()
+                        || self.clock().now() >= limit
+                    {
                         return Err(error);
                     }
                 } else {
@@ -146,7 +169,7 @@ impl Instance {
         select! {
             biased;
             answer = tries => return answer,
-            () = self.clock().sleep_until(limit) => {}
+            () = self.clock().sleep_until(limit.max(too_late)) => {}
         }
         let silence = "the API server or other store does not respond. On Kubernetes, `leasewarden doctor` looks for the reason";
         Err(standing.unwrap_or_else(|| LockError::Unknown(silence.to_owned())))

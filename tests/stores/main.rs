@@ -10,6 +10,8 @@ mod commands;
 mod cost;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod election;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod jobs;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(all(feature = "cli", target_os = "linux"))]

@@ -38,6 +38,9 @@ use crate::{
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// How long we stay for a minimum hold that is not saved. Whoever has started us may wait for our exit.
+const HOLD_PATIENCE: Duration = Duration::from_secs(60);
+
 pub(crate) fn run(args: Args) -> ExitCode {
     let code = start(args).unwrap_or_else(|error| {
         note(chain(&*error));
@@ -157,6 +160,9 @@ async fn take_turns(
             Ok((code, ending)) => (Ok(code), ending),
             Err(error) => (Err(error), Ending::failed("could not start the command")),
         };
+        if ending == Ending::Stopped && (args.no_wait || !args.min_hold.is_zero()) {
+            leadership.warn_of_stopped_job();
+        }
         leadership.end(ending.clone());
         metrics.end(&ending);
         let code = code?;
@@ -168,7 +174,10 @@ async fn take_turns(
             args.ttl.as_duration()
         };
         select! {
-            _ = timeout(patience, leadership.release()) => {}
+            () = async {
+                let _ = timeout(patience, leadership.release()).await;
+                wait_for_hold(args, elector, stop.has(StopReason::Shutdown)).await;
+            } => {}
             () = async {
                 signals.next_end().await;
                 stop.request(StopReason::Shutdown);
@@ -203,5 +212,20 @@ async fn take_turns(
             () = sleep(pause) => {}
             signal = signals.next_end() => return Ok(signal.exit_code()),
         }
+    }
+}
+
+/// Stays while the election tries to save a minimum hold. If that fails, it says so even with `--log off`, so that cron sends mail.
+async fn wait_for_hold(args: &Args, elector: &LeaderElector, is_shut_down: bool) {
+    let began = Instant::now();
+    while elector.misses_a_hold() {
+        if is_shut_down || began.elapsed() >= HOLD_PATIENCE {
+            flush().await;
+            return note(format!(
+                "could not save the minimum hold of {}, because the store does not respond. Another replica may run the job again",
+                args.stream
+            ));
+        }
+        sleep(Duration::from_millis(100)).await;
     }
 }

@@ -1,0 +1,118 @@
+//! The part of an [`Instance`] that leaves a minimum hold: the lock stays held after the work, and without this process.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::instance::Instance;
+use crate::{
+    lock::{Grant, LockError, LockRequest, Moment, NotHeld, Operation, Ttl, WorkReport},
+    support::{log::emit, telemetry::ELECTION},
+};
+
+/// An acquisition that was applied needs at least this time for its reply, whatever the TTL.
+const TRY_MIN: Duration = Duration::from_secs(5);
+
+/// A minimum hold, which lasts until `end`.
+pub(super) struct Hold {
+    pub(super) end: Moment,
+    /// How the work has ended.
+    pub(super) report: WorkReport,
+}
+
+/// The result of the last renewal.
+pub(super) enum Extension {
+    Done,
+    /// The hold is over, or somebody has taken the lock away.
+    Needless,
+    /// The lock has expired first.
+    TooLate,
+}
+
+impl Instance {
+    /// Renews the lock a last time, for the rest of the hold. Tries until `valid_until`, when the last grant ends.
+    pub(super) async fn extend(&self, hold: &Hold, valid_until: Moment) -> Extension {
+        let tries = async {
+            let mut failures = 0;
+            loop {
+                match self.ask_for(hold, Operation::Renew).await {
+                    Ok(_) => return Extension::Done,
+                    Err(LockError::NotHeld(NotHeld::Expired)) => return Extension::TooLate,
+                    Err(error) if error.is_definite() => return Extension::Needless,
+                    Err(_) => failures += 1,
+                }
+                sleep(self.pause(failures)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.clock().sleep_until(hold.end) => Extension::Needless,
+            () = self.clock().sleep_until(valid_until) => Extension::TooLate,
+            extension = tries => extension,
+        }
+    }
+
+    /// Warns that the job may repeat. Keep the result until [`restore`](Self::restore) has ended.
+    pub(super) fn miss_hold(&self) -> TaskTrackerToken {
+        let stream = self.stream.clone();
+        emit(move || {
+            tracing::warn!(
+                target: ELECTION, %stream,
+                "the lock of {stream} has expired before its minimum hold was saved, so another replica may run the job again. Trying to take the lock for the rest of the hold"
+            );
+        });
+        self.elector.missed_holds.token()
+    }
+
+    /// Acquires the lock for the rest of the hold, as any contender would. Tries until the store answers, or the hold is over.
+    pub(super) async fn restore(&self, hold: &Hold) {
+        let tries = async {
+            let mut failures = 0;
+            loop {
+                // The store's own limit follows from the long TTL. A request that is lost in the outage must not outlast it by that much.
+                match timeout(
+                    (self.ttl() / 2).max(TRY_MIN),
+                    self.ask_for(hold, Operation::Acquire),
+                )
+                .await
+                {
+                    Ok(Ok(_)) => return Ok(()),
+                    Ok(Err(error)) if error.is_definite() => return Err(error),
+                    _ => failures += 1,
+                }
+                sleep(self.pause(failures)).await;
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            () = self.clock().sleep_until(hold.end) => return,
+            answer = tries => answer,
+        };
+        let stream = self.stream.clone();
+        emit(move || match answer {
+            Ok(()) => tracing::info!(target: ELECTION, %stream, "saved the minimum hold of {stream}"),
+            Err(error) => {
+                tracing::warn!(target: ELECTION, %stream, "the job may have run twice: {stream} is now {error}");
+            }
+        });
+    }
+
+    async fn ask_for(&self, hold: &Hold, operation: Operation) -> Result<Option<Grant>, LockError> {
+        let report = WorkReport {
+            is_minimum_hold: true,
+            ..hold.report.clone()
+        };
+        let left = hold.end.since(self.clock().now()).max(Duration::from_millis(1));
+        let request = LockRequest {
+            ttl: Ttl::new(left).unwrap_or(Ttl::MAX),
+            // The work has ended.
+            grace_period: Duration::ZERO,
+            ..self.request(operation, report)
+        };
+        self.elector.locks.lock_request(request).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

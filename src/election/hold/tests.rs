@@ -1,0 +1,116 @@
+//! A job with a minimum hold runs once, also if the store is silent when it is due or when it ends.
+
+use std::time::Duration;
+
+use tokio::{
+    join,
+    time::{Instant, sleep, sleep_until},
+};
+
+use crate::{
+    LeaderElector, LockError, LockService, StreamName,
+    election::simulation::{Outage, Store, assert_took, secs},
+    lock::{Operation, Outcome},
+};
+
+/// As `serve` runs a job.
+fn job(store: &std::sync::Arc<Store>, hold: f64) -> LeaderElector {
+    let elector = store.elector(15).min_hold(secs(hold));
+    elector.wait_at_most(Duration::ZERO, secs(5.0))
+}
+
+#[tokio::test(start_paused = true)]
+async fn j1_a_job_that_is_due_in_an_outage_runs_on_one_replica() {
+    // After 13.3 s, the first grant arrives with too little time for a renewal.
+    for (outage, length) in [Outage::Fails, Outage::Waits]
+        .into_iter()
+        .flat_map(|kind| [8.0, 13.3, 55.0].map(|length| (kind, length)))
+    {
+        let store = Store::new();
+        let (a, b) = (job(&store, 1800.0), job(&store, 1800.0));
+        store.fail(outage, length);
+        let (leadership, error) = match join!(a.lead("report"), b.lead("report")) {
+            (Ok(leadership), Err(error)) | (Err(error), Ok(leadership)) => (leadership, error),
+            answers => panic!("{outage:?} for {length} s: {answers:?}"),
+        };
+        assert!(matches!(error, LockError::Held { .. }), "{error}");
+        assert!(leadership.remaining() > secs(1.0), "{outage:?} for {length} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn j1_a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minute() {
+    for (hold, took) in [(0.0, 5.0), (4.0, 5.0), (40.0, 20.0), (1800.0, 60.0)] {
+        for outage in Outage::ALL {
+            let (store, began) = (Store::new(), Instant::now());
+            store.fail(outage, 600.0);
+            assert!(!job(&store, hold).lead("report").await.unwrap_err().is_definite());
+            assert_took(began, took);
+        }
+    }
+    let (store, began) = (Store::new(), Instant::now());
+    store.fail(Outage::Refuses, 600.0);
+    let error = job(&store, 1800.0).lead("report").await.unwrap_err();
+    assert!(matches!(error, LockError::ActionRequired(_)) && began.elapsed() < secs(8.0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn j3_a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_hold() {
+    for outage in Outage::ALL {
+        for (works, outcome) in [(1.0, Outcome::Finished), (16.0, Outcome::Failed)] {
+            let (store, began) = (Store::new(), Instant::now());
+            let leadership = job(&store, 1800.0).lead("report").await.unwrap();
+            store.fail(outage, 20.0);
+            sleep(secs(works)).await;
+            leadership.release().await;
+            assert!(began.elapsed() < secs(17.0), "the caller does not wait for it");
+            sleep_until(began + secs(35.0)).await;
+            let hold = store.last(Operation::Acquire);
+            assert_eq!(
+                (hold.is_minimum_hold, hold.outcome),
+                (true, Some(outcome)),
+                "{outage:?}"
+            );
+            for (at, runs) in [(35.0, false), (1799.0, false), (1815.0, true)] {
+                sleep_until(began + secs(at)).await;
+                let answer = job(&store, 1800.0).lead("report").await;
+                assert_eq!(answer.is_ok(), runs, "{outage:?} at {at} s");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn j3_the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
+    for (outage, is_taken) in [(20.0, true), (3600.0, false)] {
+        let store = Store::new();
+        let elector = job(&store, 100.0);
+        let leadership = elector.lead("report").await.unwrap();
+        store.fail(Outage::Fails, outage);
+        leadership.release().await;
+        assert!(elector.misses_a_hold());
+        sleep(secs(2.0)).await;
+        // It is not cut off.
+        let locks = store.locks(&StreamName::new("report").unwrap());
+        let other = if is_taken {
+            Some(LeaderElector::new(locks.peer()).try_lead("report").await.unwrap())
+        } else {
+            None
+        };
+        sleep(secs(if is_taken { 10.0 } else { 90.0 })).await;
+        assert!(!elector.misses_a_hold());
+        assert_eq!(other.is_some_and(|other| other.is_valid()), is_taken);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_somebody_has_released_is_not_taken_again() {
+    let (store, stream) = (Store::new(), StreamName::new("report").unwrap());
+    let leadership = job(&store, 1800.0).lead("report").await.unwrap();
+    let id = crate::InstanceId::new(leadership.instance()).unwrap();
+    store.locks(&stream).peer().release(&stream, &id).await.unwrap();
+    leadership.lost().await;
+    leadership.release().await;
+    sleep(secs(10.0)).await;
+    job(&store, 1800.0).lead("report").await.unwrap().release().await;
+}

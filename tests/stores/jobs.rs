@@ -1,0 +1,102 @@
+//! A job with a minimum hold runs once, although its store is silent when it is due, and again when it ends.
+
+use std::{fs, process::Command, time::Duration};
+
+use leasewarden_faultproxy::{Fault, Match};
+use leasewarden_harness::{Namespace, Process, leasewarden, output};
+use tokio::time::sleep;
+
+use crate::{LIMIT, Mongo, Redis, eventually, network::Network};
+
+/// `silence` begins an outage, and returns the function that ends it.
+async fn runs_once<End: FnOnce()>(program: impl Fn(&[&str]) -> Command, silence: impl Fn() -> End) {
+    let folder = tempfile::tempdir().unwrap();
+    // With --wait, a silent store gets as little time as from `serve`.
+    let options = [
+        "run",
+        "report",
+        "--wait=0s",
+        "--min-hold=30m",
+        "-E9",
+        "--",
+        "sh",
+        "-c",
+    ];
+    let script = "echo >> runs; until [ -e end ]; do sleep 0.1; done";
+    let job = || Process::start(program(&options).arg(script).current_dir(&folder));
+    let runs = || {
+        fs::read_to_string(folder.path().join("runs"))
+            .unwrap_or_default()
+            .len()
+    };
+
+    let answer_again = silence();
+    let mut replicas = [job(), job()];
+    sleep(Duration::from_secs(8)).await;
+    answer_again();
+    eventually("the job has begun", async || runs() > 0).await;
+    let began = std::time::Instant::now();
+    while replicas[0].is_running() {
+        assert!(began.elapsed() < LIMIT, "one replica skips the job");
+        replicas.reverse();
+        sleep(Duration::from_millis(50)).await;
+    }
+    let [skips, works] = &mut replicas;
+    assert_eq!(skips.code().await, Some(9));
+
+    let answer_again = silence();
+    fs::write(folder.path().join("end"), "").unwrap();
+    works.logs("another replica may run the job again").await;
+    // By now, the lock has also expired for the store.
+    sleep(Duration::from_secs(4)).await;
+    answer_again();
+    assert_eq!(works.code().await, Some(0));
+    works.logs("saved the minimum hold").await;
+    assert_eq!((job().code().await, runs()), (Some(9), 1));
+    let status = output(&mut program(&["status", "-owide"])).await;
+    assert!(status.stdout.contains("The last run finished"), "{status}");
+}
+
+async fn runs_once_behind(port: u16, url: fn(u16) -> String) {
+    let network = &Network::to(port).await;
+    let program = |line: &[&str]| {
+        let mut program = leasewarden(line);
+        program.env("LEASEWARDEN_STORE", url(network.port));
+        program
+    };
+    runs_once(program, || {
+        network.cut_off(true);
+        || network.cut_off(false)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn j1_j3_on_leases() {
+    let mut ns = Namespace::new("job-outage").await;
+    let proxy = ns.behind_proxy();
+    let silence = || {
+        let outage = proxy.rule(Match::any(), Fault::Hold);
+        move || {
+            outage.release();
+        }
+    };
+    runs_once(|line| ns.command(line), silence).await;
+}
+
+#[tokio::test]
+async fn j1_j3_on_redis() {
+    let server = Redis::start("").await;
+    runs_once_behind(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
+}
+
+mod mongodb {
+    use super::*;
+
+    #[tokio::test]
+    async fn j1_j3() {
+        let mongo = Mongo::replica_set().await;
+        let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
+        runs_once_behind(mongo.members[0].port, url).await;
+    }
+}
