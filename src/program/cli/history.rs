@@ -5,6 +5,7 @@ use std::error::Error;
 use super::{store::Store, table::Table};
 use crate::{
     StreamName,
+    lock::WorkRecord,
     program::{
         observe::observation::Term,
         print::{NONE, between, note},
@@ -71,7 +72,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             term.from.zip(to).map(|(from, to)| between(from, to)),
             term.end.as_ref().map(ToString::to_string),
             term.token.map(|token| token.to_string()),
-            outcome(term),
+            outcome(term, found[0].work.as_deref()),
         ];
         cells.map(|cell| cell.unwrap_or_else(|| NONE.to_owned())).to_vec()
     };
@@ -85,8 +86,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn outcome(term: &Term) -> Option<String> {
-    let end = term.end.as_ref()?;
-    let cause = end.failure.as_ref().map(|failure| format!(" ({failure})"));
-    Some(format!("{}{}", end.outcome?.name(), cause.unwrap_or_default()))
+/// `work` is about the present leader. During a minimum hold, its work has ended although its leadership has not.
+fn outcome(term: &Term, work: Option<&WorkRecord>) -> Option<String> {
+    let (outcome, failure) = match &term.end {
+        Some(end) => (end.outcome?, &end.failure),
+        None => (work?.outcome.filter(|_| term.pause().is_none())?, &work?.failure),
+    };
+    let cause = failure
+        .as_ref()
+        .filter(|_| outcome.is_failure())
+        .map(|failure| format!(" ({failure})"));
+    Some(format!("{}{}", outcome.name(), cause.unwrap_or_default()))
 }

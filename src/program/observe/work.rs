@@ -102,6 +102,10 @@ impl ObservedStream {
                 State::Idle,
                 "The last run finished. The lock stays held for its minimum hold.",
             ),
+            (_, Some(Outcome::Stopped)) => (
+                State::Idle,
+                "The last run was stopped, and may be incomplete. The lock stays held for its minimum hold.",
+            ),
             (_, Some(_)) => (
                 State::Idle,
                 "The work has ended. The lock stays held for its minimum hold.",

@@ -1,6 +1,9 @@
 //! Waits for the lock on behalf of a caller of `lead`: without a limit, for a limited time, or not at all.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use tokio::{
     select,
@@ -9,7 +12,16 @@ use tokio::{
 };
 
 use super::{app::App, lead::Line, options::Options, problem::Problem, work::ClientWork};
-use crate::{Leadership, StreamName};
+use crate::{
+    Leadership, LockError, StreamName,
+    election::ElectionEvent,
+    lock::Operation,
+    program::targets,
+    support::{log::emit, mutex::lock},
+};
+
+/// Why the store has given no definite answer since its last one.
+type Trouble = Arc<Mutex<Option<LockError>>>;
 
 impl App {
     pub(super) async fn compete(
@@ -19,6 +31,8 @@ impl App {
         tell: &watch::Sender<Line>,
     ) -> Result<Leadership, Problem> {
         let mut elector = self.elector.clone().ttl(options.ttl).min_hold(options.min_hold);
+        let trouble = Trouble::default();
+        elector = elector.on_event_immediately(remember(Arc::clone(&trouble)));
         if !options.has_reports() {
             elector = elector.without_reports();
         }
@@ -32,7 +46,7 @@ impl App {
             let began = Instant::now();
             select! {
                 biased;
-                () = self.farewell(options, tell) => return Err(Problem::stopping()),
+                () = self.farewell(options, tell, &trouble) => return Err(Problem::stopping()),
                 _ = timeout(patience / 2, self.own_releases(stream)) => {}
             }
             elector = elector.wait_at_most(
@@ -40,17 +54,28 @@ impl App {
                 patience.saturating_sub(began.elapsed()),
             );
         }
-        let answer = elector.lead_unless(stream, self.farewell(options, tell)).await;
+        let answer = elector
+            .lead_unless(stream, self.farewell(options, tell, &trouble))
+            .await;
+        if let Some(Err(held @ LockError::Held { .. })) = answer.clone() {
+            let stream = stream.clone();
+            emit(
+                move || tracing::info!(target: targets::SERVE, %stream, "a client skips {stream}, because it is {held}"),
+            );
+        }
         Ok(answer.ok_or_else(Problem::stopping)??)
     }
 
     /// Repeats the caller's line, until the caller has gone or the server stops.
-    async fn farewell(&self, options: Options, tell: &watch::Sender<Line>) {
+    async fn farewell(&self, options: Options, tell: &watch::Sender<Line>, trouble: &Trouble) {
         loop {
             select! {
                 () = tell.closed() => return,
                 () = self.stop.cancelled() => return,
-                () = sleep(options.line_pause()) => tell.send_modify(|_| {}),
+                () = sleep(options.line_pause()) => {
+                    let detail = lock(trouble).as_ref().map(ToString::to_string);
+                    tell.send_replace(Line::Waiting { detail });
+                }
             }
         }
     }
@@ -64,6 +89,23 @@ impl App {
         };
         while is_releasing() {
             sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+fn remember(trouble: Trouble) -> impl Fn(ElectionEvent) {
+    move |event| {
+        if let ElectionEvent::Request {
+            operation: Operation::Acquire,
+            error,
+            ..
+        } = event
+        {
+            let mut trouble = lock(&trouble);
+            let earlier = trouble.take();
+            *trouble = error
+                .filter(|error| !error.is_definite())
+                .map(|error| error.after(earlier));
         }
     }
 }

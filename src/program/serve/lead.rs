@@ -35,7 +35,12 @@ const EXIT_MARGIN: Duration = Duration::from_secs(15);
 #[serde(tag = "event", rename_all = "lowercase")]
 pub(super) enum Line {
     /// Another instance leads, or the API server does not respond.
-    Waiting,
+    Waiting {
+        /// Why the server cannot compete for you, while its store fails. It keeps trying.
+        // Without a `code`, because released clients for bash take that for the end.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        detail: Option<String>,
+    },
     /// You lead. Later lines extend the time.
     Leading(Term),
     /// You still lead, but the server is shutting down, or the stream is being moved or paused. Finish your work, and close the connection.
@@ -90,7 +95,7 @@ pub(super) async fn lead(
             "too many clients lead or wait. Try again later",
         ));
     };
-    let (tell, mut lines) = watch::channel(Line::Waiting);
+    let (tell, mut lines) = watch::channel(Line::Waiting { detail: None });
     lines.mark_changed(); // so that the first line is sent too
     let leads = app.leads.clone();
     leads.spawn(async move {

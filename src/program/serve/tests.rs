@@ -14,7 +14,7 @@ use tower::ServiceExt;
 use super::{app::App, guard::Guard, routes::routes, work::Reports};
 use crate::{
     LeaderElector, LockService,
-    election::simulation::{Fault, Store, assert_took, secs},
+    election::simulation::{Fault, Outage, Store, assert_took, secs},
     lock::{InMemoryLockService, Operation},
 };
 
@@ -199,4 +199,22 @@ async fn the_leader_is_remembered_for_fifteen_seconds_of_an_outage() {
     sleep(secs(14.5)).await;
     assert_eq!(ask().await, json!({"leader": "a", "token": 1, "age_ms": 15_300}));
     assert_eq!(ask().await["code"], "unknown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn e2_a_waiting_client_hears_why_the_store_fails_until_it_answers() {
+    let store = Store::new();
+    let _leader = store.elector(3600).lead("orders").await.unwrap();
+    store.fail(Outage::Fails, 9.0);
+    let mut client = Server::new(store.clone()).post("lead", json!({})).await;
+    let mut lines = Vec::new();
+    for _ in 0..8 {
+        lines.push(client.next().await);
+    }
+    lines.dedup();
+    let plain = json!({"event": "waiting"});
+    assert_eq!(
+        lines,
+        [plain.clone(), json!({"event": "waiting", "detail": "503"}), plain]
+    );
 }

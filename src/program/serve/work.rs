@@ -128,6 +128,11 @@ impl ClientWork {
             None if self.has_begun => Ending::failed("closed its connection without an outcome"),
             None => Ending::Stopped,
         };
+        if ending == Ending::Stopped
+            && (self.options.wait == Some(Duration::ZERO) || !self.options.min_hold.is_zero())
+        {
+            self.leadership.warn_of_stopped_job();
+        }
         // A release without an outcome ends the failures before it, but this job may have crashed.
         let is_doubtful = ending == Ending::Unknown && self.options.is_job() && self.leadership.is_valid();
         self.leadership

@@ -96,3 +96,19 @@ async fn w5_a_minimum_hold_carries_the_failure_of_its_job() {
     assert!(place.ns.is_held("orders").await);
     assert_eq!(place.work().await["failure"], "exit code 3");
 }
+
+#[tokio::test]
+async fn j4_the_log_and_the_history_say_that_a_job_was_stopped() {
+    let place = Place::new("run-stopped-job").await;
+    let mut run = place.script(&["--no-wait", "--min-hold=10m"], "echo > began; exec sleep 600");
+    place.written("began", 1).await;
+    run.ends_after(Signal::TERM).await;
+    run.logs("the job orders was stopped").await;
+    for (line, text) in [
+        (["history", "orders"], "Stopped"),
+        (["status", "-owide"], "run was stopped"),
+    ] {
+        let shown = output(&mut place.ns.command(&line)).await.success();
+        assert!(shown.contains(text), "{shown}");
+    }
+}

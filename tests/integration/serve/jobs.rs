@@ -74,6 +74,10 @@ async fn a_minimum_hold_follows_a_crash() {
     .await;
     assert_eq!(work(&ns).await["outcome"], "failed");
     assert_eq!(ask(&server, job).await.hears("ended").await["code"], "held");
+    server
+        .process
+        .logs("a client skips orders, because it is held by")
+        .await;
 }
 
 #[tokio::test]
