@@ -5,7 +5,9 @@ import dev.leasewarden.LeadOptions;
 import dev.leasewarden.Leasewarden;
 import dev.leasewarden.ShedLockProvider;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.net.Proxy;
+import java.net.Socket;
 import java.net.URI;
 import java.time.Duration;
 import java.time.Instant;
@@ -112,6 +114,13 @@ final class Promises {
             raises(LockException.class, () -> provider.lock(down));
             assert Instant.now().isAfter(down.getLockAtLeastUntil().minusSeconds(2));
             assert ask("down", "bodies").split(",").length <= 6;
+        });
+        promise("shedlock throws if the server is unreachable", (client, stream) -> {
+            try (var deaf = new Socket()) {
+                deaf.bind(new InetSocketAddress("127.0.0.1", 0));
+                var provider = new ShedLockProvider(new Leasewarden("127.0.0.1:" + deaf.getLocalPort()));
+                raises(LockException.class, () -> provider.lock(task(stream, 600)));
+            }
         });
 
         var client = new Leasewarden();

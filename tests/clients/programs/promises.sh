@@ -22,6 +22,15 @@ lead silent true 2>log
 [ "$(grep -c 'cannot lead .*: the store of "silent" is silent: z*. Trying again$' log)" = 2 ]
 [ "$(ask silent bodies)" = ttl_ms=15000, ]
 
+# Any program can show progress with `touch`.
+touches() {
+    until [ -n "$(ask watched progress)" ]; do
+        touch "$LEASEWARDEN_PROGRESS_FILE"
+        sleep 0.2
+    done
+}
+LEASEWARDEN_WATCHDOG_MS=60000 lead watched touches
+
 # An exit code after a request to stop is no failure.
 fails_to_stop() {
     trap 'exit 3' TERM

@@ -7,8 +7,8 @@ It grants each lock at once, unless the stream's name begins with:
 - `denied` or `wrong`: it refuses the first request with 401 or 400.
 - `flaky` or `down`: `/acquire` finds a silent store twice, or always.
 
-`GET /STREAM/stop` and `/STREAM/lose` end the latest leadership. `/STREAM/outcomes` and `/STREAM/bodies` list what the
-client has sent, with a comma after each.
+`GET /STREAM/stop` and `/STREAM/lose` end the latest leadership. `/STREAM/outcomes`, `/STREAM/progress` and
+`/STREAM/bodies` list what the client has sent, with a comma after each.
 """
 
 import json
@@ -45,6 +45,8 @@ class Stub(BaseHTTPRequestHandler):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if action in ("lead", "acquire"):
             seen[stream, "bodies"].append(" ".join(f"{key}={body[key]}" for key in sorted(body) if key != "instance"))
+        elif "age_ms" in body:
+            seen[stream, "progress"].append("")
         elif action in ("outcome", "end"):
             seen[stream, "outcomes"].append(f"{body['outcome']} {body.get('message', '')}".strip())
         tries = len(seen[stream, "bodies"])
@@ -57,9 +59,9 @@ class Stub(BaseHTTPRequestHandler):
             self.answer(status, compact({"status": status, "code": "refused", "detail": "refused"}))
         else:
             with suppress(OSError):
-                self.lead(stream)
+                self.lead(stream, {"progress_ms": 100} if "watchdog_ms" in body else {})
 
-    def lead(self, stream: str) -> None:
+    def lead(self, stream: str, watchdog: Json) -> None:
         self.begin(200, "Transfer-Encoding", "chunked")
         latest[stream] = self.line
         self.line({"event": "waiting"})
@@ -68,7 +70,7 @@ class Stub(BaseHTTPRequestHandler):
             self.line({"event": "waiting", **({} if second == 8 else problem)})
             time.sleep(1)
         if not stream.startswith("waits"):
-            self.line({"event": "leading", **TERM})
+            self.line({"event": "leading", **TERM, **watchdog})
         self.rfile.read(1)
 
     def line(self, fields: Json) -> None:
