@@ -140,18 +140,25 @@ async fn a_late_release_frees_no_lock_and_a_late_acquisition_keeps_none() {
 
     let (stream, ttl) = (StreamName::new("late").unwrap(), Ttl::from_secs(3600).unwrap());
     let (a, b) = (instance("a"), instance("b"));
-    let late = network.delay();
-    let acquired = locks.try_acquire(&stream, &a, ttl).await;
-    assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
-    eventually("a new connection works", async || {
-        locks.release(&stream, &a).await
-    })
-    .await;
-    late.send_replace(true);
-    eventually("the acquisition arrives", async || {
-        locks.record(&stream).await.is_ok_and(|lock| lock.is_some())
-    })
-    .await;
+    let mut tries = Vec::new();
+    for _ in 0..2 {
+        tries.push(network.delay());
+        let acquired = locks.try_acquire(&stream, &a, ttl).await;
+        assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
+        eventually("a new connection works", async || {
+            locks.release(&stream, &a).await
+        })
+        .await;
+    }
+    let mut last = None;
+    for late in &tries {
+        late.send_replace(true);
+        last = eventually("the acquisition arrives", async || {
+            let lock = locks.record(&stream).await.ok()??;
+            (lock.expires_at > last).then_some(lock.expires_at)
+        })
+        .await;
+    }
     let acquire = async || locks.try_acquire(&stream, &b, ttl).await;
     eventually("another instance need not wait for the TTL", acquire).await;
     let lock = locks.record(&stream).await.unwrap().unwrap();

@@ -50,8 +50,8 @@ impl Claim {
         };
         let work = work::fields(self.entry.as_ref(), &continues, &is_mine);
         // This request can arrive after its caller has given up and sent the next one. Then it must not change anything.
-        let is_late =
-            doc! { "$and": [is_mine, is_this_process, { "$gt": ["$leasewarden.sent", self.sent()] }] };
+        let is_ours = doc! { "$and": [is_mine, is_this_process] };
+        let is_late = doc! { "$and": [is_ours.clone(), { "$gt": ["$leasewarden.sent", self.sent()] }] };
         let keep = |field: &str, new: Bson| doc! { "$cond": [continues.clone(), field, new] };
         let mut ours = doc! {
             "instanceId": { "$literal": self.instance.as_str() },
@@ -63,12 +63,15 @@ impl Claim {
         ours.extend(work);
         // If the caller has given up, for example because this request arrives after its release, no token follows. Such a record must not
         // keep the others out for a whole TTL. So a free lock is taken only for the time of a call, and nobody leads before `whole_ttl`.
+        // The record of an earlier such try counts as free.
         let ttl = self.ttl.as_duration();
-        let lasts = doc! { "$cond": [is_over(), millis(ttl.min(LIMIT)), millis(ttl)] };
+        let lacks_token = doc! { "$and": [is_ours, { "$not": ["$leasewarden.token"] }] };
+        let is_free = doc! { "$or": [is_over(), lacks_token] };
+        let lasts = doc! { "$cond": [is_free.clone(), millis(ttl.min(LIMIT)), millis(ttl)] };
         let record = doc! {
             "_id": "$_id",
             "instanceId": { "$literal": self.instance.as_str() },
-            "acquiredAt": keep("$acquiredAt", "$$NOW".into()),
+            "acquiredAt": { "$cond": [is_free, "$$NOW", keep("$acquiredAt", "$$NOW".into())] },
             "expiresAt": { "$add": ["$$NOW", lasts] },
             "leasewarden": ours,
         };
