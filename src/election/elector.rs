@@ -22,7 +22,7 @@ use super::{
 use crate::{
     lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
     placement::Replica,
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
 /// A shorter watchdog would stop healthy work whenever the machine is busy. It is most likely meant in another unit.
@@ -75,8 +75,8 @@ pub struct LeaderElector {
     pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.
     pub(super) releases: TaskTracker,
-    /// The minimum holds that an outage has kept from the store so far.
-    pub(super) missed_holds: TaskTracker,
+    /// The latest minimum hold that an outage has kept from the store.
+    pub(super) missed_hold: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
 }
 
 impl LeaderElector {
@@ -100,7 +100,7 @@ impl LeaderElector {
             leader: None,
             replica: None,
             releases: TaskTracker::new(),
-            missed_holds: TaskTracker::new(),
+            missed_hold: Arc::default(),
         }
     }
 
@@ -297,9 +297,9 @@ impl LeaderElector {
         self
     }
 
-    /// Whether this process still tries to save a minimum hold. That ends if it exits.
-    pub(crate) fn misses_a_hold(&self) -> bool {
-        !self.missed_holds.is_empty()
+    /// If a lock has expired before its minimum hold was saved, the result tells whether that succeeds later. Call this after the release.
+    pub(crate) fn take_missed_hold(&self) -> Option<oneshot::Receiver<()>> {
+        lock(&self.missed_hold).take()
     }
 
     /// Like [`lead`](Self::lead), but returns `None` after `stop` has completed. Unless it leads, a lock that this call acquired is

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
-use tokio_util::task::task_tracker::TaskTrackerToken;
+use tokio::{
+    sync::oneshot,
+    time::{sleep, timeout},
+};
 
 use super::instance::Instance;
 use crate::{
     lock::{Grant, LockError, LockRequest, Moment, NotHeld, Operation, Ttl, WorkReport},
-    support::{log::emit, telemetry::ELECTION},
+    support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
 /// An acquisition that was applied needs at least this time for its reply, whatever the TTL.
@@ -53,8 +55,8 @@ impl Instance {
         }
     }
 
-    /// Warns that the job may repeat. Keep the result until [`restore`](Self::restore) has ended.
-    pub(super) fn miss_hold(&self) -> TaskTrackerToken {
+    /// Warns that the job may repeat. Pass the result to [`restore`](Self::restore).
+    pub(super) fn miss_hold(&self) -> oneshot::Sender<()> {
         let stream = self.stream.clone();
         emit(move || {
             tracing::warn!(
@@ -62,11 +64,13 @@ impl Instance {
                 "the lock of {stream} has expired before its minimum hold was saved, so another replica may run the job again. Trying to take the lock for the rest of the hold"
             );
         });
-        self.elector.missed_holds.token()
+        let (saved, missed) = oneshot::channel();
+        *lock(&self.elector.missed_hold) = Some(missed);
+        saved
     }
 
     /// Acquires the lock for the rest of the hold, as any contender would. Tries until the store answers, or the hold is over.
-    pub(super) async fn restore(&self, hold: &Hold) {
+    pub(super) async fn restore(&self, hold: &Hold, saved: oneshot::Sender<()>) {
         let tries = async {
             let mut failures = 0;
             loop {
@@ -86,16 +90,21 @@ impl Instance {
         };
         let answer = tokio::select! {
             biased;
-            () = self.clock().sleep_until(hold.end) => return,
-            answer = tries => answer,
+            () = self.clock().sleep_until(hold.end) => None,
+            answer = tries => Some(answer),
         };
         let stream = self.stream.clone();
-        emit(move || match answer {
-            Ok(()) => tracing::info!(target: ELECTION, %stream, "saved the minimum hold of {stream}"),
-            Err(error) => {
-                tracing::warn!(target: ELECTION, %stream, "the job may have run twice: {stream} is now {error}");
+        match answer {
+            Some(Ok(())) => {
+                emit(move || tracing::info!(target: ELECTION, %stream, "saved the minimum hold of {stream}"));
+                let _ = saved.send(());
             }
-        });
+            Some(Err(error)) => emit(move || {
+                tracing::warn!(target: ELECTION, %stream, "the job may have run twice: {stream} is now {error}");
+            }),
+            // A try without an answer may still be applied, and would then keep the next run out.
+            None => self.release(&hold.report, false).await,
+        }
     }
 
     async fn ask_for(&self, hold: &Hold, operation: Operation) -> Result<Option<Grant>, LockError> {

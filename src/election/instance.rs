@@ -67,9 +67,9 @@ impl Instance {
             // The program may exit as soon as it learns of the release. Its last log lines must be out by then.
             flush().await;
             drop(guard);
-            if let Some((hold, _under_way)) = missed {
+            if let Some((hold, saved)) = missed {
                 // Boxed, because few leaderships need it.
-                Box::pin(self.restore(&hold)).await;
+                Box::pin(self.restore(&hold, saved)).await;
             }
         });
         answer
@@ -239,7 +239,7 @@ impl Instance {
     }
 
     /// Releases the lock. Tries again until the lock would have expired anyway.
-    async fn release(&self, report: &WorkReport, is_held: bool) {
+    pub(super) async fn release(&self, report: &WorkReport, is_held: bool) {
         let _under_way = self.elector.releases.token();
         let clock = self.clock();
         let expired = clock.now() + self.ttl();

@@ -190,11 +190,11 @@ impl Leadership {
         self.0.work.end(ending);
     }
 
-    /// For a runner whose job was stopped. A service goes on elsewhere, but nobody makes up for a run.
+    /// For a runner whose job was stopped. A service goes on elsewhere, but a run may stay half done.
     pub(crate) fn warn_of_stopped_job(&self) {
         let stream = self.0.stream.clone();
         emit(move || {
-            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete. It is not repeated");
+            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete");
         });
     }
 

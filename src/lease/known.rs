@@ -10,7 +10,8 @@
 //! * A holder counts its TTL from the moment *before* it sent its last confirmed write, and stops at 19/21 of it
 //!   ([`Grant::new`]).
 //! * A contender takes the lock only after it has seen the Lease unchanged for the whole TTL, or if the clocks of the API server and
-//!   the nodes prove that the lock has expired ([`evidence`](super::evidence)).
+//!   the nodes prove that the lock has expired ([`evidence`](super::evidence)). The end of a minimum hold needs less proof, because no
+//!   work runs.
 
 use std::time::{Duration, SystemTime};
 

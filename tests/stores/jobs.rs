@@ -90,6 +90,26 @@ async fn j1_j3_on_redis() {
     runs_once_behind(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
 }
 
+#[tokio::test]
+async fn j3_cron_hears_if_another_replica_was_quicker() {
+    let (server, folder) = (Redis::start("").await, tempfile::tempdir().unwrap());
+    let network = Network::to(server.port).await;
+    let job = |port: u16, wait: &str| {
+        let store = format!("--store=redis://127.0.0.1:{port}");
+        let mut run = leasewarden(&["run", "report", &store, wait, "--min-hold=30m", "--log=off", "--"]);
+        let script = "echo began; until [ -e end ]; do sleep 0.1; done";
+        Process::start(run.args(["sh", "-c", script]).current_dir(&folder))
+    };
+    let mut first = job(network.port, "--no-wait");
+    first.prints("began").await;
+    network.cut_off(true);
+    fs::write(folder.path().join("end"), "").unwrap();
+    assert_eq!(job(server.port, "--wait=5m").code().await, Some(0));
+    network.cut_off(false);
+    assert_eq!(first.code().await, Some(0));
+    first.logs("The job may run twice").await;
+}
+
 mod mongodb {
     use super::*;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{
     join,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
@@ -88,7 +88,7 @@ async fn j3_the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over(
         let leadership = elector.lead("report").await.unwrap();
         store.fail(Outage::Fails, outage);
         leadership.release().await;
-        assert!(elector.misses_a_hold());
+        let saved = elector.take_missed_hold().unwrap();
         sleep(secs(2.0)).await;
         // It is not cut off.
         let locks = store.locks(&StreamName::new("report").unwrap());
@@ -97,8 +97,13 @@ async fn j3_the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over(
         } else {
             None
         };
-        sleep(secs(if is_taken { 10.0 } else { 90.0 })).await;
-        assert!(!elector.misses_a_hold());
+        let end = timeout(secs(if is_taken { 10.0 } else { 105.0 }), saved).await;
+        assert!(end.unwrap().is_err());
+        // The last try may have been applied.
+        assert_eq!(
+            store.state().hints.last().unwrap().0 == Operation::Release,
+            !is_taken
+        );
         assert_eq!(other.is_some_and(|other| other.is_valid()), is_taken);
     }
 }

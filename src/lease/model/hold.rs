@@ -6,7 +6,7 @@ use super::{contender::Wish, rules::Rule, world::World};
 use crate::{lease::wire::Lease, lock::WorkReport};
 
 impl World {
-    /// Sets what a call tells the store, as `Instance::extend_to` and `Command::hold` do.
+    /// Sets what a call tells the store, as `Instance::extend` and `Command::hold` do.
     pub(super) fn set_hints(&mut self, n: usize, wish: Wish) {
         let lease = self.known[self.contenders[n].process].lease.as_ref();
         let is_hold = lease.and_then(Lease::work).is_some_and(|work| work.minimum_hold);

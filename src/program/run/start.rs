@@ -4,6 +4,7 @@ use std::{error::Error, process::ExitCode, sync::Arc, time::Duration};
 
 use tokio::{
     select,
+    sync::oneshot,
     time::{Instant, sleep, timeout},
 };
 
@@ -176,7 +177,10 @@ async fn take_turns(
         select! {
             () = async {
                 let _ = timeout(patience, leadership.release()).await;
-                wait_for_hold(args, elector, stop.has(StopReason::Shutdown)).await;
+                // A command that was cut short may as well run again.
+                if let Some(saved) = elector.take_missed_hold().filter(|_| code != LOST) {
+                    wait_for_hold(args, saved, stop.has(StopReason::Shutdown)).await;
+                }
             } => {}
             () = async {
                 signals.next_end().await;
@@ -216,16 +220,17 @@ async fn take_turns(
 }
 
 /// Stays while the election tries to save a minimum hold. If that fails, it says so even with `--log off`, so that cron sends mail.
-async fn wait_for_hold(args: &Args, elector: &LeaderElector, is_shut_down: bool) {
-    let began = Instant::now();
-    while elector.misses_a_hold() {
-        if is_shut_down || began.elapsed() >= HOLD_PATIENCE {
-            flush().await;
-            return note(format!(
-                "could not save the minimum hold of {}, because the store does not respond. Another replica may run the job again",
-                args.stream
-            ));
-        }
-        sleep(Duration::from_millis(100)).await;
+async fn wait_for_hold(args: &Args, saved: oneshot::Receiver<()>, is_shut_down: bool) {
+    let patience = if is_shut_down {
+        Duration::ZERO
+    } else {
+        HOLD_PATIENCE
+    };
+    if !matches!(timeout(patience, saved).await, Ok(Ok(()))) {
+        flush().await;
+        note(format!(
+            "could not save the minimum hold of {}, because the store did not respond in time. The job may run twice",
+            args.stream
+        ));
     }
 }
