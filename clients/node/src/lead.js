@@ -92,7 +92,8 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
 async function* readTerms(server, options, signal, onWaiting) {
   let asked = performance.now();
   let rest = "";
-  const reply = await server.post("lead", options, signal);
+  // Nothing is sent while the caller blocks the event loop. If that time counted, each term would be shorter by as much.
+  const reply = await server.post("lead", options, signal, () => (asked = performance.now()));
   for await (const part of reply.setEncoding("utf8").iterator({ destroyOnReturn: false })) {
     const lines = (rest + part).split("\n");
     rest = lines.pop() ?? "";

@@ -64,13 +64,15 @@ class Server {
    * @param {string} action
    * @param {object} body
    * @param {AbortSignal} signal closes the connection
+   * @param {() => void} [onConnect] runs before the first byte is sent
    */
-  async post(action, body, signal) {
+  async post(action, body, signal, onConnect = () => {}) {
     const { request } = this.url.startsWith("https:") ? https : http;
     const options = { ...this.options(action), signal };
     /** @type {IncomingMessage} */
     const reply = await new Promise((resolve, reject) => {
-      request(this.url, options, resolve).on("error", reject).end(JSON.stringify(body));
+      const sent = request(this.url, options, resolve).on("error", reject);
+      sent.once("socket", (socket) => socket.prependOnceListener("connect", onConnect)).end(JSON.stringify(body));
     });
     const status = Number(reply.statusCode);
     if (status < 300) return reply;

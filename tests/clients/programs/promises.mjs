@@ -47,6 +47,15 @@ const promises = {
     await logged('the store of "silent" is silent', 2);
   },
 
+  async a_blocked_event_loop_before_the_request_does_not_shorten_the_lock(stream) {
+    let resumed = 0;
+    const job = runJob(stream, (leadership) => assert(leadership.remaining() + performance.now() > resumed + 599990), { minHoldMs: 0 });
+    await Promise.resolve();
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+    resumed = performance.now();
+    assert(await job);
+  },
+
   async e3_whatever_is_thrown_is_a_failure(stream) {
     const get = throws(new Error("a getter"));
     const revoked = Proxy.revocable({}, {});
