@@ -57,11 +57,8 @@ impl App {
         let answer = elector
             .lead_unless(stream, self.farewell(options, tell, &trouble))
             .await;
-        if let Some(Err(held @ LockError::Held { .. })) = answer.clone() {
-            let stream = stream.clone();
-            emit(
-                move || tracing::info!(target: targets::SERVE, %stream, "a client skips {stream}, because it is {held}"),
-            );
+        if options.wait.is_some() {
+            log_skip(stream, answer.as_ref());
         }
         Ok(answer.ok_or_else(Problem::stopping)??)
     }
@@ -91,6 +88,27 @@ impl App {
             sleep(Duration::from_millis(10)).await;
         }
     }
+}
+
+/// A client with a limited wait may log nothing if it does not lead.
+fn log_skip(stream: &StreamName, answer: Option<&Result<Leadership, LockError>>) {
+    let (is_held, reason) = match answer {
+        Some(Ok(_)) => return,
+        Some(Err(held @ LockError::Held { .. })) => (true, format!("it is {held}")),
+        Some(Err(error)) => (false, format!("of an error: {error}")),
+        None => (
+            false,
+            "the client or this server has stopped before it got the lock".to_owned(),
+        ),
+    };
+    let stream = stream.clone();
+    emit(move || {
+        if is_held {
+            tracing::info!(target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
+        } else {
+            tracing::warn!(target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
+        }
+    });
 }
 
 fn remember(trouble: Trouble) -> impl Fn(ElectionEvent) {

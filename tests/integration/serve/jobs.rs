@@ -123,6 +123,10 @@ async fn a_limited_wait_tells_an_outage_from_another_leader() {
         let mut caller = ask(&server, json!({"wait_ms": wait_ms, "ttl_ms": 15_000})).await;
         assert_eq!(caller.hears("ended").await["code"], "unknown");
     }
+    server
+        .process
+        .logs("a client skips orders, because of an error")
+        .await;
 }
 
 #[tokio::test]
