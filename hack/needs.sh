@@ -16,7 +16,7 @@ redis|valkey|mongodb|sqlite::others::|run::(outlives|transparency|watchdog):: sy
 readonly ALL_NEEDS="$FIRST_NEEDS
 ^(interop|monitoring)\b any go go
 ^(interop|clients)\b    any mvn mvn javac
-^interop\b              pinned python python-with-pymongo
+^interop\b|^clients.*mongodb pinned python python-with-pymongo
 ^interop\b              pinned gunicorn gunicorn
 ^(interop|clients)\b    system python3-pip python3 pip
 ^clients\b              any node node npm

@@ -86,6 +86,7 @@ impl Client {
                 &["leasewarden.jar", "client"].map(|part| self.folder.join(part)),
                 self.program,
             ),
+            "python" if mode == "follower" => script("python-with-pymongo"),
             "python" => script("python3"),
             other => script(other),
         };

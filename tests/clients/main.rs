@@ -18,4 +18,5 @@ mod protocol;
 mod recipes;
 mod scripted;
 mod server;
+mod table;
 mod work;
