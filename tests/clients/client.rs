@@ -8,7 +8,7 @@
 //! - `limited` waits for at most `$WAIT_MS`, and then prints `refused CODE`, or leads. Its work prints `works` until `finish` exists.
 //! - `scheduled` runs a job for each line of its input, with a minimum hold of `$MIN_HOLD_MS`. It prints `job ran`, `job skipped` or
 //!   `job refused CODE`. The line `fail` lets the job fail, which prints `job failed`.
-//! - `restarts` is `again`, but competes again after a failure, which removes `fail`. In `returns`, the work returns at once.
+//! - `returns` leads until SIGTERM, and its work returns at once.
 //! - `locks` acquires, renews and releases the lock under the stream's name, and then acquires it as `STREAM2`.
 //!
 //! At the end, it prints `done`.

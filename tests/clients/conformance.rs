@@ -1,5 +1,5 @@
 //! The faults that each client must handle in the same way. The clients of the releases go through those that involve
-//! the real server.
+//! the real server. `table` has the scenarios with two replicas.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt;
 use crate::{
     client::{Client, LONG, Program, keeps_finishing},
     jobs::{
-        h2_it_competes_again_after_a_failure_if_asked_to, h3_work_that_returns_at_once_gets_a_warning,
+        h2_a_failure_says_how_to_compete_again, h3_work_that_returns_at_once_gets_a_warning,
         h4_a_job_runs_on_one_replica_and_says_so, h4_a_limited_wait_ends_but_never_stops_the_work,
         h4_an_outage_is_never_taken_for_another_leader,
     },
@@ -29,7 +29,6 @@ macro_rules! suite {
             suite!(@tests $language, $program, None,
                 the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
                 a_stolen_lock_is_a_loss,
-                a_crash_of_the_server_is_a_loss,
                 it_asks_again_after_a_move_and_after_each_fault,
                 it_leads_only_for_the_time_that_counts_from_its_request,
                 it_asks_again_if_all_grants_arrive_too_late,
@@ -65,7 +64,7 @@ macro_rules! suite {
     };
     (@jobs $language:literal, $program:literal) => {
         suite!(@tests $language, $program, None,
-            h2_it_competes_again_after_a_failure_if_asked_to,
+            h2_a_failure_says_how_to_compete_again,
             h3_work_that_returns_at_once_gets_a_warning,
             h4_a_job_runs_on_one_replica_and_says_so,
             h4_a_limited_wait_ends_but_never_stops_the_work,
@@ -122,6 +121,7 @@ async fn a_stolen_lock_is_a_loss(client: Client) {
     assert!(program.ends().await.success());
 }
 
+/// For today's clients, `table` checks this.
 async fn a_crash_of_the_server_is_a_loss(client: Client) {
     let server = Server::new().await;
     let sidecar = server.start().await;

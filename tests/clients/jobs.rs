@@ -1,6 +1,6 @@
-//! Jobs, limited waits and restarts. `conformance.rs` runs these cases in Python, Node.js and Java.
+//! Jobs, limited waits and the end of the work. `conformance.rs` runs these cases in Python, Node.js and Java.
 
-use leasewarden_harness::{Release, Signal, eventually, output};
+use leasewarden_harness::{Release, eventually, output};
 
 use crate::{
     client::{Client, LONG, Program},
@@ -29,28 +29,13 @@ async fn tick(replica: &mut Program, line: &str) -> String {
     replica.prints("job").await
 }
 
-pub(crate) async fn h2_it_competes_again_after_a_failure_if_asked_to(client: Client) {
+pub(crate) async fn h2_a_failure_says_how_to_compete_again(client: Client) {
     let server = Server::new().await;
     let mut ends = client.start(&server.url, "again");
     ends.touch("fail");
-    let mut sidecar = server.start().await;
+    let _sidecar = server.start().await;
     ends.fails_with("no longer competes. To compete again after a failure")
         .await;
-    sidecar.ends_after(Signal::TERM).await;
-
-    let mut restarts = client.start(&server.url, "restarts");
-    restarts.touch("fail");
-    let _sidecar = server.start().await;
-    restarts.prints("leads").await;
-    restarts.prints("leads").await;
-    restarts.logs("Competing again in").await;
-    restarts.logs("the work has failed").await;
-    assert!(server.work("orders").await["failures"].as_u64() >= Some(1));
-
-    restarts.touch("finish");
-    restarts.signal(Signal::TERM);
-    restarts.prints("finished").await;
-    restarts.prints("done").await;
 }
 
 pub(crate) async fn h3_work_that_returns_at_once_gets_a_warning(client: Client) {

@@ -54,9 +54,10 @@ async fn python_cancels_work_if_the_server_dies_or_hangs() {
     .await;
 }
 
+/// `table` has the other two ways.
 #[tokio::test]
-async fn python_cancels_work_in_each_way_to_lead_on_kubernetes() {
-    join_all(ENTRIES.map(async |entry| {
+async fn python_cancels_work_in_the_background_and_in_a_block_on_kubernetes() {
+    join_all(["lead_in_background", "lead"].map(async |entry| {
         let server = Server::new().await;
         let (_sidecar, mut program) = leading(&server, entry, "deaf").await;
         take_lock_briefly(&server).await;

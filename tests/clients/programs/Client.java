@@ -36,7 +36,6 @@ final class Client {
                     client.leadUntilShutdown(stream, ttl, millis("WATCHDOG_MS"), Client::watched);
                 case "limited" -> limited(client, stream, LeadOptions.defaults().ttl(ttl).waitAtMost(millis("WAIT_MS")));
                 case "scheduled" -> scheduled(client, stream, LeadOptions.defaults().ttl(ttl).minHold(millis("MIN_HOLD_MS")));
-                case "restarts" -> client.leadUntilShutdown(stream, LeadOptions.defaults().ttl(ttl).restart(), Client::work);
                 case "returns" -> client.leadUntilShutdown(stream, ttl, leadership -> System.out.println("leads " + leadership.token()));
                 default -> lock(client, stream, ttl);
             }
@@ -46,9 +45,9 @@ final class Client {
         }
     }
 
-    private static void work(Leasewarden.Leadership leadership) throws IOException, InterruptedException {
+    private static void work(Leasewarden.Leadership leadership) throws InterruptedException {
         System.out.println("leads " + leadership.token());
-        if (Files.deleteIfExists(Path.of("fail"))) {
+        if (Files.exists(Path.of("fail"))) {
             throw new IllegalStateException("the work has failed");
         }
         leadership.stopping().join();

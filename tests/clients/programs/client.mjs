@@ -15,10 +15,7 @@ process.on("SIGTERM", () => shutdown.abort());
 /** @param {import("leasewarden").Leadership} leadership */
 async function work(leadership) {
   console.log(`leads ${leadership.token}`);
-  if (existsSync("fail")) {
-    rmSync("fail");
-    throw new Error("the work has failed");
-  }
+  if (existsSync("fail")) throw new Error("the work has failed");
   if (!leadership.stopping.aborted) await once(leadership.stopping, "abort");
   assert(!leadership.isValid());
   while (!existsSync("finish") && !leadership.lost.aborted) {
@@ -78,8 +75,6 @@ if (["job", "raises", "complains"].includes(mode)) {
     const run = runJob(stream, task, { ttlMs, minHoldMs: Number(process.env.MIN_HOLD_MS) });
     console.log(`job ${await run.then((ran) => (ran ? "ran" : "skipped"), describe)}`);
   }
-} else if (mode === "restarts") {
-  await leadUntilShutdown(stream, work, { ttlMs, restart: true, signal: shutdown.signal });
 } else if (mode === "returns") {
   await leadUntilShutdown(stream, returns, { ttlMs, signal: shutdown.signal });
 } else if (mode === "once") {

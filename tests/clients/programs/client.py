@@ -17,7 +17,6 @@ signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
 def work(leadership: Leadership) -> None:
     print("leads", leadership.token)
     if Path("fail").exists():
-        Path("fail").unlink()
         raise RuntimeError("the work has failed")
     leadership.stopping.wait()
     assert not leadership.is_valid()
@@ -69,8 +68,6 @@ elif mode == "scheduled":
             print("job refused", error.code, error)
         except KeyError:
             print("job failed")
-elif mode == "restarts":
-    lead_until_shutdown(stream, work, ttl, restart=True, shutdown=shutdown)
 elif mode == "returns":
     lead_until_shutdown(stream, lambda leadership: print("leads", leadership.token), ttl, shutdown=shutdown)
 elif mode == "once":

@@ -13,7 +13,6 @@ from leasewarden.aio import Leadership, lead, lead_until_shutdown, run_job
 async def work(leadership: Leadership) -> None:
     print("leads", leadership.token)
     if Path("fail").exists():
-        Path("fail").unlink()
         raise RuntimeError("the work has failed")
     await leadership.stopping.wait()
     assert not leadership.is_valid()
@@ -72,8 +71,6 @@ async def main(mode: str, stream: str, ttl: float) -> None:
                 print("job refused", error.code, error)
             except KeyError:
                 print("job failed")
-    elif mode == "restarts":
-        await lead_until_shutdown(stream, work, ttl, restart=True, shutdown=shutdown)
     elif mode == "returns":
         await lead_until_shutdown(stream, returns, ttl, shutdown=shutdown)
     elif mode == "once":
