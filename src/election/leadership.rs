@@ -193,8 +193,13 @@ impl Leadership {
     /// For a runner whose job was stopped. A service goes on elsewhere, but a run may stay half done.
     pub(crate) fn warn_of_stopped_job(&self) {
         let stream = self.0.stream.clone();
+        let sequel = if self.0.stop.has(StopReason::Moved) {
+            ". A pause or a transfer leaves no minimum hold, so it may run again"
+        } else {
+            ""
+        };
         emit(move || {
-            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete");
+            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete{sequel}");
         });
     }
 
