@@ -164,6 +164,15 @@ async fn take_turns(
         if ending == Ending::Stopped && (args.no_wait || !args.min_hold.is_zero()) {
             leadership.warn_of_stopped_job();
         }
+        // We exit before the lock expires, which is when the election would warn.
+        if ending == Ending::lost() && !args.min_hold.is_zero() {
+            let stream = args.stream.clone();
+            emit(move || {
+                note(format!(
+                    "the job {stream} has lost its lock, so it may be unfinished, or run again"
+                ))
+            });
+        }
         leadership.end(ending.clone());
         metrics.end(&ending);
         let code = code?;
