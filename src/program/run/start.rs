@@ -170,7 +170,7 @@ async fn take_turns(
             emit(move || {
                 note(format!(
                     "the job {stream} has lost its lock, so it may be unfinished, or run again"
-                ))
+                ));
             });
         }
         leadership.end(ending.clone());
