@@ -25,7 +25,6 @@ final class Replica {
             ended.join();
         }));
         try {
-            warmUp(client, args[1]);
             System.out.println("ready");
             System.in.read();
             if (args[0].equals("service")) {
@@ -44,15 +43,6 @@ final class Replica {
             System.out.println("done");
         } finally {
             ended.complete(null);
-        }
-    }
-
-    /** On a busy machine, the first request of a JVM takes many seconds. Each grant on its connection would be shorter by that time. */
-    private static void warmUp(Leasewarden client, String stream) throws InterruptedException {
-        try {
-            client.read(stream);
-        } catch (IOException e) {
-            // The classes are loaded all the same.
         }
     }
 

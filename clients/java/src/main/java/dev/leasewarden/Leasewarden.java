@@ -89,7 +89,6 @@ public final class Leasewarden implements AutoCloseable {
         private final Lines lines;
         private final Reports reports;
         private String lastLine;
-        private long asked = System.nanoTime();
         /** Null during the wait. */
         private Grant grant;
         private boolean isStopping;
@@ -243,10 +242,7 @@ public final class Leasewarden implements AutoCloseable {
             } else if (!event.equals("leading")) {
                 return null;
             }
-            // We may read this line late, so count the time from the request.
-            var sent = TimeUnit.MILLISECONDS.toNanos(Json.number(line, "sent_ms"));
-            asked = Math.min(asked, System.nanoTime() - sent);
-            return Grant.parse(line, asked + sent);
+            return Grant.parse(line, lines.sentAt(Json.number(line, "sent_ms")));
         }
 
         private void follow() {

@@ -20,9 +20,16 @@ final class Lines implements Flow.Subscriber<String> {
     private final CompletableFuture<Flow.Subscription> body = new CompletableFuture<>();
     private final CompletableFuture<?> exchange;
     private volatile int status;
+    private volatile long asked = System.nanoTime();
 
     Lines(HttpClient http, HttpRequest request) {
-        exchange = http.sendAsync(request, reply -> {
+        // The first request of a JVM can take seconds to leave. The server counts from the end of its body, so we count from the start.
+        var json = request.bodyPublisher().orElseThrow();
+        var timed = HttpRequest.BodyPublishers.fromPublisher(subscriber -> {
+            asked = System.nanoTime();
+            json.subscribe(subscriber);
+        }, json.contentLength());
+        exchange = http.sendAsync(HttpRequest.newBuilder(request, (name, value) -> true).POST(timed).build(), reply -> {
             status = reply.statusCode();
             return BodySubscribers.fromLineSubscriber(this);
         });
@@ -31,6 +38,13 @@ final class Lines implements Flow.Subscriber<String> {
                 onError(error.getCause() == null ? error : error.getCause());
             }
         });
+    }
+
+    /** The earliest time at which the server may have sent a line with this {@code sent_ms}. We may read it much later. */
+    long sentAt(long millis) {
+        var sent = TimeUnit.MILLISECONDS.toNanos(millis);
+        asked = Math.min(asked, System.nanoTime() - sent);
+        return asked + sent;
     }
 
     /** The status code, once {@link #next} has returned. */
