@@ -1,9 +1,9 @@
 //! What the server promises a client that leads.
 
-use leasewarden_harness::{Store, eventually};
+use leasewarden_harness::{Release, Store, eventually, free_port};
 use serde_json::json;
 
-use crate::server::Server;
+use crate::{client::Client, server::Server};
 
 #[tokio::test]
 async fn no_request_can_use_the_name_of_an_open_lead() {
@@ -50,4 +50,24 @@ async fn a_leader_and_a_standby_get_lines_between_two_renewals() {
         assert_eq!(standby.next_with("event").await["event"], "waiting");
         last = line;
     }
+}
+
+#[tokio::test]
+async fn e2_python_node_java_and_bash_say_why_the_server_cannot_compete() {
+    let store = format!("127.0.0.1:{}", free_port());
+    let server = Server::on(Store::at(&format!("redis://{store}"), ()));
+    let _sidecar = server.start().await;
+    // It takes a line with a code for the end.
+    let released = Client::new("bash", "client.sh", Some(&Release::new("0.1.2"))).start(&server.url, "once");
+    for (language, program) in [
+        ("python", "client.py"),
+        ("python", "client_asyncio.py"),
+        ("node", "client.mjs"),
+        ("java", "Client"),
+        ("bash", "client.sh"),
+    ] {
+        let program = Client::new(language, program, None).start(&server.url, "once");
+        program.logs("Redis").await;
+    }
+    assert!(!released.stderr().contains("Redis"));
 }
