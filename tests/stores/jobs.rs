@@ -91,7 +91,7 @@ async fn j1_j3_on_redis() {
 }
 
 #[tokio::test]
-async fn j3_cron_hears_if_another_replica_was_quicker() {
+async fn j3_on_redis_cron_hears_if_another_replica_was_quicker() {
     let (server, folder) = (Redis::start("").await, tempfile::tempdir().unwrap());
     let network = Network::to(server.port).await;
     let job = |port: u16, wait: &str| {
