@@ -17,7 +17,7 @@ pub(crate) struct Change {
     if_moved: IfMoved,
 }
 
-/// What a change does if a follower has moved the position since it was shown.
+/// A follower may move the position after it was shown. This decides whether the change is still written.
 enum IfMoved {
     /// The obstacle is gone, so the change would lose events for nothing.
     Refuse,

@@ -73,7 +73,7 @@ impl Row {
         self.event == Event::Silence && self.work != Work::Job && self.manner != Manner::Raises
     }
 
-    /// What the log of `one` must say.
+    /// The log of `one` must have these texts.
     fn messages(self) -> Vec<&'static str> {
         let competes_again =
             self.work == Work::Service && self.language != Language::Bash && self.event != Event::Sigterm;

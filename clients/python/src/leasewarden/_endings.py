@@ -6,7 +6,7 @@ To derive from `BaseException` alone makes an error neither of the two: PyO3 rai
 import builtins
 import sys
 
-# What a handler of SIGINT or SIGTERM passes to `sys.exit`.
+# A handler of SIGINT or SIGTERM passes these to `sys.exit`.
 _SIGNAL_CODES = (130, 143)
 # By name, so that we need not import greenlet or Trio.
 _INTERRUPTS = {"SystemExit", "KeyboardInterrupt", "GeneratorExit", "GreenletExit", "Cancelled", "CancelledError"}
