@@ -26,6 +26,15 @@ use tempfile::TempDir;
 /// Longer than a test waits. So a lock that becomes free was released, and did not expire.
 pub(crate) const LONG: u64 = 600_000;
 
+/// The language and the program of each client.
+pub(crate) const PROGRAMS: [(&str, &str); 5] = [
+    ("python", "client.py"),
+    ("python", "client_asyncio.py"),
+    ("node", "client.mjs"),
+    ("java", "Client"),
+    ("bash", "client.sh"),
+];
+
 /// The folder with the installed package and the programs: those of a release, or today's.
 pub(crate) fn installed(language: &str, release: Option<&Release>) -> PathBuf {
     let version = release.map(|release| release.version.as_str());

@@ -3,7 +3,10 @@
 use leasewarden_harness::{Release, Store, eventually, free_port};
 use serde_json::json;
 
-use crate::{client::Client, server::Server};
+use crate::{
+    client::{Client, PROGRAMS},
+    server::Server,
+};
 
 #[tokio::test]
 async fn no_request_can_use_the_name_of_an_open_lead() {
@@ -59,13 +62,7 @@ async fn e2_python_node_java_and_bash_say_why_the_server_cannot_compete() {
     let _sidecar = server.start().await;
     // It takes a line with a code for the end.
     let released = Client::new("bash", "client.sh", Some(&Release::new("0.1.2"))).start(&server.url, "once");
-    for (language, program) in [
-        ("python", "client.py"),
-        ("python", "client_asyncio.py"),
-        ("node", "client.mjs"),
-        ("java", "Client"),
-        ("bash", "client.sh"),
-    ] {
+    for (language, program) in PROGRAMS {
         let program = Client::new(language, program, None).start(&server.url, "once");
         program.logs("Redis").await;
     }

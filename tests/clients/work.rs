@@ -4,7 +4,7 @@ use leasewarden_harness::{Release, Signal, command, output};
 use serde_json::{Value, json};
 
 use crate::{
-    client::{Client, LONG, Program, installed},
+    client::{Client, LONG, PROGRAMS, Program, installed},
     scripted::Scripted,
     server::Server,
 };
@@ -158,13 +158,7 @@ async fn w3_a_client_that_is_killed_has_failed() {
 
 #[tokio::test]
 async fn an_outcome_that_gets_no_answer_neither_blocks_nor_hides_the_error() {
-    for (language, program) in [
-        ("python", "client.py"),
-        ("python", "client_asyncio.py"),
-        ("node", "client.mjs"),
-        ("java", "Client"),
-        ("bash", "client.sh"),
-    ] {
+    for (language, program) in PROGRAMS {
         let server = Scripted::start().await;
         let mut program = Client::new(language, program, None).start(&server.url, "raises");
         let mut lead = server.reply(200).await;
