@@ -96,7 +96,7 @@ impl DeadLetters {
     /// have failed again, which get the new error, and those that are not [complete](Failure::is_complete).
     ///
     /// The stream has gone on, so the handler may have seen later changes of the same document. If this call is interrupted, the last
-    /// letter may come again.
+    /// letter may come again. It takes no lock, so run it in one process at a time.
     pub async fn replay<T: DeserializeOwned>(
         &self,
         stream: &str,

@@ -20,7 +20,8 @@ use crate::Leadership;
 
 /// Follows the changes of a collection or a database while this process leads. `T` is the type of the documents.
 ///
-/// The checkpoint has the name of the leadership's stream, so give each follower a stream of its own.
+/// The checkpoint has the name of the leadership's stream, so give each follower a stream of its own. Without a checkpoint, a
+/// [rebuild hook](Self::rebuild) or a starting point in the [options](Self::options), the follower begins at the current time.
 ///
 /// ```no_run
 /// # use leasewarden::{LeaderElector, change_stream::Follower, mongodb::Database};
@@ -64,7 +65,8 @@ impl Follower {
 }
 
 impl<T: DeserializeOwned + Send + Sync> Follower<T> {
-    /// Follows one collection.
+    /// Follows one collection, and decodes its documents as `T`. Only `Document` and `RawDocumentBuf` keep keys such as `$date` as they
+    /// are stored.
     pub fn collection(collection: &Collection<T>) -> Self {
         let database = collection.client().database(&collection.namespace().db);
         Self::new(database, Some(collection.clone_with_type()))
@@ -216,7 +218,8 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// also after a duplicate key. The resulting `NoSuchTransaction` goes to the failure hook.
     ///
     /// Other errors with the label `TransientTransactionError`, such as a write conflict, are retried without a limit and without the
-    /// hook. For that, return the driver's error itself, or as the `source` of your own.
+    /// hook. For that, return the driver's error itself, or as the `source` of your own, as `anyhow` and `thiserror` do. If you
+    /// replace it with a message of your own, it counts as a failure.
     ///
     /// # Errors
     /// As for [`run_each`](Self::run_each).
@@ -231,7 +234,8 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// Like [`run_each`](Self::run_each), but passes the events that have already arrived together, and then saves the checkpoint. A
     /// batch has at most 1,000 events, or the `batch_size` of the options, from one reply of at most 16 MiB. It is never empty.
     ///
-    /// If a batch fails, its events come again one by one. Only a single event goes to the failure hook.
+    /// If a batch fails, its events come again one by one. Only a single event goes to the failure hook. Your handler keeps its
+    /// state, so discard whatever it has buffered from the failed batch.
     ///
     /// # Errors
     /// As for [`run_each`](Self::run_each).
@@ -244,6 +248,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     }
 
     /// Handles [batches](Self::run_batches) in [transactions](Self::run_in_transactions): exactly once, with one commit for many events.
+    /// It is fastest if the handler writes each batch with one `insert_many` or `bulk_write`.
     ///
     /// # Errors
     /// As for [`run_each`](Self::run_each).

@@ -58,6 +58,11 @@ class DeadLetters:
         """Calls `handler` for the letters of a stream, oldest first, and returns how many are left.
 
         A letter is deleted once the handler has returned. It stays if that raises, or if it is not `complete`.
+        This takes no lock and uses no transaction, so run it in one process at a time. The stream has gone on, so the
+        handler may have seen later changes of the same document.
+
+        To replay invalid text or extreme dates, use a client with `unicode_decode_error_handler="replace"` and
+        `datetime_conversion="DATETIME_AUTO"`.
         """
         check_function("the handler", handler)
         position, left = "", 0

@@ -73,6 +73,11 @@ class Follower:
 
         Returns when the leadership is no longer valid. After a request to stop, the next leader repeats nothing.
         Passing faults of MongoDB are logged and retried. Other errors fail the leadership, and raise `FollowError`.
+
+        An exception of the handler goes to `on_failure` first. So does a panic in an extension, and an event that
+        cannot be decoded. An exit or a cancellation, such as `KeyboardInterrupt`, only ends the follower.
+        Python cannot interrupt the handler, so give its calls a timeout. A watchdog limits each call of the handler
+        and of `on_failure`, but not the number of attempts or the pauses between them.
         """
         check_function("the handler", handler)
         Run(self._settings, leadership, lambda event, _: handler(event), in_transactions=False).follow()
@@ -84,6 +89,7 @@ class Follower:
         or abort yourself, and do not catch the error of a write: MongoDB has then aborted the transaction.
 
         Transient transaction errors, such as a write conflict, are retried without a limit and without `on_failure`.
+        A timeout of your own, such as `pymongo.timeout`, counts as a failure.
         """
         check_function("the handler", handler)
         Run(self._settings, leadership, handler, in_transactions=True).follow()
