@@ -5,6 +5,7 @@
 #
 # The command gets its fencing token in LEASEWARDEN_TOKEN. It runs in a process group of its own, so it cannot read from a terminal.
 # SIGTERM asks that group to stop, and the lock stays held until it is empty. After a loss, SIGKILL follows within a second.
+# On Linux, processes that leave the group, as `setsid` and `timeout` do, are found by the environment variable LEASEWARDEN_WORK.
 #
 # The command may be a function, which sees our variables. So their names begin with lw_.
 

@@ -79,12 +79,13 @@ export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Pr
 /**
  * Awaits `work` unless another replica runs this job, or has begun it within `minHoldMs`. Returns whether it ran. Call this from the
  * scheduler of each replica. An error of `work` is reported as a failure, and thrown. If the server cannot tell, this throws a `LockError`.
+ * If the job is stopped or loses its lock, this emits a warning, and still returns true.
  */
 export function runJob(stream: string, work: (leadership: Leadership) => unknown, options: JobOptions): Promise<boolean>;
 
 /**
  * Like `leadOnce`, again and again. Ends when `signal` is aborted, or without `restart` when `work` throws.
- * An abort by `stopping` or `lost` is no error.
+ * An abort by `stopping` or `lost` is no error. With `restart`, the promise is rejected only for wrong arguments.
  */
 export function leadUntilShutdown(
   stream: string,

@@ -42,7 +42,10 @@ class BaseLeadership:
 
 
 class Leadership(BaseLeadership):
-    """Work while `is_valid()` is true. Send `token` with each write."""
+    """Work while `is_valid()` is true. Send `token` with each write.
+
+    In a forked child, `is_valid()` is false and `progress()` does nothing. The lock is released when the parent dies.
+    """
 
     @property
     def stopping(self) -> Event:
@@ -67,7 +70,8 @@ def lead(
 ) -> AbstractContextManager[Leadership]:
     """Waits until this process leads the stream. The end of the `with` block releases the lock.
 
-    An exception in the block is reported as a failure, with its type only.
+    An exception in the block is reported as a failure, with its type only. The report waits at most 2 seconds for
+    the server, and never replaces your exception.
     With `watchdog`, the leadership is lost if the work has not called `progress` for that long.
     With `wait`, this raises a `LockError` with the code "held" if another instance leads for longer. 0 tries once.
     With `min_hold`, the lock stays held for at least that long, even if the block ends sooner.
@@ -119,6 +123,7 @@ def run_job(
     Call this from the scheduler of each replica. Choose a `min_hold` of about half the time between two runs.
     An exception of `work` is reported as a failure, and raised. If the server cannot tell, this raises `LockError`.
     Setting `shutdown` asks the work to stop, and skips later runs.
+    If the job is stopped or loses its lock, this logs a warning, and still returns true.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url)
     _check_plain(work)

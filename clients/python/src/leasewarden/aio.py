@@ -1,4 +1,15 @@
-"""Leading with asyncio. To acquire, renew or release a lock yourself, use `asyncio.to_thread`."""
+"""Leading with asyncio. To acquire, renew or release a lock yourself, use `asyncio.to_thread`.
+
+A loss of the lock cancels the work, and again each second until it ends. So cleanup that you await has one second.
+`asyncio.shield` lets it go on in the background, even beside the next leader.
+
+If the work ignores the cancellation, the log says so. Before Python 3.12, a loop around `asyncio.wait_for` does that
+in the block of `lead`, and in tasks that you start. Check `is_valid()` there.
+
+A function in `asyncio.to_thread` or `run_in_executor` cannot be cancelled. The lock stays held until it returns, even
+after your call has ended. For that, this module wraps `run_in_executor` of your event loop. Meanwhile the process does
+not compete for that stream: `run_job` skips its runs, and a `wait` ends with the code "held".
+"""
 
 import asyncio
 import inspect
@@ -68,8 +79,10 @@ def lead(
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
     If the lock is lost, the block is cancelled, and your code goes on after it, without an exception.
+    To know whether the block has finished, set a variable at its end.
     Failures, `watchdog`, `wait` and `min_hold` are as in `leasewarden.lead`.
-    Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task.
+    Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task,
+    which reaches the block at once.
     If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)

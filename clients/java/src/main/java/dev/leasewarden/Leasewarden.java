@@ -376,7 +376,8 @@ public final class Leasewarden implements AutoCloseable {
     /**
      * Runs {@code work} unless another replica runs this job, or has begun it within {@link LeadOptions#minHold}. Returns whether it ran.
      * Call this from the scheduler of each replica, and choose about half the time between two runs. An exception of {@code work} is
-     * reported as a failure, and thrown. If the server cannot tell, this throws a {@link LockException}.
+     * reported as a failure, and thrown. If the server cannot tell, this throws a {@link LockException}. If the job is stopped or loses
+     * its lock, this logs a warning, and still returns true.
      */
     public <E extends Exception> boolean runJob(String stream, LeadOptions options, Work<E> work)
             throws E, IOException, InterruptedException {

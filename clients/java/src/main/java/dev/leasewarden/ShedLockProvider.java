@@ -20,6 +20,10 @@ import net.javacrumbs.shedlock.support.Utils;
  * ShedLock's locks, through {@code leasewarden serve}. A lock's name is the stream, and {@code lockAtMostFor} is the TTL. ShedLock
  * does not say whether a task has failed, so each task that ends in time is reported as finished.
  *
+ * <p>If the server is unreachable when a task ends, the release is retried until {@code lockAtMostFor} is over. That blocks the task's
+ * thread for up to 15 seconds, and then goes on in the background. An extension, as by {@code KeepAliveLockProvider}, is retried for up
+ * to a minute.
+ *
  * <pre>
  * &#64;Bean LockProvider lockProvider() { return new ShedLockProvider(new Leasewarden()); }
  * </pre>
