@@ -1,5 +1,5 @@
-//! Counts the requests of idle leaders and standbys, and compares them with the table in `docs/stores.md`. All bounds grow with the time
-//! that has passed, so a slow machine only makes them easier to keep.
+//! Counts the requests of idle leaders and standbys, and compares them with the table in `docs/dev/placement.md`. All bounds grow with
+//! the time that has passed, so a slow machine only makes them easier to keep.
 
 use std::{
     path::Path,
@@ -24,7 +24,7 @@ const SLACK: f64 = 5.0;
 
 /// The requests per second in the documentation.
 fn documented(role: &str, column: usize) -> f64 {
-    let mut lines = include_str!("../../docs/stores.md").lines();
+    let mut lines = include_str!("../../docs/dev/placement.md").lines();
     let row = lines.find_map(|line| line.strip_prefix(&format!("| {role} |")));
     row.unwrap()
         .split('|')

@@ -224,7 +224,7 @@ async fn on_a_file() {
 #[tokio::test]
 async fn on_redis() {
     let server = Redis::start("").await;
-    let page = include_str!("../../docs/stores.md");
+    let page = include_str!("../../docs/stores/redis.md");
     let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
     server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
     all_cases(&[format!(

@@ -30,7 +30,7 @@ static SCRIPT: Script = Script::new(include_str!("lock.lua"));
 /// Keeps locks in Redis or Valkey, version 6 or later, in the same records as FlowWarden. Cheap to clone.
 ///
 /// If Redis crashes or fails over, it can lose its last writes, and with them a lock. Then there may be two leaders, so use the [fencing
-/// token](crate::FencingToken). [Choose a store](https://github.com/leasewarden/leasewarden/blob/main/docs/stores.md) says how to
+/// token](crate::FencingToken). [Locks in Redis](https://github.com/leasewarden/leasewarden/blob/main/docs/stores/redis.md) says how to
 /// configure Redis.
 ///
 /// ```no_run
@@ -61,7 +61,7 @@ impl RedisLockService {
     /// | `redis+cluster://USER:PASSWORD@HOST:PORT,HOST:PORT` | the cluster of these servers |
     ///
     /// With `rediss` instead of `redis`, connections use TLS. In a cluster, the names of streams must not contain `}`.
-    /// [Choose a store](https://github.com/leasewarden/leasewarden/blob/main/docs/stores.md#redis) lists the options and the rights.
+    /// [Locks in Redis](https://github.com/leasewarden/leasewarden/blob/main/docs/stores/redis.md) lists the options and the permissions.
     ///
     /// # Errors
     /// [`LockError::ActionRequired`] if the URL is invalid. A wrong address causes an error only when you use the service.

@@ -73,7 +73,7 @@ fn choose(random: &mut Rng, holder: Option<&'static str>, work: Option<&WorkReco
     Step::Send(operation, instance, Some(report))
 }
 
-/// Leaves out what docs/stores.md promises only for Leases: finished runs, and how healthy work ended before a release or a pause.
+/// Leaves out what only Leases keep: finished runs, and how healthy work ended before a release or a pause.
 fn comparable(work: Option<WorkRecord>, holder: Option<&str>) -> Option<WorkRecord> {
     let has_worker = holder.is_some_and(|holder| pause_reason(holder).is_none());
     work.filter(|work| has_worker || work.failures > 0)

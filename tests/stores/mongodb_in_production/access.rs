@@ -1,4 +1,4 @@
-//! A server that needs TLS, a client certificate and a login. Its role and its clean-up are those of `docs/stores.md`.
+//! A server that needs TLS, a client certificate and a login. Its role and its clean-up are those of `docs/stores/mongodb.md`.
 
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ impl Server {
 
 /// The commands with this name in the documentation.
 fn documented(name: &str) -> impl Iterator<Item = Document> {
-    let commands = include_str!("../../../docs/stores.md")
+    let commands = include_str!("../../../docs/stores/mongodb.md")
         .split("db.runCommand(")
         .skip(1);
     commands

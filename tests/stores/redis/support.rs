@@ -30,7 +30,7 @@ pub(super) async fn release(locks: &RedisLockService, stream: &str, id: &str) {
 
 /// The block of code in the docs that begins with `start`.
 pub(super) fn documented(start: &str) -> &'static str {
-    let page = include_str!("../../../docs/stores.md");
+    let page = include_str!("../../../docs/stores/redis.md");
     page[page.find(start).unwrap()..].split_once("\n```").unwrap().0
 }
 
