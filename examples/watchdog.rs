@@ -1,4 +1,5 @@
-//! A leader that reports its failures, and is replaced if its work hangs. `docs/work-health.md` shows this code.
+//! A leader that reports its failures, and is replaced if its work hangs. It leads once, and exits after a failure or a stall,
+//! so that Kubernetes restarts its container.
 
 use std::{error::Error, io, time::Duration};
 

@@ -178,11 +178,3 @@ async fn an_unreadable_report_leaves_the_rest_of_the_term_valid() {
         .await;
     assert!(refused.unwrap_err().to_string().contains("a_1"));
 }
-
-#[test]
-fn the_guide_shows_the_example() {
-    let (_comment, code) = include_str!("../../examples/watchdog.rs")
-        .split_once("\n\n")
-        .unwrap();
-    assert!(include_str!("../../docs/work-health.md").contains(code));
-}
