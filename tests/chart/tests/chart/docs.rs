@@ -4,7 +4,13 @@ use serde_json::{Value, json};
 
 use crate::support::{container, read, render, root};
 
-const PAGES: [&str; 3] = ["docs/install.md", "docs/platforms.md", "docs/observability.md"];
+const PAGES: [&str; 5] = [
+    "docs/install.md",
+    "docs/operator.md",
+    "docs/upgrading.md",
+    "docs/platforms.md",
+    "docs/observability.md",
+];
 
 /// From this heading on, the YAML is that of Argo CD and Flux.
 const GITOPS: &str = "\n## GitOps\n";

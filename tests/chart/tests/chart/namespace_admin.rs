@@ -47,7 +47,11 @@ async fn stand_in_for_the_kubelet(pods: Api<Pod>) {
 /// The control plane is its own, because the page changes the built-in roles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn helm3_and_4_install_test_upgrade_and_uninstall_after_one_step_of_an_administrator() {
-    let page = read("docs/install.md").replace("oci://ghcr.io/leasewarden/charts/", "charts/");
+    let pages = ["docs/install.md", "docs/upgrading.md", "docs/operator.md"];
+    let page = pages
+        .map(read)
+        .concat()
+        .replace("oci://ghcr.io/leasewarden/charts/", "charts/");
     let (_, section) = page.split_once("\n## Install for single namespaces\n").unwrap();
     let (_, block) = section.split_once("```yaml\n").unwrap();
     let mut values = objects(block.split("```").next().unwrap()).remove(0);
