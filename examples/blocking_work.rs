@@ -1,4 +1,7 @@
-//! Work that cannot be dropped: a blocking thread and a child process. `docs/rust.md` shows this code.
+//! Work that cannot be dropped: a blocking thread and a child process. `docs/rust.md` shows the thread.
+//!
+//! The child must stop when its standard input is closed, or it outlives a leader that is killed. If it starts other processes, give it a
+//! process group of its own, and kill the group.
 
 use std::{io, process::ExitStatus, process::Stdio, time::Duration};
 
@@ -19,7 +22,6 @@ fn work_on_a_thread(leadership: Leadership, mut piece_of_work: impl FnMut(&Leade
 }
 // [thread]
 
-// [child]
 /// Runs a child process while this process leads. Run this with `tokio::spawn`, so that it is not dropped half-way.
 async fn work_in_a_child(leadership: Leadership, mut command: Command) -> io::Result<ExitStatus> {
     if let Some(token) = leadership.token() {
@@ -47,7 +49,6 @@ async fn supervise(leadership: &Leadership, child: &mut Child) -> io::Result<Exi
     child.kill().await?;
     child.wait().await
 }
-// [child]
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -251,10 +252,10 @@ mod tests {
     #[test]
     fn the_page_shows_this_code() {
         let page = include_str!("../docs/rust.md");
-        for name in ["thread", "child"] {
-            let source = include_str!("blocking_work.rs");
-            let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
-            assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");
-        }
+        let code = include_str!("blocking_work.rs")
+            .split("// [thread]\n")
+            .nth(1)
+            .unwrap();
+        assert!(page.contains(&format!("```rust\n{code}```")));
     }
 }

@@ -1,5 +1,5 @@
 //! A service as you deploy it: it leads some streams, and on SIGTERM it finishes its work and releases their locks.
-//! `docs/rust.md` shows this code, and a test of it.
+//! `docs/rust.md` shows one of its tests.
 
 use std::{error::Error, io, time::Duration};
 
@@ -12,7 +12,6 @@ use tokio::{
     time::sleep,
 };
 
-// [shutdown]
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().init();
@@ -39,7 +38,6 @@ async fn work(leadership: Leadership) -> io::Result<()> {
     }
     Ok(()) // the lock is released when this returns
 }
-// [shutdown]
 
 #[cfg(test)]
 use leasewarden::{StreamName, lock::InMemoryLockService};
@@ -92,10 +90,10 @@ mod tests {
     #[test]
     fn the_guide_shows_this_code() {
         let page = include_str!("../docs/rust.md");
-        for name in ["shutdown", "test"] {
-            let source = include_str!("coordinator.rs");
-            let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
-            assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");
-        }
+        let code = include_str!("coordinator.rs")
+            .split("// [test]\n")
+            .nth(1)
+            .unwrap();
+        assert!(page.contains(&format!("```rust\n{code}```")));
     }
 }

@@ -21,9 +21,9 @@ block() { # file
     sed -nE 's,^(//! )?(cargo add [^#]*).*,\2,p' "$repository/$1"
 }
 
-# The README's line for a special case.
+# The Rust guide's line for a special case.
 line_for() { # pattern
-    sed -nE "s/^- \*\*$1.*\`(cargo add [^\`]*)\`.*/\1/p" "$repository/README.md"
+    sed -nE "s/^- \*\*$1.*\`(cargo add [^\`]*)\`.*/\1/p" "$repository/docs/rust.md"
 }
 
 # Goes to a new folder, with the workspace's versions of all dependencies.

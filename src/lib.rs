@@ -25,8 +25,10 @@
 //!
 //! # Set it up
 //!
+//! The crate is not published yet, so add it from a clone of its repository:
+//!
 //! ```sh
-//! cargo add leasewarden --features latest # with kube 5, leave out the feature
+//! cargo add leasewarden --path ../leasewarden --features latest # with kube 5, leave out the feature
 //! cargo add tokio --features full
 //! ```
 //!
@@ -64,6 +66,12 @@
 //! | `testkit` | [`testkit`] |
 //! | `crd` | [`crd`] |
 //! | `cli` | the program `leasewarden`. A library does not need it |
+//!
+//! If your program chooses a Kubernetes version for kube 5 and also sets `latest`, the build can fail with `Both v1_33 and v1_37 features
+//! are enabled`. An older kube is compiled beside ours, so choose the cluster with [`cluster::config_from`] instead of its `Config`.
+//!
+//! With both TLS providers in a program, your own use of rustls panics until one is the default. If you need both, call rustls's
+//! `CryptoProvider::install_default` at the start of `main`, and Leasewarden uses your choice. The feature `mongodb` always brings `ring`.
 
 #![warn(missing_debug_implementations)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

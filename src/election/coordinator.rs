@@ -40,7 +40,7 @@ use crate::{
 ///
 /// Work may stop its own stream. Such a call does not wait for that stream, whose lock is released when the work has ended.
 ///
-/// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#shut-down-cleanly) helps you to choose the times.
+/// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#shut-down-cleanly) shows how to shut down.
 ///
 /// ```
 /// # use leasewarden::{LeaderElector, election::{DeploymentMode, LeaderElectionCoordinator}, lock::InMemoryLockService};
@@ -309,6 +309,10 @@ impl LeaderElectionCoordinator {
     /// leader only for a moment, even if there are hundreds. The next turn comes when the store has answered the releases so far, or
     /// earlier if `limit` requires it. Work that is slow to stop delays the others by a tenth of the TTL at most. Work that still runs
     /// after nine tenths of `limit` is dropped, so that its lock can be released.
+    ///
+    /// Choose a `limit` a few seconds above the [drain timeout](Self::drain_timeout), and add the time of two writes for each stream. If you
+    /// keep the default drain timeout and it does not fit, the last stream may get only a tenth of `limit` to finish. The Pod's
+    /// `terminationGracePeriodSeconds` must cover `limit` and your `preStop` hook.
     ///
     /// A standby whose acquisition has no answer waits for 2 s, or for an eighth of the TTL if that is longer. If that acquisition was
     /// applied and your program exits, the lock stays held until it expires.

@@ -18,7 +18,7 @@ pub enum Leader {
     /// you can forward a request to it.
     Other(String),
     /// Nobody that this process knows of: the stream is paused or changing hands, the store cannot be reached, or the holder has the name
-    /// of this process.
+    /// of this process. So give replicas on one machine a `POD_NAME` each.
     Unknown,
 }
 

@@ -42,6 +42,9 @@ tokio::task_local! {
 ///   [`is_stop_requested`](Self::is_stop_requested) or waits for [`stop_requested`](Self::stop_requested), and drop the clone when the work
 ///   has ended. [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#threads-and-child-processes) has more.
 ///
+/// A clone that is never dropped keeps the lock, and a release that waits for it logs a warning. After a loss or a stall, the lock expires
+/// although clones exist: another replica can start about a tenth of the TTL after a loss, or sooner if a clock drifts.
+///
 /// Time can pass between a check and a write. So send the [`token`](Self::token) with every write, if your store can check it.
 ///
 /// ```

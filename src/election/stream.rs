@@ -28,7 +28,7 @@ use crate::{
 pub enum DeploymentMode {
     /// On one instance at a time.
     SingleLeader,
-    /// On every instance at once, without a lock.
+    /// On every instance at once, without a lock or a watchdog.
     AllInstances,
 }
 

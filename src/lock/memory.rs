@@ -26,6 +26,9 @@ use crate::support::{mutex::lock, runtime::paused};
 /// A test can take a lock away, delete it, let it expire (with a [`ManualClock`](super::ManualClock)), and make all requests
 /// fail. So you can see what your service does when it loses its leadership.
 ///
+/// With `#[tokio::test(start_paused = true)]`, the locks follow the test's time. Create the service after time is paused, and use `sleep`
+/// instead of `advance`, which skips the renewals. To let a lock expire, call [`fail_requests`](Self::fail_requests), and sleep for the TTL.
+///
 /// ```
 /// # use leasewarden::{LeaderElector, StreamName, lock::InMemoryLockService};
 /// # #[tokio::main(flavor = "current_thread")]

@@ -1,4 +1,5 @@
-//! The guide of each language, followed as a reader does: run its program twice, stop the leader, break the work, and find the cause.
+//! The guide of each language, followed as a reader does: run its program twice, and stop the leader. The tests also break the
+//! work, to check what the guide says about `restart` and the watchdog.
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
@@ -24,13 +25,23 @@ fn block(page: &str, language: &str, index: usize) -> String {
     rest.split_once("```").unwrap().0.to_owned()
 }
 
+/// The guide's program, with `faults` before the line that processes an order. They let the files `fail` and `hang` break the work once.
+fn breakable(page: &str, language: &str, faults: &[&str]) -> String {
+    let program = program(page, language);
+    let mut lines = program.lines();
+    let work = lines.find(|line| line.contains("processed an order")).unwrap();
+    let indent = work.strip_suffix(work.trim_start()).unwrap();
+    let faults = faults.join(&format!("\n{indent}"));
+    program.replace(work, &format!("{indent}{faults}\n{work}"))
+}
+
 fn folder_with(file: &str, program: &str) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join(file), program).unwrap();
     folder
 }
 
-/// `stop` stands for Ctrl-C. `cause` is how the page says that the failure shows.
+/// `stop` stands for Ctrl-C. `cause` is how the failure shows in the status.
 async fn follow(folder: &Path, replica: &mut Command, stop: Signal, cause: &str) {
     let store = format!("local:{}", folder.join("locks.db").display());
     let mut serve = leasewarden(&["serve", "--store", &store, "--listen", "127.0.0.1:0"]);
@@ -59,7 +70,9 @@ async fn follow(folder: &Path, replica: &mut Command, stop: Signal, cause: &str)
 
 #[tokio::test]
 async fn rust() {
-    assert!(include_str!("../../examples/orders.rs").ends_with(&program("rust.md", "rust")));
+    let example =
+        include_str!("../../examples/orders.rs").replace("        break_on_request().await?;\n", "");
+    assert!(example.contains(&program("rust.md", "rust")));
     let folder = tempfile::tempdir().unwrap();
     let mut replica = command(built("examples/orders"));
     follow(folder.path(), &mut replica, Signal::INT, "returned an error").await;
@@ -67,7 +80,12 @@ async fn rust() {
 
 #[tokio::test]
 async fn python() {
-    let folder = folder_with("orders.py", &program("python.md", "python"));
+    let faults = [
+        "import os",
+        "if os.path.exists('fail'): os.remove('fail'); raise ConnectionError()",
+        "if os.path.exists('hang'): os.remove('hang'); time.sleep(60)",
+    ];
+    let folder = folder_with("orders.py", &breakable("python.md", "python", &faults));
     let mut replica = command("python3");
     replica
         .args(["-u", "orders.py"])
@@ -96,7 +114,12 @@ async fn python_with_asyncio_and_as_a_scheduled_job() {
 
 #[tokio::test]
 async fn node() {
-    let folder = folder_with("orders.mjs", &program("nodejs.md", "js"));
+    let faults = [
+        "const { existsSync, rmSync } = await import('node:fs');",
+        "if (existsSync('fail')) { rmSync('fail'); throw new RangeError(); }",
+        "if (existsSync('hang')) { rmSync('hang'); await sleep(60000); }",
+    ];
+    let folder = folder_with("orders.mjs", &breakable("nodejs.md", "js", &faults));
     symlink(
         installed("node", None).join("node_modules"),
         folder.path().join("node_modules"),
@@ -114,7 +137,11 @@ async fn node() {
 // Java and bash cannot handle SIGINT if the tests run in the background of a shell, which ignores it.
 #[tokio::test]
 async fn java_from_its_source() {
-    let folder = folder_with("Orders.java", &program("java.md", "java"));
+    let faults = [
+        r#"if (new java.io.File("fail").delete()) throw new IllegalStateException();"#,
+        r#"if (new java.io.File("hang").delete()) Thread.sleep(60_000);"#,
+    ];
+    let folder = folder_with("Orders.java", &breakable("java.md", "java", &faults));
     let mut replica = java(&[installed("java", None).join("leasewarden.jar")], "Orders.java");
     follow(
         folder.path(),
@@ -127,7 +154,11 @@ async fn java_from_its_source() {
 
 #[tokio::test]
 async fn bash() {
-    let folder = folder_with("orders.sh", &program("bash.md", "bash"));
+    let faults = [
+        "if rm fail 2>/dev/null; then lead_fail 'the database is down'; return 1; fi",
+        "if rm hang 2>/dev/null; then sleep 60; fi",
+    ];
+    let folder = folder_with("orders.sh", &breakable("bash.md", "bash", &faults));
     symlink(
         installed("bash", None).join("leasewarden.sh"),
         folder.path().join("leasewarden.sh"),
