@@ -39,6 +39,10 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, update, list, watch]
+  # Only for the example's own command, which also prints earlier leaders.
+  - apiGroups: [leasewarden.dev]
+    resources: [changestreamleaders]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -89,6 +89,11 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
         })
     };
     let first = leader("");
+    let log = eventually("the example's command prints its table", || {
+        let log = shell(&format!("kubectl logs {}", pod_of(&first)));
+        log.contains("HOLDER").then_some(log)
+    });
+    assert!(!log.contains("permission") && !log.contains("WARN"), "{log}");
     run(&page, "4. Stop the leader");
     let second = leader(&first);
     assert_ne!(pod_of(&second), pod_of(&first));
@@ -111,12 +116,12 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
         (says("Crash Reason:") && says("LeaderCrashed")).then_some(())
     });
 
-    run(&page, "6. Break the work");
+    run(&page, "6. Roll out a broken version");
     eventually("the state names the cause", || {
         let shown = run(&page, "7. Find the cause");
         (shown.contains("Failing") && shown.contains("exit code 2")).then_some(())
     });
-    run(&page, "8. Repair the work");
+    run(&page, "8. Roll back");
     drop(clean_up);
     let left = node().json(&["get", "pods", "--namespace", "default"]).unwrap();
     assert_eq!(living(&left), Vec::<String>::new());
