@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 ///
 ///   leasewarden wait orders --for working --timeout 2m
 ///
-/// Wait until any replica leads, until none does, or until a certain Pod leads:
+/// Wait until the lock is held, until it is free, or until a certain Pod holds it.
+/// The minimum hold of a finished job counts as held:
 ///
 ///   leasewarden wait orders --for held
 ///   leasewarden wait orders --for free
