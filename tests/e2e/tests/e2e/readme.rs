@@ -11,13 +11,13 @@ use crate::{
 
 const ELECTIONS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
-/// The command of the README's section on the chart that begins like this. The node has the image already.
+/// The README's command that begins like this. The node has the image already.
 fn command(start: &str) -> String {
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md");
     let readme = std::fs::read_to_string(readme).unwrap();
-    let (_, section) = readme.split_once("## Install the chart\n").unwrap();
-    section
+    readme
         .lines()
+        .map(|line| line.trim_start_matches("$ "))
         .find(|line| line.starts_with(start))
         .unwrap()
         .to_owned()
