@@ -14,7 +14,6 @@
 //! | `rules` | the safety rules, each of which can be switched off |
 //! | `search` | tries every schedule, the shortest first |
 //! | `runs` | the situations that are searched, with all rules and without each rule |
-//! | `traces` | a schedule as `docs/dev/traces.md` shows it |
 //! | `walk` | long random schedules with all faults at once |
 //!
 //! `docs/dev/proof.md` says what this proves.
@@ -27,6 +26,5 @@ mod rules;
 mod runs;
 mod search;
 mod server;
-mod traces;
 mod walk;
 mod world;

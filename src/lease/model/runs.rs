@@ -6,7 +6,6 @@ use super::{
     edits::EDITS,
     rules::Rule,
     search::search,
-    traces,
     world::{Bounds, Candidate, Clocks, FAST, FREE, NO_REVIVAL, ONE_LEADER, PROOF, SLOW, TOKENS},
 };
 
@@ -200,10 +199,7 @@ fn check(bounds: Bounds) {
         found.reached.contains("a second leader"),
         "this proves nothing, because there was never a second leader"
     );
-    assert!(
-        page("proof.md").contains(&row),
-        "docs/dev/proof.md must say:\n\n{row}"
-    );
+    is_on_the_page("proof.md", &row);
 }
 
 /// Switches a rule off. The shortest schedule in which a property fails must be the one that the page shows.
@@ -215,18 +211,21 @@ fn check_without(rule: Rule, bounds: Bounds, property: &str) {
     let found = search(&bounds);
     let (broken, schedule) = found.broken.expect("nothing goes wrong without this rule");
     assert_eq!(broken, property);
-    let trace = traces::trace(rule, property, &schedule);
-    let heading = format!("Situation: {}\n", bounds.name);
-    let text = page("traces.md");
-    let section = text.split("\n## ").find(|section| section.starts_with(&heading));
-    assert!(
-        section.is_some_and(|section| section.contains(&trace)),
-        "docs/dev/traces.md must say:\n\n## {heading}\n{trace}"
+    let steps = schedule
+        .iter()
+        .enumerate()
+        .map(|(n, step)| format!("{}. {step}\n", n + 1));
+    let steps: String = steps.collect();
+    let trace = format!(
+        "Without this rule (`{rule:?}`), this property fails: *{property}*. Example: {}.\n\n{steps}",
+        bounds.name
     );
+    is_on_the_page("traces.md", &trace);
 }
 
-fn page(name: &str) -> String {
-    std::fs::read_to_string(format!("{}/docs/dev/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+fn is_on_the_page(name: &str, text: &str) {
+    let page = std::fs::read_to_string(format!("{}/docs/dev/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    assert!(page.contains(text), "docs/dev/{name} must say:\n\n{text}");
 }
 
 /// Each situation is searched with all rules, and then without each rule that is listed under it. The searches differ in nothing

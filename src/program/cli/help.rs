@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-pub(super) const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Run your program as the leader", &["run", "serve"]),
     ("See who leads", &["status", "dashboard", "history"]),
     ("Check in scripts", &["who", "wait", "verify"]),

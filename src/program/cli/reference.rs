@@ -1,6 +1,6 @@
 //! `leasewarden reference`: prints `docs/command-line.md`, which has the help of all subcommands. A test compares them.
 //!
-//! An option that several subcommands share stands once, and the others link to it.
+//! Options that many subcommands share stand once, and each subcommand names those that it takes.
 
 use std::{
     error::Error,
@@ -10,7 +10,7 @@ use std::{
 
 use clap::{Arg, ArgAction, Args, Command};
 
-use super::{help::GROUPS, store::Store};
+use super::store::Store;
 use crate::program::log::Log;
 
 const HEADER: &str = "\
@@ -18,8 +18,9 @@ const HEADER: &str = "\
 
 # The command line
 
-This page has the `--help` of each command, but describes shared options only once. The container image has the same program, which also works
-as [a plugin of kubectl](#leasewarden-completion).
+This page shows what `leasewarden COMMAND --help` prints, but lists the [common options](#common-options) only once. The container image
+has the same program. As a plugin, each command is also available as `kubectl leasewarden COMMAND`; see
+[completion](#leasewarden-completion).
 
 - An empty variable counts as not set, unless the option says what an empty value means.
 - Write durations as `500ms`, `1m30s` or `1d`. A day has 24 hours.
@@ -33,13 +34,8 @@ const COMMON: &str = "
 ## Common options
 
 Each command says which of these it takes. All commands also take `-h` or `--help`, and `-V` or `--version`.
-";
 
-/// A part of the page that describes the options of `command`.
-struct Part {
-    link: String,
-    command: Command,
-}
+";
 
 pub(crate) fn run(command: Command) -> Result<(), Box<dyn Error>> {
     io::stdout().write_all(page(command).as_bytes())?;
@@ -47,91 +43,55 @@ pub(crate) fn run(command: Command) -> Result<(), Box<dyn Error>> {
 }
 
 fn page(mut program: Command) -> String {
+    let common = Log::augment_args(Store::augment_args(Command::new("common")))
+        .disable_help_flag(true)
+        .help_template("{options}");
     program = program.disable_help_subcommand(true);
     program.build();
-    let mut text = format!("{HEADER}{}{COMMON}", index());
-    let mut earlier = Vec::new();
-    for (title, group) in [
-        ("Store", Store::augment_args(Command::new("store"))),
-        ("Log", Log::augment_args(Command::new("log"))),
-    ] {
-        let mut command = group.disable_help_flag(true).help_template("{options}");
-        // Writing to a text cannot fail.
-        let _ = write!(text, "\n### {title} options\n\n{}", help(command.clone()));
-        // This gives switches their default, as they have it in the subcommands.
-        command.build();
-        let link = format!("the [{0} options](#{0}-options)", command.get_name());
-        earlier.push(Part { link, command });
-    }
+    let mut index = "| command | purpose |\n|---|---|\n".to_owned();
+    let mut sections = String::new();
     for command in program.get_subcommands().filter(|command| !command.is_hide_set()) {
         let name = command.get_name();
-        let body = section(command.clone(), &earlier);
-        let _ = write!(text, "\n## leasewarden {name}\n\n{body}");
-        earlier.push(Part {
-            link: link_to(name),
-            command: command.clone(),
-        });
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        // Writing to a text cannot fail.
+        let _ = writeln!(index, "| [`{name}`](#leasewarden-{name}) | {about} |");
+        let _ = write!(
+            sections,
+            "\n## leasewarden {name}\n\n{}",
+            section(command.clone(), &common)
+        );
     }
-    text
+    format!("{HEADER}{index}{COMMON}{}{sections}", help(common))
 }
 
-fn link_to(name: &str) -> String {
-    format!("[`{name}`](#leasewarden-{name})")
-}
-
-/// The subcommands, in the groups of `leasewarden --help`.
-fn index() -> String {
-    let mut table = "| purpose | commands |\n|---|---|\n".to_owned();
-    for (purpose, names) in GROUPS {
-        let links: Vec<_> = names.iter().copied().map(link_to).collect();
-        let _ = writeln!(table, "| {purpose} | {} |", links.join(", "));
-    }
-    table
-}
-
-/// The help of a subcommand, with links in place of the options that an `earlier` part describes.
-fn section(mut command: Command, earlier: &[Part]) -> String {
-    // Otherwise, the usage of a command that has only shared options would lose its `[OPTIONS]`.
-    let usage = command.render_usage().to_string().replacen("Usage: ", "", 1);
-    let mut command = command.override_usage(usage).mut_args(|arg| {
-        let hide = arg.is_hide_set() || matches!(arg.get_action(), ArgAction::Help | ArgAction::Version);
-        arg.hide(hide)
-    });
-    let mut links = Vec::new();
-    for part in earlier {
-        let is_shared = |arg: &Arg| !arg.is_hide_set() && has_option(&part.command, arg);
-        let names: Vec<_> = command
+/// The help of a subcommand, with a link in place of the common options.
+fn section(mut command: Command, common: &Command) -> String {
+    // An option may have a common name but a meaning of its own, as the operator's `--namespace` has.
+    let is_common = |arg: &Arg| {
+        common
             .get_arguments()
-            .filter(|arg| is_shared(arg))
-            .filter_map(|arg| Some(format!("`--{}`", arg.get_long()?)))
-            .collect();
-        if names.is_empty() {
-            continue;
-        }
-        links.push(if names.len() == part.command.get_arguments().count() {
-            part.link.clone()
-        } else {
-            format!("{} as in {}", names.join(", "), part.link)
-        });
-        command = command.mut_args(|arg| {
-            let hide = arg.is_hide_set() || is_shared(&arg);
-            arg.hide(hide)
-        });
+            .any(|other| other.get_long() == arg.get_long() && other.get_help() == arg.get_help())
+    };
+    let names: Vec<_> = command
+        .get_arguments()
+        .filter(|arg| is_common(arg))
+        .filter_map(|arg| Some(format!("`--{}`", arg.get_long()?)))
+        .collect();
+    // Otherwise, the usage of a command that has only common options would lose its `[OPTIONS]`.
+    let usage = command.render_usage().to_string().replacen("Usage: ", "", 1);
+    let help = help(command.override_usage(usage).mut_args(|arg| {
+        let hide = arg.is_hide_set()
+            || is_common(&arg)
+            || matches!(arg.get_action(), ArgAction::Help | ArgAction::Version);
+        arg.hide(hide)
+    }));
+    if names.is_empty() {
+        return help;
     }
-    if links.is_empty() {
-        return help(command);
-    }
-    format!("{}\nAlso takes {}.\n", help(command), links.join(", and "))
-}
-
-/// The name is not enough, because an option may have a meaning of its own, as the operator's `--namespace` has.
-fn has_option(command: &Command, option: &Arg) -> bool {
-    !option.is_positional()
-        && command.get_arguments().any(|other| {
-            other.get_long() == option.get_long()
-                && other.get_help() == option.get_help()
-                && other.get_default_values() == option.get_default_values()
-        })
+    format!(
+        "{help}\n[Common options](#common-options): {}.\n",
+        names.join(", ")
+    )
 }
 
 /// A code block that depends neither on the terminal nor on the environment.
