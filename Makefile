@@ -229,7 +229,7 @@ graph: ## Check that the library has few dependencies, and the program only one 
 	hack/graph.sh
 
 .PHONY: consumer
-consumer: build ## Check the README's `cargo add` lines beside each version of kube, and run two programs that were made with them
+consumer: build ## Check the docs' `cargo add` lines beside each version of kube, and run two programs that were made with them
 	hack/consumer.sh
 
 .PHONY: spelling

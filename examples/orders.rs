@@ -1,5 +1,4 @@
-//! The program of `docs/rust.md`, which keeps its lock in the file `locks.db`. To try `docs/work-health.md` in Rust, create a file `fail`
-//! or `hang`, which breaks the work once.
+//! The program of `docs/rust.md`, which keeps its lock in the file `locks.db`. Here, the files `fail` and `hang` also break its work once.
 
 use std::{error::Error, io, time::Duration};
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The releases that the checks of docs/guarantees.md compare with. They come from the git history, and are kept in
+# The releases that the checks of docs/upgrading.md compare with. They come from the git history, and are kept in
 # ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}. Without a version, this script takes the latest one.
 #
 #   hack/released.sh [program [VERSION]]   prints the path of its program, and builds it if necessary

@@ -1,4 +1,4 @@
-//! The promises of `docs/guarantees.md`. Most tests ask a release and this version the same, and check that nothing of the first
+//! The promises of `docs/upgrading.md`. Most tests ask a release and this version the same, and check that nothing of the first
 //! answer is missing in the second. Others let both work side by side. `tests/clients` has the released clients.
 
 #![cfg(target_os = "linux")]

@@ -1,4 +1,4 @@
-//! The commands of `docs/install.md` work for somebody who has only the built-in role `admin`, in some namespaces.
+//! The commands of the manual work for somebody who has only the built-in role `admin`, in some namespaces.
 
 use std::{path::Path, time::Duration};
 

@@ -30,7 +30,7 @@ fn after_kubectl_scale_an_upgrade_reports_the_conflict_and_both_solutions_work(c
     let replicas = || cluster.get("one", DEPLOYMENT)["spec"]["replicas"].clone();
     scale(5);
     let said = cluster.release(&["upgrade"], "one", &json!({})).unwrap_err();
-    // docs/install.md quotes this.
+    // docs/troubleshooting.md quotes this.
     assert!(said.contains("conflict with \"kubectl\""), "{said}");
     assert!(said.contains(".spec.replicas"), "{said}");
     assert_eq!(replicas(), 5);

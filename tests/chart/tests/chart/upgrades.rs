@@ -159,7 +159,7 @@ async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, sets: &[Value
     leadership.release().await;
 }
 
-/// Helm 3 cannot roll back to a role that it has kept. `docs/install.md` says so.
+/// Helm 3 cannot roll back to a role that it has kept. `docs/upgrading.md` says so.
 #[tokio::test]
 async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades() {
     a_leader_keeps_its_lock(&Stage::new("helm3").await, &Release::new("0.1.1"), &sets(), false).await;
