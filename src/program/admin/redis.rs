@@ -110,7 +110,7 @@ impl Admin for RedisAdmin {
         let mut findings = self.check_rights().await;
         for master in masters {
             match self.query_at(&master, &redis::cmd("INFO")).await {
-                Ok(info) => findings.extend(check_settings(&master, &info)),
+                Ok(info) => findings.extend(check_settings(&master, &self.locks.link.url.kind, &info)),
                 Err(error) => findings.push(Finding::Hint(format!(
                     "cannot check eviction and persistence: {error}"
                 ))),
@@ -238,7 +238,7 @@ impl RedisAdmin {
     }
 }
 
-fn check_settings(master: &Address, info: &InfoDict) -> Vec<Finding> {
+fn check_settings(master: &Address, kind: &Kind, info: &InfoDict) -> Vec<Finding> {
     let field = |name: &str| info.get::<String>(name).unwrap_or_default();
     let version = match info.get::<String>("valkey_version") {
         Some(version) => format!("Valkey {version}"),
@@ -263,6 +263,12 @@ fn check_settings(master: &Address, info: &InfoDict) -> Vec<Finding> {
         )),
     };
     let mut findings = vec![role, eviction, persistence];
+    // Only a hint, because a cluster of one shard works with either URL.
+    if field("cluster_enabled") == "1" && matches!(kind, Kind::Single) {
+        findings.push(Finding::Hint(format!(
+            "{master} is in a cluster, so it grants only the locks of its own slots. Write redis+cluster://"
+        )));
+    }
     let number = |name| info.get::<u64>(name).unwrap_or(0);
     if (1..number("used_memory")).contains(&number("maxmemory")) && field("maxmemory_policy") == "noeviction"
     {

@@ -60,6 +60,16 @@ async fn all_spellings_of_a_database_lead_to_one_lock() {
 }
 
 #[tokio::test]
+async fn doctor_says_if_a_single_server_is_in_a_cluster() {
+    let [node] = cluster().await;
+    for (scheme, has_hint) in [("redis", true), ("redis+cluster", false)] {
+        let (_, output) = finish(&format!("{scheme}://{}", address(&node)), &["doctor", "--ttl=1h"]).await;
+        assert!(output.contains("is a master"), "{output}");
+        assert_eq!(output.contains("Write redis+cluster://"), has_hint, "{output}");
+    }
+}
+
+#[tokio::test]
 async fn the_documented_users_suffice_and_no_password_is_logged() {
     let (server, [node]) = (Redis::start("").await, cluster().await);
     let sentinel = sentinel("redis-server", &server, "").await;
