@@ -22,7 +22,7 @@ case ${1:-} in
         new=$(realpath "$cache.new")
         cd "$target"
         # Cargo compares the times of these files, so `cp -a` must keep them.
-        find . -regextype posix-extended -maxdepth 4 -regex '.*/(debug|lto)/((\.fingerprint|build)/[^/]*|deps/[^/]*\.(d|rlib|rmeta|so))' \
+        find debug -regextype posix-extended -maxdepth 2 -regex 'debug/((\.fingerprint|build)/[^/]*|deps/[^/]*\.(d|rlib|rmeta|so))' \
             ! -name '*leasewarden*' ! -name '*released*' -prune -exec cp -a --parents --target-directory "$new" {} +
         mv "$new" "${new%.new}"
         ;;
