@@ -70,9 +70,11 @@ async fn follow(folder: &Path, replica: &mut Command, stop: Signal, cause: &str)
 
 #[tokio::test]
 async fn rust() {
-    let example =
-        include_str!("../../examples/orders.rs").replace("        break_on_request().await?;\n", "");
-    assert!(example.contains(&program("rust.md", "rust")));
+    let (example, _faults) = include_str!("../../examples/orders.rs")
+        .split_once("\nasync fn break_on_request")
+        .unwrap();
+    let example = example.replace("        break_on_request().await?;\n", "");
+    assert!(example.ends_with(&program("rust.md", "rust")));
     let folder = tempfile::tempdir().unwrap();
     let mut replica = command(built("examples/orders"));
     follow(folder.path(), &mut replica, Signal::INT, "returned an error").await;
