@@ -1,16 +1,14 @@
 //! Builds with a fake `go`, and installs with a fake conda. They write a word instead of a program, and wait when a test wants that.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod common;
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use common::{PATIENCE, Place, start};
 use leasewarden_harness::eventually_within;
 use rustix::process::{Signal, kill_process_group};
+
+use crate::common::{PATIENCE, Place, start};
 
 /// Records the name of the program, writes half of the file, waits until the test lets it continue, and writes the whole file.
 const GO: &str = r#"#!/bin/sh

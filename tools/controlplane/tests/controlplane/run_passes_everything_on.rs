@@ -1,10 +1,8 @@
 //! `controlplane run -- COMMAND` passes signals to the command, and returns its exit code.
-#![allow(clippy::unwrap_used, missing_docs)]
 
-mod common;
-
-use common::{Place, start};
 use leasewarden_harness::Signal;
+
+use crate::common::{Place, start};
 
 #[tokio::test]
 async fn its_command_finds_the_control_plane_and_decides_the_exit_code() {

@@ -1,14 +1,12 @@
 //! When a test run ends in any way, its control plane stops, and its folder is deleted.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod common;
 
 use std::process::{Command, Stdio};
 
-use common::{PATIENCE, Place, is_inside, start};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::eventually_within;
 use rustix::process::{Signal, kill_process, kill_process_group};
+
+use crate::common::{PATIENCE, Place, is_inside, start};
 
 /// A test run that lasts until Ctrl-C, or until its input is closed.
 fn test_run(place: &Place) -> Command {
@@ -67,7 +65,7 @@ async fn when_a_test_panics() {
         panic!("as tests do");
     }
     let place = Place::new();
-    let mut run = start(&mut place.inside("when_a_test_panics"));
+    let mut run = start(&mut place.inside("nothing_is_left_behind::when_a_test_panics"));
     assert!(run.prints("VERSION ").await.starts_with('v'));
     assert!(!run.ends().await.success());
     eventually_within(PATIENCE, "nothing is left", async || place.is_clean()).await;

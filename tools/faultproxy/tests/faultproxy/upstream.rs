@@ -1,6 +1,4 @@
 //! A small test server on a thread of its own. It records the requests, answers 200 to each, and serves one watch.
-// Each test program uses a part of it.
-#![allow(clippy::unwrap_used, dead_code, missing_docs, unreachable_pub)]
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,9 +15,8 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
-/// Generous, because a busy machine is slow.
 /// The server's clock stands still.
-pub const DATE: &str = "Tue, 01 Dec 2026 03:00:00 GMT";
+pub(crate) const DATE: &str = "Tue, 01 Dec 2026 03:00:00 GMT";
 
 #[derive(Default)]
 struct State {
@@ -30,7 +27,7 @@ struct State {
     waker: Option<Waker>,
 }
 
-pub struct Upstream {
+pub(crate) struct Upstream {
     state: Arc<Mutex<State>>,
     url: String,
     // Dropping this ends the thread.
@@ -38,7 +35,7 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let state = Arc::new(Mutex::new(State::default()));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -76,13 +73,13 @@ impl Upstream {
         }
     }
 
-    pub fn config(&self) -> kube::Config {
+    pub(crate) fn config(&self) -> kube::Config {
         let mut config = kube::Config::new(self.url.parse().unwrap());
         config.auth_info.token = Some("of-the-base".to_owned().into());
         config
     }
 
-    pub fn seen(&self) -> Vec<String> {
+    pub(crate) fn seen(&self) -> Vec<String> {
         self.state
             .lock()
             .unwrap()
@@ -92,7 +89,7 @@ impl Upstream {
             .collect()
     }
 
-    pub fn arrivals(&self) -> Vec<Instant> {
+    pub(crate) fn arrivals(&self) -> Vec<Instant> {
         self.state
             .lock()
             .unwrap()
@@ -102,12 +99,12 @@ impl Upstream {
             .collect()
     }
 
-    pub fn authorization(&self) -> Vec<String> {
+    pub(crate) fn authorization(&self) -> Vec<String> {
         self.state.lock().unwrap().authorization.clone()
     }
 
     /// The next event of the watch.
-    pub fn event(&self, event: &'static str) {
+    pub(crate) fn event(&self, event: &'static str) {
         let mut state = self.state.lock().unwrap();
         state.events.push_back(Bytes::from_static(event.as_bytes()));
         if let Some(waker) = state.waker.take() {
@@ -115,7 +112,7 @@ impl Upstream {
         }
     }
 
-    pub fn watches(&self) -> usize {
+    pub(crate) fn watches(&self) -> usize {
         self.state.lock().unwrap().watches
     }
 }

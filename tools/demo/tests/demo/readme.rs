@@ -1,7 +1,5 @@
 //! The examples of the README's section "Try it", run as a reader runs them: in two terminals, with Ctrl-C in the first.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 use std::{
     os::unix::{fs::PermissionsExt, process::CommandExt},
     path::Path,

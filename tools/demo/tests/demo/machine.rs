@@ -1,7 +1,5 @@
 //! What `make demo` decides before it compiles. Scripts stand in for the compiler and the installer.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 use std::os::unix::fs::PermissionsExt;
 
 use leasewarden_harness::{Output, command, output};

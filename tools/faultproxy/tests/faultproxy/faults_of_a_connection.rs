@@ -1,7 +1,4 @@
 //! Faults that leave a connection partly open. The test client reads and writes the bytes itself.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod upstream;
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +6,8 @@ use leasewarden_faultproxy::{Fault, FaultProxy, Match, StatusCode};
 use leasewarden_harness::{LIMIT, eventually};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use upstream::Upstream;
+
+use crate::upstream::Upstream;
 
 async fn connect(proxy: &FaultProxy) -> TcpStream {
     let address = proxy.url().replace("http://", "");

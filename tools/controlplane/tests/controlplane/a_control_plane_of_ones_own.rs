@@ -1,11 +1,7 @@
 //! Tests the functions of a control plane that a test does not share.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod common;
 
 use std::time::Duration;
 
-use common::PATIENCE;
 use data_encoding::BASE64;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
@@ -15,6 +11,8 @@ use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::eventually_within;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
+
+use crate::common::PATIENCE;
 
 #[tokio::test]
 async fn the_api_server_can_stop_crash_and_start_again() {

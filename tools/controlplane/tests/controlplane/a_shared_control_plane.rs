@@ -1,15 +1,13 @@
 //! Tests the functions of a shared control plane: namespaces, users, kubectl and running controllers.
-#![allow(clippy::unwrap_used, missing_docs)]
 
-mod common;
-
-use common::{PATIENCE, Place, is_inside, start};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, Client, ResourceExt as _};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::eventually_within;
+
+use crate::common::{PATIENCE, Place, is_inside, start};
 
 #[tokio::test]
 async fn gives_every_test_a_namespace_of_its_own() {
@@ -150,7 +148,8 @@ async fn an_existing_cluster_is_used_and_its_namespaces_are_deleted() {
     }
     let control_plane = ControlPlane::shared().await;
     let place = Place::new();
-    let mut run = place.inside("an_existing_cluster_is_used_and_its_namespaces_are_deleted");
+    let mut run =
+        place.inside("a_shared_control_plane::an_existing_cluster_is_used_and_its_namespaces_are_deleted");
     run.env("USE_EXISTING_CLUSTER", "true")
         .env("KUBECONFIG", control_plane.kubeconfig_path());
     let mut run = start(&mut run);

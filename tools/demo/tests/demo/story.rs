@@ -1,7 +1,5 @@
 //! The demo, run as a person runs it: what it shows, and that it leaves nothing behind.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},

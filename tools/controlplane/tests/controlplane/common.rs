@@ -1,5 +1,4 @@
 //! Shared by these tests: a folder for each test, and a list of the processes that it started.
-#![allow(dead_code, clippy::unwrap_used, missing_docs, unreachable_pub)]
 
 use std::path::Path;
 use std::process::Command;
@@ -8,50 +7,50 @@ use std::time::Duration;
 use leasewarden_harness::Process;
 
 /// On a busy machine, a control plane may take minutes to start and stop.
-pub const PATIENCE: Duration = Duration::from_secs(240);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 
-pub fn start(command: &mut Command) -> Process {
+pub(crate) fn start(command: &mut Command) -> Process {
     Process::start(command).with_limit(PATIENCE)
 }
 
 const INSIDE: &str = "LEASEWARDEN_TEST_INSIDE";
 
 /// Whether [`Place::inside`] started this process. Then it plays a test run that fails.
-pub fn is_inside() -> bool {
+pub(crate) fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
 /// A folder for all files of a test. Each process that the test starts has the folder in its environment.
-pub struct Place {
-    pub folder: tempfile::TempDir,
+pub(crate) struct Place {
+    pub(crate) folder: tempfile::TempDir,
 }
 
 impl Place {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             folder: tempfile::tempdir().unwrap(),
         }
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.folder.path()
     }
 
     /// A command that runs `controlplane` with this folder.
-    pub fn controlplane(&self, arguments: &[&str]) -> Command {
+    pub(crate) fn controlplane(&self, arguments: &[&str]) -> Command {
         let mut command = self.command(env!("CARGO_BIN_EXE_controlplane"));
         command.args(arguments);
         command
     }
 
-    /// A command that runs this test again in another process. There, [`is_inside`] is true.
-    pub fn inside(&self, test: &str) -> Command {
+    /// A command that runs the test `MODULE::NAME` again in another process. There, [`is_inside`] is true.
+    pub(crate) fn inside(&self, test: &str) -> Command {
         let mut command = self.command(std::env::current_exe().unwrap());
         command.args(["--exact", test, "--nocapture"]).env(INSIDE, "1");
         command
     }
 
-    pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+    pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = leasewarden_harness::command(program);
         command.env("TMPDIR", self.path());
         command
@@ -61,7 +60,7 @@ impl Place {
     }
 
     /// The command lines of the processes that the test started.
-    pub fn running(&self) -> Vec<String> {
+    pub(crate) fn running(&self) -> Vec<String> {
         let variable = format!("TMPDIR={}", self.path().display());
         let read = |file| std::fs::read(file).map(|text| String::from_utf8_lossy(&text).into_owned());
         std::fs::read_dir("/proc")
@@ -76,7 +75,7 @@ impl Place {
     }
 
     /// The folders of the test's control planes.
-    pub fn folders(&self) -> Vec<std::path::PathBuf> {
+    pub(crate) fn folders(&self) -> Vec<std::path::PathBuf> {
         let entries = std::fs::read_dir(self.path()).unwrap();
         entries
             .map(|entry| entry.unwrap().path())
@@ -89,7 +88,7 @@ impl Place {
             .collect()
     }
 
-    pub fn is_clean(&self) -> bool {
+    pub(crate) fn is_clean(&self) -> bool {
         self.running().is_empty() && self.folders().is_empty()
     }
 }

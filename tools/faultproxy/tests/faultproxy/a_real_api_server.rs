@@ -1,5 +1,4 @@
 //! TLS, certificates, watches and conflicts with a real API server.
-#![allow(clippy::unwrap_used, missing_docs)]
 
 use http::Request;
 use http_body_util::BodyExt as _;

@@ -1,7 +1,4 @@
 //! Each fault, in front of a small test server that records the requests.
-#![allow(clippy::unwrap_used, missing_docs)]
-
-mod upstream;
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +8,8 @@ use kube::Client;
 use kube::client::Body;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Method};
 use leasewarden_harness::{LIMIT, eventually};
-use upstream::{DATE, Upstream};
+
+use crate::upstream::{DATE, Upstream};
 
 /// A client that never retries.
 fn client(proxy: &FaultProxy, upstream: &Upstream) -> Client {
