@@ -1,4 +1,4 @@
-//! `make bench-crash`: the time from SIGKILL of a leader until the next one works, beside client-go.
+//! `make bench ARGS=crash`: the time from SIGKILL of a leader until the next one works, beside client-go.
 //!
 //! Each kill has a stream of its own, so that all wait for their TTLs at the same time.
 

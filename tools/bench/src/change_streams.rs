@@ -1,17 +1,16 @@
-//! `make bench-change-streams`: the events per second and the memory of a `Follower`, each beside a baseline.
+//! `make bench ARGS=change-streams`: the events per second and the memory of a `Follower`, each beside a baseline.
 //!
 //! Both read the same backlog, in turns. Each reading has a process of its own, for its peak memory.
 
-use std::{cell::Cell, env, error::Error, hint::black_box, process, time::Instant};
+use std::{cell::Cell, env, hint::black_box, process, time::Instant};
 
-use clap::Parser;
+use clap::Args;
 use futures_util::TryStreamExt;
 use leasewarden::{
     LeaderElector,
     change_stream::{Follower, HandlerError},
     stores::MongoLockService,
 };
-use leasewarden_bench::{process::memory, stats::Summary};
 use leasewarden_harness::Mongo;
 use mongodb::{
     Client,
@@ -21,13 +20,14 @@ use mongodb::{
 };
 use serde::{Deserialize, Serialize};
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+use crate::{Error, process::memory, setup, stats::Summary};
+
+type Result<T> = std::result::Result<T, Error>;
 
 const LARGE_EVENTS: u32 = 5;
 
-/// Measure how quickly a follower reads a change stream, beside the driver's bare loop
-#[derive(Debug, Parser)]
-struct Cli {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// The size of the small backlog. The large one has ten times as many events. Handlers that write get a 25th of each
     #[arg(long, default_value_t = 50_000)]
     events: u32,
@@ -82,13 +82,13 @@ struct Sample {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let cli = Cli::parse();
-    if let Some(reading) = &cli.reading {
+pub(crate) async fn run(options: &Options) -> Result<()> {
+    if let Some(reading) = &options.reading {
         let sample = serde_json::from_str::<Reading>(reading)?.measure().await?;
         println!("{}", serde_json::to_string(&sample)?);
         return Ok(());
     }
+    setup::install(["mongod"])?;
     let mongo = Mongo::replica_set().await;
     println!("| source | events | reader | per second | ratio to the first | peak MiB |");
     println!("|---|---|---|---|---|---|");
@@ -96,7 +96,7 @@ async fn main() -> Result<()> {
     let start = orders.watch().await?.resume_token();
     for _ in 0..10 {
         orders
-            .insert_many((0..cli.events).map(|_| doc! { "text": "x".repeat(500) }))
+            .insert_many((0..options.events).map(|_| doc! { "text": "x".repeat(500) }))
             .await?;
     }
     let compare = |start: &Option<ResumeToken>, source, events, readers: &[Reader]| {
@@ -108,12 +108,12 @@ async fn main() -> Result<()> {
                 reader,
                 events,
             });
-            take_turns(&readings.collect::<Vec<_>>(), cli.rounds)?;
+            take_turns(&readings.collect::<Vec<_>>(), options.rounds)?;
         }
         Result::Ok(())
     };
     for source in [Source::Collection, Source::Database] {
-        compare(&start, source, cli.events, &[Reader::BareLoop, Reader::Run])?;
+        compare(&start, source, options.events, &[Reader::BareLoop, Reader::Run])?;
     }
     let transactions = [
         Reader::Transactions,
@@ -121,7 +121,7 @@ async fn main() -> Result<()> {
         Reader::BulkTransactions,
     ];
     for readers in [&[Reader::Inserts, Reader::FailingInserts][..], &transactions] {
-        compare(&start, Source::Collection, cli.events / 25, readers)?;
+        compare(&start, Source::Collection, options.events / 25, readers)?;
     }
 
     let large = mongo.collection("large").await;
@@ -173,7 +173,7 @@ fn median(samples: &[Sample]) -> Result<Sample> {
 impl Reading {
     fn measure_in_child(&self) -> Result<Sample> {
         let output = process::Command::new(env::current_exe()?)
-            .args(["--reading", &serde_json::to_string(self)?])
+            .args(["change-streams", "--reading", &serde_json::to_string(self)?])
             .stderr(process::Stdio::inherit())
             .output()?;
         Ok(serde_json::from_slice(&output.stdout)?)

@@ -3,6 +3,9 @@
 //!
 //! On SIGTERM, its work ends, the locks are released, and it exits with 0. When its standard input is closed, the program that
 //! started it is gone, and it exits without a release.
+//!
+//! This is a separate binary because its resident memory is compared with that of the small programs in `tools/rivals`. As a
+//! subcommand of `leasewarden-bench`, it would also load parts of the database drivers and of all benchmarks.
 
 use std::{
     error::Error,

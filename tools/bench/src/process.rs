@@ -4,7 +4,7 @@ use std::{fs, io, process::Command, time::Instant};
 
 /// Measures the CPU time of a process from a moment on.
 #[derive(Debug)]
-pub struct Cpu {
+pub(crate) struct Cpu {
     pid: u32,
     begun: Instant,
     ticks: u64,
@@ -16,7 +16,7 @@ impl Cpu {
     ///
     /// # Errors
     /// If there is no such process.
-    pub fn start(pid: u32) -> io::Result<Self> {
+    pub(crate) fn start(pid: u32) -> io::Result<Self> {
         let output = Command::new("getconf").arg("CLK_TCK").output()?;
         let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         let ticks_per_second = text
@@ -35,7 +35,7 @@ impl Cpu {
     /// # Errors
     /// If the process has ended.
     #[allow(clippy::cast_precision_loss)]
-    pub fn cores(&self) -> io::Result<f64> {
+    pub(crate) fn cores(&self) -> io::Result<f64> {
         let used = (ticks(self.pid)? - self.ticks) as f64 / self.ticks_per_second;
         Ok(used / self.begun.elapsed().as_secs_f64())
     }
@@ -58,7 +58,7 @@ fn ticks(pid: u32) -> io::Result<u64> {
 ///
 /// # Errors
 /// If there is no such process.
-pub fn memory(pid: u32) -> io::Result<(f64, f64)> {
+pub(crate) fn memory(pid: u32) -> io::Result<(f64, f64)> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let mib = |name: &str| {
         let line = status.lines().find(|line| line.starts_with(name));

@@ -4,22 +4,22 @@ use serde::Serialize;
 
 /// A summary of samples, in seconds.
 #[derive(Debug, Clone, Serialize)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// How many samples there are.
-    pub n: usize,
+    pub(crate) n: usize,
     /// Their mean.
-    pub mean: f64,
+    pub(crate) mean: f64,
     /// Their median.
-    pub median: f64,
+    pub(crate) median: f64,
     /// The smallest sample that at least 99 % of them do not exceed. With fewer than 100 samples, this is the worst.
-    pub p99: f64,
+    pub(crate) p99: f64,
     /// The longest.
-    pub worst: f64,
+    pub(crate) worst: f64,
 }
 
 impl Summary {
     /// `None` if there are no samples.
-    pub fn of(mut seconds: Vec<f64>) -> Option<Self> {
+    pub(crate) fn of(mut seconds: Vec<f64>) -> Option<Self> {
         seconds.sort_by(f64::total_cmp);
         let n = seconds.len();
         let worst = *seconds.last()?;

@@ -1,4 +1,4 @@
-//! Runs the controller of `make bench-controller` as the work of a library.
+//! Runs the controller of `make bench ARGS=controller` as the work of a library.
 
 #[path = "../../bench/src/controller/reconciler.rs"]
 mod reconciler;

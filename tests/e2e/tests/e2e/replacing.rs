@@ -1,4 +1,4 @@
-//! A rollout of the operator waits for no TTL. `make bench-operator` measures how quick the hand-over is.
+//! A rollout of the operator waits for no TTL. `make bench ARGS=operator` measures how quick the hand-over is.
 
 use std::{
     io::{BufRead as _, BufReader},

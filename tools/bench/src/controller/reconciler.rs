@@ -1,4 +1,4 @@
-//! The controller of `make bench-controller`. All Rust libraries run this one, so `tools/rivals` compiles this file too.
+//! The controller of `make bench ARGS=controller`. All Rust libraries run this one, so `tools/rivals` compiles this file too.
 //!
 //! It has the shape of `examples/controller.rs`: a standby keeps its cache filled and skips each reconcile, and a new leader reconciles
 //! everything. One object is always being reconciled, so that a leader is at work when it gets SIGTERM. The others need nothing.

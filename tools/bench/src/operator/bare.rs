@@ -12,7 +12,7 @@ use kube::{
 use leasewarden::crd::ChangeStreamLeader;
 use serde_json::json;
 
-use crate::Error;
+use super::Error;
 
 /// Begins to watch. The returned future writes the statuses of the existing objects, until the watch ends or a write fails.
 pub(crate) async fn start(

@@ -17,16 +17,19 @@ use kube::{
     api::{ListParams, WatchEvent, WatchParams},
 };
 use leasewarden::crd::ChangeStreamLeader;
-use leasewarden_bench::process::{Cpu, memory};
 use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::{
-    Error, Options, say,
+use super::{
+    Error, Options,
     stage::{LIMIT, Stage},
     takeover::{self, CHANGES, Takeover},
+};
+use crate::{
+    process::{Cpu, memory},
+    progress,
 };
 
 pub(crate) const NAMESPACE: &str = "footprint";
@@ -95,7 +98,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
         )));
     }
     stage.namespace(NAMESPACE).await?;
-    say(&format!("creating {} Leases", options.leases));
+    progress(&format!("creating {} Leases", options.leases));
     let created = AtomicUsize::new(0);
     stream::iter(0..options.leases)
         .map(|n| {
@@ -104,7 +107,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
                 create(&stage.client, n, options).await?;
                 let so_far = created.fetch_add(1, Ordering::SeqCst) + 1;
                 if so_far.is_multiple_of(2000) {
-                    say(&format!("created {so_far}"));
+                    progress(&format!("created {so_far}"));
                 }
                 Ok::<_, Error>(())
             }
@@ -122,13 +125,13 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
     ));
     let operator = stage.operator(NAMESPACE, &[]);
     let objects = Api::<ChangeStreamLeader>::namespaced(stage.client.clone(), NAMESPACE);
-    say("waiting until the operator shows all of them");
+    progress("waiting until the operator shows all of them");
     let started = Instant::now();
     eventually_within(LIMIT, "every leader is shown", async || {
         tokio::time::sleep(Duration::from_secs(5)).await;
         statuses(&objects).await.is_ok_and(|(shown, _)| {
             let (seconds, renewed) = (started.elapsed().as_secs(), renewals.load(Ordering::SeqCst));
-            say(&format!(
+            progress(&format!(
                 "{shown} are shown after {seconds} s and {renewed} renewals"
             ));
             shown == options.leases
@@ -137,7 +140,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<(Footpri
     .await;
     // The operator found all Leases at once. After a TTL, its writes for them are spread evenly.
     tokio::time::sleep(options.ttl()).await;
-    say(&format!("measuring for {} s", options.seconds));
+    progress(&format!("measuring for {} s", options.seconds));
     let writes = Arc::new(AtomicU64::new(0));
     let counting = tokio::spawn(count(objects.clone(), Arc::clone(&writes)));
     let cpu = Cpu::start(operator.id())?;
@@ -229,7 +232,7 @@ pub(crate) async fn renew(client: Client, options: Options, renewals: Arc<Atomic
             let request = Request::patch(path(&format!("/stream-{n}")));
             match send(&client, request, "application/merge-patch+json", &renewal).await {
                 Ok(()) => drop(renewals.fetch_add(1, Ordering::SeqCst)),
-                Err(error) => say(&format!("a renewal failed: {error}")),
+                Err(error) => progress(&format!("a renewal failed: {error}")),
             }
             drop(permit);
         });
@@ -270,6 +273,6 @@ pub(crate) async fn count(objects: Api<ChangeStreamLeader>, writes: Arc<AtomicU6
         Ok::<_, kube::Error>(())
     };
     if let Err(error) = follow.await {
-        say(&format!("the watch of the statuses ended: {error}"));
+        progress(&format!("the watch of the statuses ended: {error}"));
     }
 }

@@ -15,7 +15,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Request;
 use kube::{Api, Client};
 use leasewarden::crd::ChangeStreamLeader;
-use leasewarden_bench::process::{Cpu, memory};
 use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::json;
@@ -24,11 +23,14 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 
-use crate::{
+use super::{
     Error, Options,
     footprint::{self, AT_ONCE, NAMESPACE, count, micro_time, send, statuses},
-    say,
     stage::{LIMIT, Stage},
+};
+use crate::{
+    process::{Cpu, memory},
+    progress,
 };
 
 /// With a TTL of 15 s, this many take the default budget.
@@ -90,7 +92,7 @@ async fn row(stage: &Stage, options: &Options, others: Option<(&'static str, usi
         Some((NODES, _)) => (format!("{leases} node heartbeats"), 10, 0),
         Some(_) => (format!("{leases} elections"), 2, leases),
     };
-    say(&format!("measuring beside {beside}"));
+    progress(&format!("measuring beside {beside}"));
     let writes = stream::iter(0..leases).map(|n| write(&stage.client, namespace, n));
     writes.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
     let (renewals, mut tasks) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
@@ -168,7 +170,7 @@ async fn renew(client: Client, namespace: &str, leases: usize, period: Duration,
     due.for_each_concurrent(AT_ONCE, |n| async move {
         match write(client, namespace, n).await {
             Ok(()) => drop(renewals.fetch_add(1, SeqCst)),
-            Err(error) => say(&format!("a renewal failed: {error}")),
+            Err(error) => progress(&format!("a renewal failed: {error}")),
         }
     })
     .await;

@@ -21,15 +21,14 @@ use leasewarden::{
     InstanceId, LeaseLockService, LockService, StreamName, Ttl,
     crd::{ChangeStreamLeader, ChangeStreamLeaderStatus},
 };
-use leasewarden_bench::{process::Cpu, stats::Summary};
 use leasewarden_harness::eventually_within;
 
-use crate::{
+use super::{
     Error, Options, bare,
     footprint::Footprint,
-    say,
     stage::{LIMIT, Stage},
 };
+use crate::{process::Cpu, progress, stats::Summary};
 
 const NAMESPACE: &str = "latency";
 
@@ -108,7 +107,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
         ttl: Ttl::new(options.ttl())?,
     });
     let operator = stage.operator(NAMESPACE, &[]);
-    say(&format!("acquiring {} Leases", options.streams));
+    progress(&format!("acquiring {} Leases", options.streams));
     let held: Vec<_> = stream::iter(0..options.streams)
         .map(|n| {
             let leaders = Arc::clone(&leaders);
@@ -151,7 +150,7 @@ pub(crate) async fn measure(stage: &Stage, options: &Options) -> Result<Truth, E
     let beside = Footprint::new(operator.id(), &cpu, options.streams)?;
     drop(operator);
 
-    say("measuring the same with bare writes and watches");
+    progress("measuring the same with bare writes and watches");
     let mut relay = tokio::spawn(bare::start(&stage.client, NAMESPACE).await?);
     let bare = tokio::select! {
         bare = time_changes(&objects, &leaders, &held, options) => bare?,
@@ -179,7 +178,7 @@ async fn time_changes(
     let pending = Arc::<Mutex<Pending>>::default();
     let watching = tokio::spawn(watch(objects.clone(), Arc::clone(&pending)));
     tokio::time::sleep(Duration::from_secs(2)).await;
-    say(&format!(
+    progress(&format!(
         "changing the leader {} times per second, for {} s",
         options.transitions, options.seconds
     ));
@@ -285,7 +284,7 @@ async fn watch(objects: Api<ChangeStreamLeader>, pending: Arc<Mutex<Pending>>) {
         Ok::<_, kube::Error>(())
     };
     if let Err(error) = follow.await {
-        say(&format!("the watch of the statuses ended: {error}"));
+        progress(&format!("the watch of the statuses ended: {error}"));
     }
 }
 

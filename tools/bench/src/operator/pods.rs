@@ -9,15 +9,15 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use leasewarden::crd::{ChangeStreamLeader, HELD};
-use leasewarden_bench::process::memory;
 use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::{
-    Error, say,
+use super::{
+    Error,
     stage::{LIMIT, Stage},
 };
+use crate::{process::memory, progress};
 
 const NAMESPACE: &str = "pods";
 /// The SHA-256 of the mark of Pod 0, which comes last in a list.
@@ -35,7 +35,7 @@ pub(crate) async fn measure(stage: &Stage, pods: usize) -> Result<Memory, Error>
     if pods == 0 {
         return Err(Error::Failed("--pods must be at least 1".to_owned()));
     }
-    say(&format!("creating {pods} Pods"));
+    progress(&format!("creating {pods} Pods"));
     stage.namespace(NAMESPACE).await?;
     stream::iter(0..pods)
         .map(Ok)

@@ -7,7 +7,7 @@ use kube::{Api, Client, api::PostParams};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::{Process, eventually_within, free_port, http::Request, install_crd, leasewarden};
 
-use crate::Error;
+use super::Error;
 
 /// A measurement that waits longer than this has failed.
 pub(crate) const LIMIT: Duration = Duration::from_secs(300);

@@ -18,12 +18,12 @@ use leasewarden_harness::Signal;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::{
+use super::{
     Error,
     footprint::{NAMESPACE, path, send},
-    say,
     stage::Stage,
 };
+use crate::progress;
 
 /// How many Leases get another leader in each of the two measurements.
 pub(crate) const CHANGES: usize = 200;
@@ -39,19 +39,19 @@ pub(crate) struct Takeover {
     pub(crate) killed: f64,
 }
 
-/// Call it while the Leases of the [`footprint`](crate::footprint) are renewed.
+/// Call it while the Leases of the [`footprint`](super::footprint) are renewed.
 pub(crate) async fn measure(stage: &Stage) -> Result<Takeover, Error> {
     let first = stage.replica(NAMESPACE);
     first.says(LEADS).await;
     let second = stage.replica(NAMESPACE);
     second.says(STANDS_BY).await;
-    say("stopping a replica");
+    progress("stopping a replica");
     first.process.signal(Signal::TERM);
     let ended = longest(stage, 0, Duration::from_millis(20)).await?;
     second.says(LEADS).await;
     let third = stage.replica(NAMESPACE);
     third.says(STANDS_BY).await;
-    say("killing a replica");
+    progress("killing a replica");
     second.process.signal(Signal::KILL);
     let killed = longest(stage, CHANGES, Duration::from_millis(100)).await?;
     Ok(Takeover { ended, killed })

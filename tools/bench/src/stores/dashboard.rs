@@ -1,8 +1,6 @@
-//! `make bench-dashboard`: how soon the dashboard shows many streams, beside `leasewarden status` on the same store.
+//! `make bench ARGS=dashboard`: how soon the dashboard shows many streams, beside `leasewarden status` on the same store.
 //!
 //! Both times begin when the command starts. The browser is already running, as a user's is.
-
-mod store;
 
 use std::{
     io::{BufRead, BufReader},
@@ -10,15 +8,14 @@ use std::{
     time::Instant,
 };
 
-use clap::{Parser, ValueEnum, value_parser};
-use leasewarden_bench::stats::Summary;
+use clap::{Args, ValueEnum, value_parser};
 use leasewarden_harness::{Chromium, Process};
 
-use crate::store::{Kind, LISTED, Result, Store};
+use super::store::{Kind, LISTED, Result, Store};
+use crate::{setup, stats::Summary};
 
-/// Measure how soon the dashboard shows many streams
-#[derive(Debug, Parser)]
-struct Cli {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// The stores, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Kind::value_variants().to_vec())]
     store: Vec<Kind>,
@@ -31,19 +28,19 @@ struct Cli {
 }
 
 #[tokio::main]
-async fn main() -> Result<()> {
-    let cli = Cli::parse();
+pub(crate) async fn run(options: &Options) -> Result<()> {
+    setup::install(options.store.iter().copied().filter_map(Kind::server))?;
     let mut browser = Chromium::start().await;
     println!(
         "| store | `status` | until the page shows the streams | ratio | a search |\n|---|---|---|---|---|"
     );
-    for &kind in &cli.store {
+    for &kind in &options.store {
         let (store, _server) = Store::start(kind).await?;
-        store.fill(cli.streams.try_into()?).await?;
+        store.fill(options.streams.try_into()?).await?;
         let mut runs = Vec::new();
-        for _ in 0..cli.runs {
+        for _ in 0..options.runs {
             let status = status(&store)?;
-            let (shown, search) = dashboard(&store, &mut browser, cli.streams).await?;
+            let (shown, search) = dashboard(&store, &mut browser, options.streams).await?;
             runs.push([status, shown, search]);
         }
         let median = |column: usize| Summary::of(runs.iter().map(|run| run[column]).collect());

@@ -9,11 +9,11 @@ use std::{
 
 use futures_util::future::try_join_all;
 use leasewarden::{LeaderElector, LockError, Ttl};
-use leasewarden_bench::process::Cpu;
 use leasewarden_harness::{LIMIT, Process, command};
 use tokio::time::sleep;
 
-use crate::store::{Result, Store};
+use super::store::{Result, Store};
+use crate::process::Cpu;
 
 /// Competes until standard input is closed. Prints the name of each stream that it leads, and `lost` for each loss.
 pub(crate) async fn compete(task: &str) -> Result<()> {
@@ -46,7 +46,7 @@ pub(crate) async fn measure(store: &Store, streams: u32) -> Result<Many> {
     let output = tempfile::Builder::new().append(true).tempfile()?;
     let mut command = command(env::current_exe()?);
     command
-        .arg("--compete")
+        .args(["stores", "--compete"])
         .arg(serde_json::to_string(&(store, streams))?);
     command
         .stdin(Stdio::piped())

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, api::PostParams};
 use leasewarden::{InstanceId, StreamName, Ttl};
-use leasewarden_bench::stats::Summary;
 use mongodb::bson::{Document, doc};
 
-use crate::store::{Kind, NAMESPACE, Result, Store, kube_config};
+use super::store::{Kind, NAMESPACE, Result, Store, kube_config};
+use crate::stats::Summary;
 
 /// How many turns each side gets. Disks and other programs change their pace within seconds, which must hit both sides alike.
 const TURNS: u32 = 15;

@@ -5,11 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_bench::process::memory;
 use leasewarden_harness::{LIMIT, Process};
 use tokio::time::sleep;
 
-use crate::store::{LISTED, Result, Store};
+use super::store::{LISTED, Result, Store};
+use crate::process::memory;
 
 /// Acquires this many locks. Returns the highest memory in MiB that `status` needs for a table, and for JSON.
 pub(crate) async fn measure(store: &Store, streams: usize) -> Result<(f64, f64)> {

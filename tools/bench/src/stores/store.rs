@@ -1,6 +1,6 @@
 //! Starts each store, and connects to it.
 
-use std::{any::Any, error::Error, path::Path, process::Command, sync::Arc};
+use std::{any::Any, path::Path, process::Command, sync::Arc};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -12,7 +12,7 @@ use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::{Mongo, Redis, leasewarden};
 use serde::{Deserialize, Serialize};
 
-pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
+pub(crate) type Result<T> = std::result::Result<T, crate::Error>;
 
 /// The benchmark has the API server to itself.
 pub(crate) const NAMESPACE: &str = "default";
@@ -25,6 +25,17 @@ pub(crate) enum Kind {
     SQLite,
     MongoDB,
     Kubernetes,
+}
+
+impl Kind {
+    /// The program that must be in `PATH`.
+    pub(crate) fn server(self) -> Option<&'static str> {
+        match self {
+            Self::Redis => Some("redis-server"),
+            Self::MongoDB => Some("mongod"),
+            Self::SQLite | Self::Kubernetes => None,
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]

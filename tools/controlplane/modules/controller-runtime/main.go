@@ -1,4 +1,4 @@
-// controller-runtime-controller is the controller of `make bench-controller` on controller-runtime. It does the same work, and
+// controller-runtime-controller is the controller of `make bench ARGS=controller` on controller-runtime. It does the same work, and
 // prints the same lines, as tools/bench/src/controller/reconciler.rs.
 //
 // Two settings differ from the defaults, and give it its quickest hand-over: a standby fills its cache and its queue

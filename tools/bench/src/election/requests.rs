@@ -8,12 +8,13 @@ use std::{thread::sleep, time::Duration};
 use leasewarden_harness::electors::{Elector, What};
 use serde::Serialize;
 
-use crate::{
-    Error, Options,
+use super::{
+    Comparison,
     metrics::Counted,
     side::Side,
     stage::{SHARED, Stage, knows, leads, seconds},
 };
+use crate::Error;
 
 /// Longer than a TTL, so that the requests of the start do not count.
 const SETTLE: Duration = Duration::from_secs(17);
@@ -78,7 +79,12 @@ pub(crate) fn idle(stage: &Stage, length: u64) -> Result<Idle, Error> {
     })
 }
 
-pub(crate) fn requests(stage: &Stage, side: Side, options: &Options, idle: &Idle) -> Result<Requests, Error> {
+pub(crate) fn requests(
+    stage: &Stage,
+    side: Side,
+    options: &Comparison,
+    idle: &Idle,
+) -> Result<Requests, Error> {
     let leases = side.leases("requests", options.streams);
     let leader = stage.start(side, SHARED, "requests-0", &leases)?;
     leads(&leader, leases.len())?;

@@ -3,7 +3,6 @@
 
 use std::{thread::sleep, time::Duration};
 
-use leasewarden_bench::stats::Summary;
 use leasewarden_faultproxy::{Fault, FaultProxy, Match};
 use leasewarden_harness::{
     electors::{Span, What, overlaps},
@@ -14,9 +13,12 @@ use tempfile::NamedTempFile;
 use super::pairs::{Pair, Trial, trials};
 use crate::{
     Error,
-    handover::leads_still,
-    side::Side,
-    stage::{LIMIT, Stage, seconds},
+    election::{
+        handover::leads_still,
+        side::Side,
+        stage::{LIMIT, Stage, seconds},
+    },
+    stats::Summary,
 };
 
 /// The outages last 0.5 s, 1.5 s and so on. A whole number of seconds would end just as a library tries again.

@@ -6,11 +6,14 @@ use super::{
     table::{Better, Row, Table, Unit},
     trade_off::{self, TradeOff},
 };
-use crate::{Options, progress, side::Side, stage::Stage};
+use crate::{
+    election::{Comparison, side::Side, stage::Stage},
+    progress,
+};
 
 const OTHER_TTLS: [Side; 2] = [Side::OursTtl10, Side::OursTtl20];
 
-pub(crate) fn compare(stage: &Stage, options: &Options) -> (Table, TradeOff) {
+pub(crate) fn compare(stage: &Stage, options: &Comparison) -> (Table, TradeOff) {
     for side in Side::ALL {
         // A build must not slow down a measurement. If it fails, the measurements report that.
         let _ = side.program();

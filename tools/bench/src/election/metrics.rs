@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use leasewarden_harness::now;
 
-use crate::{Error, stage::Stage};
+use super::stage::Stage;
+use crate::Error;
 
 /// How many requests there were by a moment, by verb and status code.
 #[derive(Debug, Clone)]

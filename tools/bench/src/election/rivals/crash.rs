@@ -6,14 +6,16 @@
 
 use std::{thread, time::Duration};
 
-use leasewarden_bench::stats::Summary;
 use leasewarden_harness::electors::{Elector, Event, What};
 
 use super::pairs::trials;
 use crate::{
     Error,
-    side::Side,
-    stage::{LIMIT, Stage, seconds},
+    election::{
+        side::Side,
+        stage::{LIMIT, Stage, seconds},
+    },
+    stats::Summary,
 };
 
 /// The shortest and the longest time between two of our renewals, in periods. All between are equally likely.

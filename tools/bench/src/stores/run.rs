@@ -1,24 +1,20 @@
-//! `make bench-stores`: the speed of each store, the cost of many streams, and the memory of `status`. A part that does not work shows as
-//! a failed row, and the command fails after the other parts.
+//! The options, and the rows of each store.
 
-mod many;
-mod speed;
-mod status;
-mod store;
+use std::{panic::AssertUnwindSafe, time::Duration};
 
-use std::{panic::AssertUnwindSafe, process::ExitCode, time::Duration};
-
-use clap::{Parser, ValueEnum, value_parser};
+use clap::{Args, ValueEnum, value_parser};
 use futures_util::FutureExt;
 
-use crate::{
-    speed::Speed,
+use super::{
+    many,
+    speed::{self, Speed},
+    status,
     store::{Kind, Result, Store},
 };
+use crate::setup;
 
-/// Measure each store: locks per second, many streams in three processes, and the memory of `leasewarden status`
-#[derive(Debug, Parser)]
-struct Cli {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// The stores, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Kind::value_variants().to_vec())]
     store: Vec<Kind>,
@@ -37,38 +33,38 @@ struct Cli {
 }
 
 #[tokio::main]
-async fn main() -> Result<ExitCode> {
-    let cli = Cli::parse();
-    if let Some(task) = &cli.compete {
-        return many::compete(task).await.map(|()| ExitCode::SUCCESS);
+pub(crate) async fn run(options: &Options) -> Result<()> {
+    if let Some(task) = &options.compete {
+        return many::compete(task).await;
     }
+    setup::install(options.store.iter().copied().filter_map(Kind::server))?;
     println!("| store | | result |\n|---|---|---|");
-    let mut code = ExitCode::SUCCESS;
-    for &kind in &cli.store {
+    let mut outcome = Ok(());
+    for &kind in &options.store {
         let mut print = |what: &str, row: Result<String>| {
             let result = row.unwrap_or_else(|error| {
-                code = ExitCode::FAILURE;
+                outcome = Err("a part has failed. Its row says why".into());
                 format!("**failed**: {}", error.to_string().replace(['\n', '|'], " "))
             });
             println!("| {kind:?} | {what} | {result} |");
         };
         let started = AssertUnwindSafe(Store::start(kind)).catch_unwind().await;
         match started.unwrap_or_else(|_| Err("it does not start; standard error has the reason".into())) {
-            Ok((store, _server)) => measure(&cli, &store, print).await,
+            Ok((store, _server)) => measure(options, &store, print).await,
             Err(error) => print("the server", Err(error)),
         }
     }
-    Ok(code)
+    outcome
 }
 
-async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<String>)) {
+async fn measure(options: &Options, store: &Store, mut print: impl FnMut(&str, Result<String>)) {
     print(
         "locks per second",
-        speed_row(store, Duration::from_secs(cli.seconds)).await,
+        speed_row(store, Duration::from_secs(options.seconds)).await,
     );
 
     let mut earlier_cores = None;
-    for streams in [cli.streams / 10, cli.streams] {
+    for streams in [options.streams / 10, options.streams] {
         let row = many::measure(store, streams).await.map(|many| {
             let result = format!(
                 "all led after {:.1?}, none lost, {:.3} CPUs",
@@ -85,9 +81,9 @@ async fn measure(cli: &Cli, store: &Store, mut print: impl FnMut(&str, Result<St
         print(&format!("{streams} streams in three processes"), row);
     }
 
-    let row = status::measure(store, cli.listed).await;
+    let row = status::measure(store, options.listed).await;
     let row = row.map(|(table, json)| format!("{table:.0} MiB, as JSON {json:.0} MiB"));
-    print(&format!("`status` of {} streams", cli.listed), row);
+    print(&format!("`status` of {} streams", options.listed), row);
 }
 
 async fn speed_row(store: &Store, time: Duration) -> Result<String> {

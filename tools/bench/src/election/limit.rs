@@ -22,10 +22,8 @@ use leasewarden_harness::{
 use serde_json::json;
 use tower::ServiceBuilder;
 
-use crate::{
-    Error,
-    stage::{LIMIT, SHARED, Stage, seconds},
-};
+use super::stage::{LIMIT, SHARED, Stage, seconds};
+use crate::Error;
 
 const RELEASED: &str = "released";
 

@@ -1,10 +1,8 @@
 //! The report: tables in Markdown, as `docs/dev/benchmarks.md` shows them, or JSON.
 
-use leasewarden_bench::stats::Summary;
 use serde::Serialize;
 
-use crate::{
-    Error,
+use super::{
     handover::AtOnce,
     many::{Many, Start, TTL},
     overload::{Overload, Shutdown},
@@ -12,6 +10,7 @@ use crate::{
     rivals::{Table, TradeOff},
     spread::Spread,
 };
+use crate::{Error, stats::Summary};
 
 #[derive(Serialize)]
 pub(crate) struct Report {

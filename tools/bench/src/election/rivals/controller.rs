@@ -1,4 +1,4 @@
-//! `make bench-controller`: the leader of a controller gets SIGTERM. The time runs until its successor begins the first reconcile.
+//! `make bench ARGS=controller`: the leader of a controller gets SIGTERM. The time runs until its successor begins the first reconcile.
 //!
 //! The libraries take turns. All pairs of one library fill their caches first, so that no list slows down a hand-over.
 
@@ -11,7 +11,6 @@ use clap::{Args, value_parser};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, api::PostParams};
-use leasewarden_bench::stats::Summary;
 use leasewarden_harness::{
     electors::{Event, What},
     now,
@@ -19,10 +18,14 @@ use leasewarden_harness::{
 
 use super::pairs::{Pair, at_once, trials};
 use crate::{
-    Error, progress,
-    report::{Report, time},
-    side::Side,
-    stage::{LIMIT, Stage, seconds},
+    Error,
+    election::{
+        report::{Report, time},
+        side::Side,
+        stage::{LIMIT, Stage, seconds},
+    },
+    progress, setup,
+    stats::Summary,
 };
 
 /// Ours comes first.
@@ -59,6 +62,7 @@ struct Sample {
 
 /// Measures, and prints the table.
 pub(crate) fn run(options: &Options) -> Result<(), Error> {
+    setup::build_rivals(&["--features=controller"])?;
     for side in SIDES {
         // A build must not slow down a measurement. If it fails, the measurements report that.
         let _ = side.program();

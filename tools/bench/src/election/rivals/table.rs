@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::Serialize;
 
-use crate::{Error, side::Side};
+use crate::{Error, election::side::Side};
 
 #[derive(Serialize)]
 pub(crate) struct Table {
@@ -120,7 +120,7 @@ impl fmt::Display for Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rivals::plot;
+    use crate::election::rivals::plot;
 
     fn table(better: Better, second: Result<f64, Error>) -> Table {
         let results = [Ok(0.008), second, Ok(9.5), Ok(9.5), Ok(1.0)];

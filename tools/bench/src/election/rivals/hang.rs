@@ -9,8 +9,10 @@ use leasewarden_harness::electors::What;
 use super::pairs::trials;
 use crate::{
     Error,
-    side::Side,
-    stage::{Stage, seconds},
+    election::{
+        side::Side,
+        stage::{Stage, seconds},
+    },
 };
 
 pub(super) const WATCHDOG: Duration = Duration::from_secs(15);

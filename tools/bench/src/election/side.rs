@@ -77,7 +77,7 @@ impl Side {
     pub(crate) fn program(self) -> Result<PathBuf, Error> {
         let name = match self {
             Self::Ours | Self::OursTtl10 | Self::OursTtl20 => "leasewarden-elector",
-            Self::OursController => "leasewarden-controller",
+            Self::OursController => return Ok(std::env::current_exe()?),
             Self::KubeLeaseManager => "kube-lease-manager-elector",
             Self::KubeLeaderElection => "kube-leader-election-elector",
             Self::ClientGo | Self::QuickClientGo => return Ok(locate("clientgo-elector")?),
@@ -85,11 +85,7 @@ impl Side {
         };
         let program = std::env::current_exe()?.with_file_name(name);
         if !program.is_file() {
-            return Err(format!(
-                "{} is missing. `make bench-election` builds it",
-                program.display()
-            )
-            .into());
+            return Err(format!("{} is missing. `make bench` builds it", program.display()).into());
         }
         Ok(program)
     }
@@ -112,6 +108,9 @@ impl Side {
         arguments.extend_from_slice(options);
         if self.is_ours() {
             arguments.push(format!("--ttl={}", self.ttl().as_secs()));
+        }
+        if self == Self::OursController {
+            arguments.insert(0, "reconcile".to_owned());
         }
         if self == Self::QuickClientGo {
             arguments.push(format!("--retry-period={:?}", self.period()));

@@ -6,7 +6,8 @@ use leasewarden_controlplane::ControlPlane;
 use leasewarden_harness::electors::{Elector, What};
 use serde_json::json;
 
-use crate::{Error, side::Side};
+use super::side::Side;
+use crate::Error;
 
 /// A measurement that waits longer than this has failed.
 pub(crate) const LIMIT: Duration = Duration::from_secs(180);

@@ -1,11 +1,9 @@
-//! `leasewarden-controller`: the controller of `make bench-controller` under an `Election` with the default settings, as in
-//! `examples/controller.rs`. It prints what happens in the format of `leasewarden_harness::electors`.
+//! Runs the controller under an `Election` with the default settings, as in `examples/controller.rs`. It prints what happens in the
+//! format of `leasewarden_harness::electors`.
 
-mod reconciler;
+use std::{io::Read as _, path::PathBuf, sync::Arc, time::Duration};
 
-use std::{error::Error, io::Read as _, path::PathBuf, sync::Arc, time::Duration};
-
-use clap::Parser;
+use clap::Args;
 use futures_util::StreamExt as _;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use leasewarden::{LeaderElector, LeaseLockService};
@@ -13,11 +11,11 @@ use leasewarden_harness::now;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::reconciler::{Print, control};
+use super::reconciler::{Print, control};
+use crate::Error;
 
-/// Runs a controller with warm standbys, and prints what happens
-#[derive(Debug, Parser)]
-struct Options {
+#[derive(Debug, Args)]
+pub(crate) struct Options {
     /// The kubeconfig
     #[arg(long)]
     kubeconfig: PathBuf,
@@ -36,8 +34,7 @@ struct Options {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    let options = Options::parse();
+pub(crate) async fn run(options: Options) -> Result<(), Error> {
     // When the standard input is closed, the benchmark is gone.
     std::thread::spawn(|| {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());

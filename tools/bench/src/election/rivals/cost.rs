@@ -2,14 +2,16 @@
 
 use std::{thread::sleep, time::Duration};
 
-use leasewarden_bench::process::memory;
-
 use crate::{
-    Error, Options,
-    handover::leads_still,
-    metrics::Counted,
-    side::Side,
-    stage::{Stage, leads, seconds},
+    Error,
+    election::{
+        Comparison,
+        handover::leads_still,
+        metrics::Counted,
+        side::Side,
+        stage::{Stage, leads, seconds},
+    },
+    process::memory,
 };
 
 /// Long enough that the requests of the start do not count.
@@ -22,7 +24,7 @@ pub(super) struct Cost {
     pub(super) mib: f64,
 }
 
-pub(super) fn cost(stage: &Stage, side: Side, options: &Options) -> Result<Cost, Error> {
+pub(super) fn cost(stage: &Stage, side: Side, options: &Comparison) -> Result<Cost, Error> {
     let leases = side.leases("cost", options.streams);
     let namespace = side.leases("cost", 1);
     stage.namespaces(&namespace)?;

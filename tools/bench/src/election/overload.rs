@@ -2,7 +2,6 @@
 
 use std::{collections::HashSet, thread::sleep, time::Duration};
 
-use leasewarden_bench::stats::Summary;
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Seen, StatusCode};
 use leasewarden_harness::{
     electors::{Elector, Event, What},
@@ -10,12 +9,12 @@ use leasewarden_harness::{
 };
 use tempfile::TempDir;
 
-use crate::{
-    Error,
+use super::{
     handover::{leads_still, taken},
     side::Side,
     stage::{LIMIT, Stage, knows, leads, seconds},
 };
+use crate::{Error, stats::Summary};
 
 /// The TTL during the overload, in seconds.
 const TTL: u32 = 15;

@@ -3,18 +3,17 @@
 
 use std::time::{Duration, Instant};
 
-use leasewarden_bench::stats::Summary;
 use leasewarden_harness::{
     electors::{Elector, Event, What},
     now,
 };
 
-use crate::{
-    Error,
+use super::{
     limit::Limit,
     side::Side,
     stage::{LIMIT, SHARED, Stage, knows, leads, seconds},
 };
+use crate::{Error, stats::Summary};
 
 /// Long enough for the standbys of one client-go process to ask at different times.
 const SETTLE: Duration = Duration::from_secs(9);

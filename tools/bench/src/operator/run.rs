@@ -1,61 +1,53 @@
-//! `make bench-operator`: how soon a status shows a change of leadership, and what the operator costs.
-//!
-//! The operator runs in a process of its own, on a real API server. This program holds the Leases and watches the statuses.
-//! `docs/dev/benchmarks.md` explains the method.
+//! The options, the order of the measurements, and their tables.
 
-mod bare;
-mod footprint;
-mod foreign;
-mod latency;
-mod pods;
-mod stage;
-mod takeover;
+use std::{fmt, time::Duration};
 
-use std::{fmt, process::ExitCode, time::Duration};
-
-use clap::Parser;
-use leasewarden_bench::stats::Summary;
+use clap::Args;
 use serde::Serialize;
 
-use crate::{footprint::Footprint, stage::Stage, takeover::Takeover};
+use super::{
+    footprint::{self, Footprint},
+    foreign, latency, pods,
+    stage::Stage,
+    takeover::Takeover,
+};
+use crate::{progress, stats::Summary};
 
-/// Measure the operator: how soon a status shows a change of leadership, and memory and CPU with many Leases
-#[derive(Debug, Clone, Parser)]
-#[command(version)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
     /// Print JSON rather than tables
     #[arg(long)]
-    json: bool,
+    pub(crate) json: bool,
     /// Leases that are held and renewed while changes of leadership are timed
     #[arg(long, default_value_t = 1000)]
-    streams: usize,
+    pub(crate) streams: usize,
     /// Changes of leadership per second
     #[arg(long, default_value_t = 20)]
-    transitions: u32,
+    pub(crate) transitions: u32,
     /// How many seconds each measurement takes
     #[arg(long, default_value_t = 60)]
-    seconds: u64,
+    pub(crate) seconds: u64,
     /// Leases that are held and renewed while memory and CPU are measured. 0 skips that
     #[arg(long, default_value_t = 10_000)]
-    leases: usize,
+    pub(crate) leases: usize,
     /// Let those Leases have no reports of their work, as with 0.1.1
     #[arg(long)]
-    without_reports: bool,
+    pub(crate) without_reports: bool,
     /// The TTL of all Leases, in seconds
     #[arg(long, default_value_t = 60)]
-    ttl: u64,
+    pub(crate) ttl: u64,
     /// Pods that the operator watches while the memory for crash takeover is measured. 0 skips that
     #[arg(long, default_value_t = 10_000)]
-    pods: usize,
+    pub(crate) pods: usize,
     /// Measure only the memory for crash takeover
     #[arg(long)]
-    only_pods: bool,
+    pub(crate) only_pods: bool,
     /// Measure only --all-leases, beside these numbers of other tools' elections, such as 50,500
     #[arg(long, value_delimiter = ',')]
-    only_foreign: Vec<usize>,
+    pub(crate) only_foreign: Vec<usize>,
     /// Node heartbeats for --only-foreign
     #[arg(long, default_value_t = 5000)]
-    nodes: usize,
+    pub(crate) nodes: usize,
 }
 
 impl Options {
@@ -105,39 +97,23 @@ struct Report {
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() -> ExitCode {
-    let options = Options::parse();
+pub(crate) async fn run(options: &Options) -> Result<(), crate::Error> {
     if options.only_pods {
-        finish(&options, only_pods(&options).await)
+        print(options, &only_pods(options).await?)
     } else if !options.only_foreign.is_empty() {
-        finish(&options, foreign::measure(&options).await)
+        print(options, &foreign::measure(options).await?)
     } else {
-        finish(&options, run(&options).await)
+        print(options, &measure(options).await?)
     }
 }
 
-fn finish(options: &Options, report: Result<impl Serialize + fmt::Display, Error>) -> ExitCode {
-    match report {
-        Ok(report) => {
-            if options.json {
-                match serde_json::to_string_pretty(&report) {
-                    Ok(text) => println!("{text}"),
-                    Err(error) => eprintln!("bench-operator: {error}"),
-                }
-            } else {
-                print!("{report}");
-            }
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("bench-operator: {error}");
-            ExitCode::FAILURE
-        }
+fn print(options: &Options, report: &(impl Serialize + fmt::Display)) -> Result<(), crate::Error> {
+    if options.json {
+        println!("{}", serde_json::to_string_pretty(report)?);
+    } else {
+        print!("{report}");
     }
-}
-
-pub(crate) fn say(what: &str) {
-    eprintln!("bench-operator: {what}");
+    Ok(())
 }
 
 async fn only_pods(options: &Options) -> Result<pods::Memory, Error> {
@@ -147,14 +123,14 @@ async fn only_pods(options: &Options) -> Result<pods::Memory, Error> {
     Ok(memory)
 }
 
-async fn run(options: &Options) -> Result<Report, Error> {
+async fn measure(options: &Options) -> Result<Report, Error> {
     let stage = Stage::new().await?;
-    say("measuring the time from a change of leadership to its status");
+    progress("measuring the time from a change of leadership to its status");
     let truth = latency::measure(&stage, options).await?;
     let (many, takeover) = if options.leases == 0 {
         (None, None)
     } else {
-        say("measuring memory and CPU with many Leases");
+        progress("measuring memory and CPU with many Leases");
         let (many, takeover) = footprint::measure(&stage, options).await?;
         (Some(many), Some(takeover))
     };

@@ -2,16 +2,19 @@
 
 use std::{collections::HashMap, thread::sleep, time::Duration};
 
-use leasewarden_bench::process::{Cpu, memory};
 use leasewarden_harness::{
     electors::{Elector, Event, What},
     now,
 };
 use serde::Serialize;
 
-use crate::{
-    Error, limit,
+use super::{
+    limit,
     stage::{LIMIT, SHARED, Stage, leads, seconds},
+};
+use crate::{
+    Error,
+    process::{Cpu, memory},
 };
 
 /// The TTL of the many streams, in seconds.

@@ -13,9 +13,11 @@ use leasewarden_harness::electors::{Elector, What};
 
 use crate::{
     Error,
-    handover::leads_still,
-    side::Side,
-    stage::{LIMIT, Stage, leads},
+    election::{
+        handover::leads_still,
+        side::Side,
+        stage::{LIMIT, Stage, leads},
+    },
 };
 
 /// Pairs begin one after the other. With all at once, those of the quick client-go would overload the API server.

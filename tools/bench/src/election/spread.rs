@@ -6,18 +6,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_bench::stats::Summary;
 use leasewarden_harness::{
     Process,
     electors::{Elector, Event, What},
     now,
 };
 
-use crate::{
-    Error,
+use super::{
     limit::Limit,
     stage::{Stage, seconds},
 };
+use crate::{Error, stats::Summary};
 
 /// Streams and replicas. They run side by side, because each mostly waits.
 const SIZES: [(usize, usize); 4] = [(12, 3), (12, 10), (1000, 3), (1000, 10)];

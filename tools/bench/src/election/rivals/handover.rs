@@ -1,13 +1,14 @@
 //! Graceful hand-over: the leader gets SIGTERM. The time runs from the end of its work to the start of the next leader's work.
 
-use leasewarden_bench::stats::Summary;
-
 use super::pairs::trials;
 use crate::{
     Error,
-    handover::taken,
-    side::Side,
-    stage::{Stage, seconds},
+    election::{
+        handover::taken,
+        side::Side,
+        stage::{Stage, seconds},
+    },
+    stats::Summary,
 };
 
 pub(super) fn handovers(stage: &Stage, side: Side, count: u32) -> Result<Summary, Error> {

@@ -3,11 +3,10 @@
 
 use std::fmt;
 
-use leasewarden_bench::stats::Summary;
 use serde::Serialize;
 
 use super::plot::picture;
-use crate::{Error, side::Side};
+use crate::{Error, election::side::Side, stats::Summary};
 
 /// Where both scales begin, in pixels, and how many pixels a second takes on them.
 const ORIGIN: (f64, f64) = (70.0, 370.0);
