@@ -22,13 +22,13 @@ refuse "the library with aws-lc-rs" '^(ring|openssl) ' --no-default-features --f
 refuse "the program" '^(aws-lc-rs|openssl) ' --features cli
 echo "graph: the library brings $(tree | awk 'NF { print $1 }' | sort -u | wc -l) crates"
 
-# `make test` compiles only some packages, and all other targets the workspace. If a dependency has other features then, it is compiled
-# twice, and so is all that depends on it.
+# `cargo test` and `make test` compile only some packages, and all other targets the workspace. If a dependency has other features then, it is
+# compiled twice, and so is all that depends on it.
 features() { # packages...
     cargo tree --locked "$@" --features leasewarden/cli,leasewarden/testkit --prefix none --format '{p} {f}' |
         sed 's/ (\*)$//' | sort -u
 }
-differing=$(comm -13 <(features --workspace) <(features -p leasewarden -p leasewarden-chart))
+differing=$(comm -13 <(features --workspace) <(sort -u <(features -p leasewarden) <(features -p leasewarden -p leasewarden-chart)))
 [ -z "$differing" ] || {
     printf 'graph: the workspace enables more features than these. Add them to the dev-dependencies:\n%s\n' "$differing" >&2
     exit 1
