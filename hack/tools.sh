@@ -6,7 +6,7 @@
 #   hack/tools.sh --path typos         prints the path of the program, even if it is not installed
 #
 # The exit code is 3 if this machine has no installer for a program. tools/controlplane runs this script too, and then builds
-# with Go.
+# Kubernetes with Go.
 #
 # You can interrupt it, or run it twice at once. Each attempt has a folder of its own, and only a complete one gets a link with
 # the final name. Renaming the folder would not do, because conda writes its path into the programs.

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use crate::versions::{Apart, Family, PROGRAMS, Program, Sources, UnknownVersion, program};
+use crate::versions::{Apart, Family, PROGRAMS, Program, Sources, TOOLS, UnknownVersion, program};
 use crate::{build, cache, prebuilt};
 
 const FOLDER: &str = "KUBEBUILDER_ASSETS";
@@ -25,6 +25,9 @@ pub enum Error {
     /// This version only exists prebuilt, and the machine has no installer for it.
     #[error("Go cannot build this version of {0}. {QUICK_WAY}")]
     OnlyPrebuilt(&'static str),
+    /// One of the tools is missing, and the machine has no installer for it.
+    #[error("this machine cannot install {0}. Set {variable}=FILE, or run `hack/tools.sh {0}` to see what is missing", variable = variable_of(.0))]
+    NoInstaller(String),
     /// A variable names a file that does not exist.
     #[error("{variable} names {}, but there is no such file", file.display())]
     Missing {
@@ -34,7 +37,7 @@ pub enum Error {
         file: PathBuf,
     },
     /// There is no program of this name.
-    #[error("there is no program {0:?}. Choose one of: {known}", known = PROGRAMS.iter().map(|p| p.name).collect::<Vec<_>>().join(", "))]
+    #[error("there is no program {0:?}. Choose one of: {known}", known = PROGRAMS.iter().map(|p| p.name).chain(TOOLS).collect::<Vec<_>>().join(", "))]
     Unknown(String),
 }
 
@@ -52,7 +55,7 @@ impl Programs {
     /// need it later. Blocks.
     pub(crate) fn find(controller_manager: bool) -> Result<Self, Error> {
         let (etcd, apiserver) = (locate("etcd")?, locate("kube-apiserver")?);
-        if let Some(kubectl) = program("kubectl").filter(|p| controller_manager && given(p).is_none()) {
+        if let Some(kubectl) = program("kubectl").filter(|p| controller_manager && given(p.name).is_none()) {
             cached(kubectl)?;
         }
         let controller_manager = match controller_manager.then(|| locate("kube-controller-manager")) {
@@ -70,11 +73,20 @@ impl Programs {
 
 /// Returns the path of a program, and installs or builds it if necessary. Blocks.
 pub fn locate(name: &str) -> Result<PathBuf, Error> {
-    let program = program(name).ok_or_else(|| Error::Unknown(name.to_owned()))?;
-    match given(program) {
+    match given(name) {
         Some((_, file)) if file.exists() => Ok(file),
         Some((variable, file)) => Err(Error::Missing { variable, file }),
-        None => cached(program),
+        None => get(name),
+    }
+}
+
+fn get(name: &str) -> Result<PathBuf, Error> {
+    match program(name) {
+        Some(program) => cached(program),
+        None if TOOLS.contains(&name) => {
+            prebuilt::ensure(name)?.ok_or_else(|| Error::NoInstaller(name.to_owned()))
+        }
+        None => Err(Error::Unknown(name.to_owned())),
     }
 }
 
@@ -86,24 +98,21 @@ fn cached(program: &'static Program) -> Result<PathBuf, Error> {
         return Ok(file.with_file_name(program.name));
     }
     let kubernetes = sources.built.ok_or(Error::OnlyPrebuilt(program.name))?;
-    let in_conda_forge = sources.prebuilt.is_some() && program.family != Family::Apart(Apart::Promtool);
     Ok(build::ensure(
         kubernetes,
         program,
-        in_conda_forge.then_some(QUICK_WAY),
+        sources.prebuilt.map(|_| QUICK_WAY),
     )?)
 }
 
 /// Installs or builds these programs. Without names, it gets those of a control plane. Returns their paths. It ignores
 /// `KUBEBUILDER_ASSETS` and `TEST_ASSET_*`. Blocks.
 pub fn build_programs(names: &[String]) -> Result<Vec<PathBuf>, Error> {
-    let programs: Vec<_> = if names.is_empty() {
-        PROGRAMS.iter().filter(|p| p.default).collect()
+    if names.is_empty() {
+        PROGRAMS.iter().filter(|p| p.default).map(cached).collect()
     } else {
-        let known = |name: &String| program(name).ok_or_else(|| Error::Unknown(name.clone()));
-        names.iter().map(known).collect::<Result<Vec<_>, _>>()?
-    };
-    programs.into_iter().map(cached).collect()
+        names.iter().map(|name| get(name)).collect()
+    }
 }
 
 /// The kubectl to run. If it is not in the cache, this is the one in `PATH`.
@@ -116,26 +125,35 @@ pub(crate) fn kubectl() -> PathBuf {
         })
     };
     program("kubectl")
-        .and_then(|kubectl| given(kubectl).map(|(_, file)| file).or_else(|| in_cache(kubectl)))
+        .and_then(|kubectl| {
+            given(kubectl.name)
+                .map(|(_, file)| file)
+                .or_else(|| in_cache(kubectl))
+        })
         .filter(|file| file.exists())
         .unwrap_or_else(|| PathBuf::from("kubectl"))
 }
 
+fn variable_of(name: &str) -> String {
+    format!("TEST_ASSET_{}", name.to_uppercase().replace('-', "_"))
+}
+
 /// The variable that names this program, and the file.
-fn given(program: &Program) -> Option<(String, PathBuf)> {
+fn given(name: &str) -> Option<(String, PathBuf)> {
     let value = |name: &str| {
         std::env::var_os(name)
             .filter(|v| !v.is_empty())
             .map(PathBuf::from)
     };
-    let variable = format!("TEST_ASSET_{}", program.name.to_uppercase().replace('-', "_"));
+    let variable = variable_of(name);
+    let family = program(name).map(|program| program.family);
     match value(&variable) {
         Some(file) => Some((variable, file)),
-        None if program.family == Family::Apart(Apart::ClientGo) => None,
+        None if family == Some(Family::Apart(Apart::ClientGo)) => None,
         None => {
-            let file = value(FOLDER)?.join(program.name);
+            let file = value(FOLDER)?.join(name);
             // The programs of a control plane must fit each other. Others, such as Helm, may come from the cache.
-            let optional = matches!(program.family, Family::Apart(_));
+            let optional = matches!(family, None | Some(Family::Apart(_)));
             (!optional || file.exists()).then(|| (FOLDER.to_owned(), file))
         }
     }

@@ -178,8 +178,6 @@ fn build(
             "-mod=readonly",
             "-trimpath",
             "-buildvcs=false",
-            "-tags",
-            Kubernetes::tags(program.family),
             // Saves a tenth of the time. The linker would remove this anyway.
             "-gcflags=all=-dwarf=false",
             "-ldflags",

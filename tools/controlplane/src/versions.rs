@@ -1,4 +1,4 @@
-//! The list of programs and Kubernetes versions. To add one, add it to [`PROGRAMS`], [`PREBUILT`] or [`KUBERNETES`].
+//! The list of programs and Kubernetes versions. To add one, add it to [`PROGRAMS`], [`TOOLS`] or [`PREBUILT`].
 
 use sha2::{Digest, Sha256};
 
@@ -32,13 +32,8 @@ pub(crate) enum Apart {
     ClientGo,
     /// Our own controller on controller-runtime, which only a benchmark needs.
     ControllerRuntime,
-    Helm,
-    /// Writes the chart's README from its values.
-    HelmDocs,
     /// Enforces network policies.
     KubeRouter,
-    /// Checks alerting rules, and runs their unit tests.
-    Promtool,
 }
 
 impl Apart {
@@ -46,23 +41,13 @@ impl Apart {
         match self {
             Self::ClientGo => &CLIENT_GO,
             Self::ControllerRuntime => &CONTROLLER_RUNTIME,
-            Self::Helm => &HELM,
-            Self::HelmDocs => &HELM_DOCS,
             Self::KubeRouter => &KUBE_ROUTER,
-            Self::Promtool => &PROMTOOL,
-        }
-    }
-
-    /// Sets the version that the program prints, if it needs that.
-    fn version_flag(self) -> &'static str {
-        match self {
-            Self::ClientGo | Self::ControllerRuntime | Self::KubeRouter => "",
-            Self::Helm => " -X helm.sh/helm/v4/internal/version.version=v4.3.1",
-            Self::HelmDocs => " -X main.version=1.14.2",
-            Self::Promtool => " -X github.com/prometheus/common/version.Version=3.16.0",
         }
     }
 }
+
+/// These programs only come prebuilt, from `hack/tools.sh`.
+pub(crate) const TOOLS: [&str; 3] = ["helm", "helm-docs", "promtool"];
 
 /// A program that can be built.
 #[derive(Debug)]
@@ -105,21 +90,10 @@ pub(crate) const PROGRAMS: &[Program] = &[
         "controlplane.local/controller-runtime",
         Apart::ControllerRuntime,
     ),
-    apart("helm", "helm.sh/helm/v4/cmd/helm", Apart::Helm),
-    apart(
-        "helm-docs",
-        "github.com/norwoodj/helm-docs/cmd/helm-docs",
-        Apart::HelmDocs,
-    ),
     apart(
         "kube-router",
         "github.com/cloudnativelabs/kube-router/v2/cmd/kube-router",
         Apart::KubeRouter,
-    ),
-    apart(
-        "promtool",
-        "github.com/prometheus/prometheus/cmd/promtool",
-        Apart::Promtool,
     ),
 ];
 
@@ -164,31 +138,10 @@ const CONTROLLER_RUNTIME: Module = Module {
     sources: &[("main.go", include_str!("../modules/controller-runtime/main.go"))],
 };
 
-const HELM: Module = Module {
-    name: "helm",
-    go_mod: include_str!("../modules/helm/go.mod"),
-    go_sum: include_str!("../modules/helm/go.sum"),
-    sources: &[],
-};
-
-const HELM_DOCS: Module = Module {
-    name: "helm-docs",
-    go_mod: include_str!("../modules/helm-docs/go.mod"),
-    go_sum: include_str!("../modules/helm-docs/go.sum"),
-    sources: &[],
-};
-
 const KUBE_ROUTER: Module = Module {
     name: "kube-router",
     go_mod: include_str!("../modules/kube-router/go.mod"),
     go_sum: include_str!("../modules/kube-router/go.sum"),
-    sources: &[],
-};
-
-const PROMTOOL: Module = Module {
-    name: "promtool",
-    go_mod: include_str!("../modules/promtool/go.mod"),
-    go_sum: include_str!("../modules/promtool/go.sum"),
     sources: &[],
 };
 
@@ -205,31 +158,19 @@ pub(crate) struct Kubernetes {
 /// The versions that `hack/tools.sh` installs: the default, the oldest for the operator, and the oldest for the library.
 const PREBUILT: [&str; 3] = ["1.34.3", "1.32.3", "1.18.8"];
 
-/// The first one is the default on a machine that cannot install [`PREBUILT`].
-pub(crate) const KUBERNETES: &[Kubernetes] = &[
-    Kubernetes {
-        minor: "1.37",
-        version: "v1.37.2",
-        module: Module {
-            name: "kubernetes",
-            go_mod: include_str!("../modules/kubernetes/go.mod"),
-            go_sum: include_str!("../modules/kubernetes/go.sum"),
-            sources: &[],
-        },
+/// The default on a machine that cannot install [`PREBUILT`].
+const NEWEST: &Kubernetes = &Kubernetes {
+    minor: "1.37",
+    version: "v1.37.2",
+    module: Module {
+        name: "kubernetes",
+        go_mod: include_str!("../modules/kubernetes/go.mod"),
+        go_sum: include_str!("../modules/kubernetes/go.sum"),
+        sources: &[],
     },
-    Kubernetes {
-        minor: "1.36",
-        version: "v1.36.3",
-        module: Module {
-            name: "kubernetes-1.36",
-            go_mod: include_str!("../modules/kubernetes-1.36/go.mod"),
-            go_sum: include_str!("../modules/kubernetes-1.36/go.sum"),
-            sources: &[],
-        },
-    },
-];
+};
 
-/// Selects the Kubernetes version, such as `1.37` or `1.36`.
+/// Selects the Kubernetes version, such as `1.37`.
 pub(crate) const VARIABLE: &str = "LEASEWARDEN_KUBERNETES";
 
 /// There is no such version to select.
@@ -237,7 +178,7 @@ pub(crate) const VARIABLE: &str = "LEASEWARDEN_KUBERNETES";
 #[error(
     "{VARIABLE}={asked:?}: choose one of {} (prebuilt) or {} (built with Go)",
     PREBUILT.map(minor).join(", "),
-    KUBERNETES.iter().map(|k| k.minor).collect::<Vec<_>>().join(", ")
+    NEWEST.minor
 )]
 pub struct UnknownVersion {
     asked: String,
@@ -253,17 +194,13 @@ pub(crate) struct Sources {
 
 impl Sources {
     pub(crate) fn of(program: &Program) -> Result<Self, UnknownVersion> {
-        let prebuilt = match program.family {
-            Family::Etcd | Family::Kubernetes => {
-                return Self::named(&std::env::var(VARIABLE).unwrap_or_default());
-            }
-            Family::Apart(Apart::ClientGo | Apart::ControllerRuntime | Apart::KubeRouter) => None,
-            Family::Apart(_) => Some(program.name.to_owned()),
-        };
-        Ok(Self {
-            prebuilt,
-            built: KUBERNETES.first(),
-        })
+        match program.family {
+            Family::Etcd | Family::Kubernetes => Self::named(&std::env::var(VARIABLE).unwrap_or_default()),
+            Family::Apart(_) => Ok(Self {
+                prebuilt: None,
+                built: Some(NEWEST),
+            }),
+        }
     }
 
     /// The sources of a Kubernetes version. The empty name stands for the default.
@@ -271,9 +208,7 @@ impl Sources {
         let wanted = asked.trim_start_matches('v');
         let fits = |version: &str| asked.is_empty() || version == wanted || minor(version) == wanted;
         let prebuilt = PREBUILT.into_iter().find(|version| fits(version));
-        let built = KUBERNETES
-            .iter()
-            .find(|k| fits(k.version.trim_start_matches('v')));
+        let built = fits(NEWEST.version.trim_start_matches('v')).then_some(NEWEST);
         if prebuilt.is_none() && built.is_none() {
             return Err(UnknownVersion {
                 asked: asked.to_owned(),
@@ -301,8 +236,7 @@ impl Kubernetes {
     /// helm.
     pub(crate) fn ldflags(&self, family: Family) -> String {
         match family {
-            Family::Etcd => "-s -w".to_owned(),
-            Family::Apart(family) => format!("-s -w{}", family.version_flag()),
+            Family::Etcd | Family::Apart(_) => "-s -w".to_owned(),
             Family::Kubernetes => {
                 let version = self.version;
                 let (major, minor) = self.minor.split_once('.').unwrap_or((self.minor, ""));
@@ -313,14 +247,6 @@ impl Kubernetes {
                      -X k8s.io/client-go/pkg/version.gitVersion={version}"
                 )
             }
-        }
-    }
-
-    /// The build tags. Our use of promtool needs no service discovery, which would add 250 packages.
-    pub(crate) fn tags(family: Family) -> &'static str {
-        match family {
-            Family::Apart(Apart::Promtool) => "remove_all_sd",
-            _ => "",
         }
     }
 
@@ -339,8 +265,7 @@ impl Kubernetes {
             let module = self.module(family);
             let flags = self.ldflags(family);
             let sources = module.sources.iter().map(|(_, code)| *code);
-            let fixed = [module.go_mod, module.go_sum, &flags, Self::tags(family)];
-            for part in fixed.into_iter().filter(|part| !part.is_empty()).chain(sources) {
+            for part in [module.go_mod, module.go_sum, &flags].into_iter().chain(sources) {
                 hash.update(part.as_bytes());
                 hash.update([0]);
             }
@@ -359,86 +284,60 @@ pub(crate) fn program(name: &str) -> Option<&'static Program> {
 mod tests {
     use super::*;
 
+    const NEXT: Kubernetes = Kubernetes {
+        minor: "1.38",
+        version: "v1.38.0",
+        module: Module { ..NEWEST.module },
+    };
+
     #[test]
     fn the_version_that_programs_report_is_the_one_that_is_built() {
-        for kubernetes in KUBERNETES {
-            let pin = format!("require k8s.io/kubernetes {}\n", kubernetes.version);
-            assert!(kubernetes.module.go_mod.contains(&pin), "{}", kubernetes.minor);
-            assert!(kubernetes.version.starts_with(&format!("v{}.", kubernetes.minor)));
-        }
+        let pin = format!("require k8s.io/kubernetes {}\n", NEWEST.version);
+        assert!(NEWEST.module.go_mod.contains(&pin));
+        assert!(NEWEST.version.starts_with(&format!("v{}.", NEWEST.minor)));
     }
 
     #[test]
     fn every_program_is_a_tool_of_its_module_or_the_module_itself() {
-        for kubernetes in KUBERNETES {
-            for program in PROGRAMS {
-                let module = kubernetes.module(program.family);
-                let line = match program.family {
-                    Family::Apart(Apart::ClientGo | Apart::ControllerRuntime) => {
-                        format!("\nmodule {}\n", program.package)
-                    }
-                    Family::Apart(_) => format!("\ntool {}\n", program.package),
-                    _ => format!("\t{}\n", program.package),
-                };
-                assert!(module.go_mod.contains(&line), "{}", program.name);
-            }
+        for program in PROGRAMS {
+            let module = NEWEST.module(program.family);
+            let line = match program.family {
+                Family::Apart(Apart::ClientGo | Apart::ControllerRuntime) => {
+                    format!("\nmodule {}\n", program.package)
+                }
+                Family::Apart(Apart::KubeRouter) => format!("\ntool {}\n", program.package),
+                _ => format!("\t{}\n", program.package),
+            };
+            assert!(module.go_mod.contains(&line), "{}", program.name);
         }
     }
 
     #[test]
     fn versions_have_caches_of_their_own() {
-        let [new, old] = [0, 1].map(|n| move |family| KUBERNETES[n].cache_key(family));
-        assert!(new(Family::Kubernetes).starts_with("1.37.2-"));
-        assert_ne!(new(Family::Kubernetes), old(Family::Kubernetes));
-        assert_eq!(new(Family::Kubernetes), new(Family::Etcd));
+        let key = NEWEST.cache_key(Family::Kubernetes);
+        assert!(key.starts_with("1.37.2-"));
+        assert_ne!(key, NEXT.cache_key(Family::Kubernetes));
+        assert_eq!(key, NEWEST.cache_key(Family::Etcd));
     }
 
     #[test]
     fn other_programs_have_one_cache_for_all_versions() {
-        let all = [
-            Apart::ClientGo,
-            Apart::ControllerRuntime,
-            Apart::Helm,
-            Apart::HelmDocs,
-            Apart::KubeRouter,
-            Apart::Promtool,
-        ];
+        let all = [Apart::ClientGo, Apart::ControllerRuntime, Apart::KubeRouter];
         let mut keys = std::collections::BTreeSet::new();
         for family in all {
-            let [new, old] = [0, 1].map(|n| KUBERNETES[n].cache_key(Family::Apart(family)));
-            assert!(new.starts_with(&format!("{}-", family.module().name)));
-            assert_eq!(new, old);
-            keys.insert(new);
+            let key = NEWEST.cache_key(Family::Apart(family));
+            assert!(key.starts_with(&format!("{}-", family.module().name)));
+            assert_eq!(key, NEXT.cache_key(Family::Apart(family)));
+            keys.insert(key);
         }
         assert_eq!(keys.len(), all.len());
-    }
-
-    #[test]
-    fn programs_report_the_version_that_their_modules_pin() {
-        // Prometheus numbers its Go module v0.316.0 where its release is 3.16.0.
-        for (family, said, pin) in [
-            (Apart::Helm, "=v4.3.1", "helm.sh/helm/v4 v4.3.1\n"),
-            (
-                Apart::HelmDocs,
-                "=1.14.2",
-                "github.com/norwoodj/helm-docs v1.14.2 ",
-            ),
-            (
-                Apart::Promtool,
-                "=3.16.0",
-                "github.com/prometheus/prometheus v0.316.0 ",
-            ),
-        ] {
-            assert!(family.version_flag().ends_with(said), "{said}");
-            assert!(family.module().go_mod.contains(pin), "{pin}");
-        }
     }
 
     #[test]
     fn the_error_for_an_unknown_version_lists_the_known_ones() {
         let error = Sources::named("1.12").unwrap_err().to_string();
         assert!(
-            ["1.12", "1.34", "1.36", "1.37"]
+            ["1.12", "1.34", "1.37"]
                 .iter()
                 .all(|version| error.contains(version)),
             "{error}"

@@ -29,7 +29,7 @@ const EXAMPLES: &str = "Examples:
 
 Environment:
   LEASEWARDEN_KUBERNETES=1.37  1.18, 1.32 and the default 1.34 are prebuilt; Go builds
-                               1.36 and 1.37, which is the default without conda
+                               1.37, which is the default without conda
   LEASEWARDEN_CACHE=DIR        keep programs there, not in ~/.cache/leasewarden
   KUBEBUILDER_ASSETS=DIR       take etcd, kube-apiserver, kubectl from there (and
                                kube-controller-manager and helm, if there)
