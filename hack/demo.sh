@@ -5,16 +5,10 @@ cd "$(dirname "$0")/.."
 source hack/machine.sh
 
 set_up_machine
-place='' fallback=''
+place=''
 case ${STORE:-kubernetes}:${CLUSTER:-} in
+    kubernetes:) ;;
     kubernetes:current) place=--current-cluster ;;
-    kubernetes:)
-        get_api_server || {
-            place=--store=local
-            fallback="No API server, so the demo uses a lock file. For Kubernetes, $(how_to_get_api_server demo)"
-            echo "$fallback"
-        }
-        ;;
     local:) place=--store=local ;;
     redis:)
         redis=$(type -P redis-server || hack/tools.sh redis-server)
@@ -23,9 +17,17 @@ case ${STORE:-kubernetes}:${CLUSTER:-} in
     *) echo "demo: choose at most one of STORE=local, STORE=redis and CLUSTER=current" >&2 && exit 2 ;;
 esac
 
-programs=(--bin leasewarden --bin leasewarden-demo --example worker)
-[ -n "$place" ] || programs+=(--bin controlplane)
+# The compiler starts now, beside the download of the server.
+exec 3< <(build --bin={leasewarden,leasewarden-demo,controlplane} --example worker && echo compiled)
+fallback=''
+if [ -z "$place" ] && ! get_api_server; then
+    place=--store=local
+    fallback="No API server, so the demo uses a lock file. For Kubernetes, $(how_to_get_api_server demo)"
+    echo "$fallback"
+fi
 echo "Compiling the demo. The first time, this takes several minutes."
-binaries=$(build "${programs[@]}")
+# Without the second line, cargo has failed, and has said why.
+read -r binaries <&3
+read -r _ <&3
 [ "${KEEP:-}" != 0 ] || KEEP=
-exec "$binaries/leasewarden-demo" ${place:+"$place"} ${fallback:+--hint="$fallback"} ${KEEP:+--keep}
+exec "$binaries/leasewarden-demo" ${place:+"$place"} ${fallback:+--hint="$fallback"} ${KEEP:+--keep} 3<&-
