@@ -7,11 +7,15 @@
 #   hack/released.sh mirror [VERSION]      does the same for its example `mirror`
 #   hack/released.sh source [VERSION]      prints the path of its files
 #   hack/released.sh versions              lists the releases, the latest first
-#   hack/released.sh api                   checks that the Rust programs of all releases compile with today's library
+#   hack/released.sh prepare               builds the programs of these releases
+#   hack/released.sh api                   checks that their Rust programs compile with today's library
+#
+# LEASEWARDEN_TEST_RELEASES=ends chooses only the latest and the oldest release, so that a new release does not make CI longer.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly RELEASES="\
+0.1.3 1e02140d9be69c438639138896a4fafd0023de3f
 0.1.2 ae85e2b378cb19f971d70b21ca81bf2e6e8453d5
 0.1.1 4b267a7eb74bbdafaa15c3ca328d210d7245ff61
 0.1.0 4f28e4cf6d5dd469557712abcc3e97e4792b36dd"
@@ -21,7 +25,12 @@ fail() {
   exit 1
 }
 
-versions() { cut -d ' ' -f 1 <<< "$RELEASES"; }
+mapfile -t versions < <(cut -d ' ' -f 1 <<< "$RELEASES")
+case ${LEASEWARDEN_TEST_RELEASES:-} in
+  '') ;;
+  ends) versions=("${versions[0]}" "${versions[-1]}") ;;
+  *) fail "LEASEWARDEN_TEST_RELEASES is '$LEASEWARDEN_TEST_RELEASES'. Set it to 'ends' for the latest and the oldest release, or unset it for all" ;;
+esac
 
 cache=${LEASEWARDEN_CACHE:-$HOME/.cache/leasewarden}/released
 mkdir -p "$cache"
@@ -36,15 +45,19 @@ export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
 unpack() { # version
   local commit
   commit=$(awk -v version="$1" '$1 == version { print $2 }' <<< "$RELEASES")
-  [ -n "$commit" ] || fail "there is no release $1. Choose one of: $(versions | xargs)"
-  home=$cache/$commit
+  [ -n "$commit" ] || fail "there is no release $1. Choose one of: ${versions[*]}"
+  [[ " ${versions[*]} " = *" $1 "* ]] ||
+    fail "LEASEWARDEN_TEST_RELEASES=ends leaves out release $1. Unset the variable." \
+      "If a test needs this release, put middle_release into its name, so that only 'make release-check' runs it"
+  home=$cache/$1-$commit
   [ ! -d "$home/source" ] || return 0
   git cat-file -e "$commit" ||
     fail "the released commit $commit is not in the git history. In a shallow clone, run: git fetch --unshallow"
+  rm -rf "$scratch/source"
   mkdir -p "$home" "$scratch/source"
   git archive "$commit" | tar -x -C "$scratch/source"
   # A Cargo.lock cannot have two local packages with the same name and version.
-  git show "$commit:Cargo.toml" | sed 's/^version\.workspace = true/version = "0.0.0"/' > "$scratch/source/Cargo.toml"
+  git show "$commit:Cargo.toml" | sed "s/^version\.workspace = true/version = '0.0.0-$1'/" > "$scratch/source/Cargo.toml"
   mv "$scratch/source" "$home/" 2> /dev/null || [ -d "$home/source" ] || fail "cannot create $home/source"
 }
 
@@ -64,37 +77,29 @@ cargo_in_copy() {
   cargo "$@" --manifest-path "$workspace/Cargo.toml" --workspace --features leasewarden/cli,leasewarden/testkit >&2
 }
 
-# The release is a dependency outside the workspace. As a member, it would share its files in target/ with today's library.
-build() {
-  local program programs=(leasewarden) examples=()
-  for program in follow mirror; do
-    [ ! -e "$home/source/examples/$program.rs" ] || programs+=("$program")
+# The programs of the release in `home`. The last one is stored last, so it marks a complete build.
+programs() {
+  local example
+  for example in follow mirror; do
+    [ ! -e "$home/source/examples/$example.rs" ] || echo "$example"
   done
-  copy_workspace
-  sed 's/^members = \[/&"released",/' Cargo.toml > "$workspace/Cargo.toml"
+  echo leasewarden
+}
+
+# Adds a package with the programs of the release in `home` to the copy of the workspace. The release itself is a dependency outside the
+# workspace. As a member, it would share its files in target/ with today's library.
+add_package() { # version
+  local name file package=released_${1//./_}
   # This code is only run. Debug information and checks would only make it take longer to compile.
-  for program in released '"leasewarden@0.0.0"'; do
-    printf '\n[profile.dev.package.%s]\n' "$program"
+  for name in "$package" "leasewarden@0.0.0-$1"; do
+    printf '\n[profile.dev.package."%s"]\n' "$name"
     printf '%s = false\n' debug debug-assertions overflow-checks incremental
   done >> "$workspace/Cargo.toml"
-  mkdir "$workspace/released"
-  cat > "$workspace/released/Cargo.toml" << TOML
+  mkdir -p "$workspace/released/$1"
+  cat > "$workspace/released/$1/Cargo.toml" << TOML
 [package]
-name = "released"
+name = "$package"
 edition.workspace = true
-
-# An example enables the features of the dev-dependencies, as the tests do.
-[[example]]
-name = "released_leasewarden"
-path = '''$home/source/src/main.rs'''
-
-[[example]]
-name = "released_follow"
-path = '''$home/source/examples/follow.rs'''
-
-[[example]]
-name = "released_mirror"
-path = '''$home/source/examples/mirror.rs'''
 
 [dependencies]
 leasewarden = { path = '''$home/source''', features = ["cli"] }
@@ -103,30 +108,51 @@ tokio.workspace = true
 tracing.workspace = true
 tracing-subscriber.workspace = true
 TOML
-  for program in "${programs[@]}"; do
-    examples+=(--example "released_$program")
+  # An example enables the features of the dev-dependencies, as the tests do.
+  for name in $(programs); do
+    file=examples/$name.rs
+    [ "$name" != leasewarden ] || file=src/main.rs
+    printf "\n[[example]]\nname = '%s'\npath = '''%s'''\n" "${package}_$name" "$home/source/$file"
+  done >> "$workspace/released/$1/Cargo.toml"
+}
+
+# One run of cargo builds all missing releases, because a single crate leaves processors idle.
+build() { # versions...
+  local version program missing=()
+  # Many tests may ask for the same release at once.
+  ! type -P flock > /dev/null || { exec 9> "$cache/.lock" && flock 9; }
+  copy_workspace
+  sed 's,^members = \[,&"released/*"\,,' Cargo.toml > "$workspace/Cargo.toml"
+  for version; do
+    unpack "$version"
+    [ ! -x "$home/leasewarden" ] || continue
+    add_package "$version"
+    missing+=("$version")
   done
-  cargo_in_copy build "${examples[@]}"
-  for program in "${programs[@]}"; do
-    cp "$CARGO_TARGET_DIR/debug/examples/released_$program" "$scratch/$program"
-    mv "$scratch/$program" "$home/"
+  [ ${#missing[@]} != 0 ] || return 0
+  cargo_in_copy build --example 'released_*'
+  for version in "${missing[@]}"; do
+    unpack "$version"
+    for program in $(programs); do
+      cp "$CARGO_TARGET_DIR/debug/examples/released_${version//./_}_$program" "$scratch/$program"
+      mv "$scratch/$program" "$home/"
+    done
   done
 }
 
-provide() { # program
-  # All releases are built into the same files in target/.
-  [ -x "$home/$1" ] || ! type -P flock > /dev/null || { exec 9> "$cache/.lock" && flock 9; }
-  [ -x "$home/$1" ] || build
-  [ -x "$home/$1" ] || fail "this release has no program $1"
+provide() { # program, version
+  unpack "$2"
+  [ -x "$home/$1" ] || build "$2"
+  [ -x "$home/$1" ] || fail "release $2 has no program $1"
   echo "$home/$1"
 }
 
 check_api() {
   local version file name
   copy_workspace
-  for version in $(versions); do
+  for version in "${versions[@]}"; do
     unpack "$version"
-    for file in "$home"/source/{examples/*.rs,tests/{consumer/src/main,contract/main,telemetry}.rs}; do
+    for file in "$home"/source/{examples/*.rs,tests/{consumer/src/*,contract/main,telemetry}.rs}; do
       name=$version/${file#"$home/source/"}
       printf "\n[[test]]\nname = 'released_%s'\npath = '''%s'''\n" "${name//[\/.]/_}" "$file"
     done >> "$workspace/Cargo.toml"
@@ -134,14 +160,17 @@ check_api() {
   cargo_in_copy check --locked --test 'released_*'
 }
 
-# The list needs no git history.
-[ "${1:-}" = versions ] || unpack "${2:-${RELEASES%% *}}"
+version=${2:-${versions[0]}}
 case ${1:-program} in
-  program) provide leasewarden ;;
-  follower) provide follow ;;
-  mirror) provide mirror ;;
-  source) echo "$home/source" ;;
-  versions) versions ;;
+  program) provide leasewarden "$version" ;;
+  follower) provide follow "$version" ;;
+  mirror) provide mirror "$version" ;;
+  source)
+    unpack "$version"
+    echo "$home/source"
+    ;;
+  versions) printf '%s\n' "${versions[@]}" ;;
+  prepare) build "${versions[@]}" ;;
   api) check_api ;;
-  *) fail "unknown argument $1. Use program, follower, mirror, source, versions or api" ;;
+  *) fail "unknown argument $1. Use program, follower, mirror, source, versions, prepare or api" ;;
 esac

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use leasewarden_harness::{Release, Signal};
+use leasewarden_harness::Signal;
 use tokio::io::AsyncReadExt;
 
 use crate::{
@@ -12,13 +12,14 @@ use crate::{
         h2_a_failure_says_how_to_compete_again, h3_work_that_returns_at_once_gets_a_warning,
         h4_a_job_runs_on_one_replica_and_says_so, h4_a_limited_wait_ends_but_never_stops_the_work,
         h4_an_outage_is_never_taken_for_another_leader,
+        h4_the_server_of_an_earlier_release_is_too_old_for_a_job,
     },
     mistakes::h7_each_wrong_argument_is_named,
     scripted::Scripted,
     server::Server,
     work::{
         w3_the_lock_says_how_the_work_has_ended, w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs,
-        w13_it_works_with_a_released_server_but_not_without_its_watchdog,
+        w13_it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog,
         w13_the_end_of_a_released_client_is_no_failure,
     },
 };
@@ -26,7 +27,7 @@ use crate::{
 macro_rules! suite {
     ($module:ident: $language:literal, $program:literal $(, $more:ident)* $(; $jobs:ident)?) => {
         mod $module {
-            suite!(@tests $language, $program, None,
+            suite!(@tests $language, $program,
                 the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
                 a_stolen_lock_is_a_loss,
                 it_asks_again_after_a_move_and_after_each_fault,
@@ -37,22 +38,27 @@ macro_rules! suite {
                 only_the_server_sees_the_bearer_token,
                 w3_the_lock_says_how_the_work_has_ended,
                 w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs,
-                w13_it_works_with_a_released_server_but_not_without_its_watchdog
+                w13_it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog
                 $(, $more)*
             );
             $(suite!(@$jobs $language, $program);)?
 
-            suite!(@released released_0_1_1, "0.1.1", $language, $program, w13_the_end_of_a_released_client_is_no_failure $(, $more)*);
-            suite!(@released released_0_1_2, "0.1.2", $language, $program,
+            suite!(@released middle_release, [Release::new("0.1.1")], $language, $program,
+                w13_the_end_of_a_released_client_is_no_failure
+                $(, $more)*
+            );
+            suite!(@released earlier_release, Release::since("0.1.2"), $language, $program,
                 w3_the_lock_says_how_the_work_has_ended,
                 w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs
                 $(, $more)*
             );
         }
     };
-    (@released $module:ident, $version:literal, $language:literal, $program:literal $(, $more:ident)*) => {
+    (@released $module:ident, $releases:expr, $language:literal, $program:literal $(, $more:ident)*) => {
         mod $module {
-            suite!(@tests $language, $program, Some(&crate::conformance::Release::new($version)),
+            use leasewarden_harness::Release;
+
+            suite!(@with_each $releases, $language, $program,
                 the_lock_outlasts_the_work_when_the_server_or_the_program_stops,
                 a_stolen_lock_is_a_loss,
                 a_crash_of_the_server_is_a_loss,
@@ -63,19 +69,29 @@ macro_rules! suite {
         }
     };
     (@jobs $language:literal, $program:literal) => {
-        suite!(@tests $language, $program, None,
+        suite!(@tests $language, $program,
             h2_a_failure_says_how_to_compete_again,
             h3_work_that_returns_at_once_gets_a_warning,
             h4_a_job_runs_on_one_replica_and_says_so,
             h4_a_limited_wait_ends_but_never_stops_the_work,
             h4_an_outage_is_never_taken_for_another_leader,
+            h4_the_server_of_an_earlier_release_is_too_old_for_a_job,
             h7_each_wrong_argument_is_named
         );
     };
-    (@tests $language:literal, $program:literal, $release:expr, $($case:ident),*) => {$(
+    (@tests $language:literal, $program:literal, $($case:ident),*) => {$(
         #[tokio::test]
         async fn $case() {
-            crate::conformance::$case(crate::client::Client::new($language, $program, $release)).await;
+            crate::conformance::$case(crate::client::Client::new($language, $program, None)).await;
+        }
+    )*};
+    (@with_each $releases:expr, $language:literal, $program:literal, $($case:ident),*) => {$(
+        #[tokio::test]
+        async fn $case() {
+            for release in $releases {
+                println!("with {release:?}");
+                crate::conformance::$case(crate::client::Client::new($language, $program, Some(&release))).await;
+            }
         }
     )*};
 }

@@ -46,7 +46,7 @@ async fn leads_and_locks(command: &mut Command) {
 }
 
 #[tokio::test]
-async fn the_copied_python_client_works() {
+async fn the_python_client_copied_from_an_earlier_release_works() {
     leads_and_locks(
         command("python3")
             .args(["-B", "-c", &program("PYTHON")])
@@ -56,21 +56,21 @@ async fn the_copied_python_client_works() {
 }
 
 #[tokio::test]
-async fn the_copied_node_client_works() {
+async fn the_node_client_copied_from_an_earlier_release_works() {
     let mut node = command("node");
     node.args(["--input-type=module", "--eval", &program("NODE")]);
     leads_and_locks(node.env("CLIENT", clients().join("leasewarden.mjs"))).await;
 }
 
 #[tokio::test]
-async fn the_copied_bash_client_works() {
+async fn the_bash_client_copied_from_an_earlier_release_works() {
     let mut bash = command("bash");
     bash.args(["-c", &program("BASH")]);
     leads_and_locks(bash.env("CLIENT", clients().join("leasewarden.sh"))).await;
 }
 
 #[tokio::test]
-async fn the_copied_java_client_works() {
+async fn the_java_client_copied_from_an_earlier_release_works() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("Program.java"), program("JAVA")).unwrap();
     let mut javac = command("javac");

@@ -124,11 +124,9 @@ pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Clien
     patient.logs("Trying again").await;
     let mut sidecar = server.start().await;
     patient.prints("works").await;
+    // The job reaches the server again too, and finds that leader.
+    assert_eq!(tick(&mut job, "").await, "skipped");
     sidecar.kill();
-
-    let _sidecar = server.start_released(&Release::without_reports()).await;
-    let answer = tick(&mut job, "").await;
-    assert!(answer.contains("too old for a job"), "{answer}");
 
     let server = Scripted::start().await;
     let mut job = scheduled(&client, &server.url, "0");
@@ -139,4 +137,13 @@ pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Clien
     let mut exchange = server.reply(200).await;
     exchange.grant("stopping", 1, LONG).await;
     assert!(job.prints("job").await.starts_with("refused stopping"));
+}
+
+pub(crate) async fn h4_the_server_of_an_earlier_release_is_too_old_for_a_job(client: Client) {
+    for release in Release::without_reports() {
+        let server = Server::new().await;
+        let _sidecar = server.start_released(&release).await;
+        let answer = tick(&mut scheduled(&client, &server.url, "0"), "").await;
+        assert!(answer.contains("too old for a job"), "{release:?}: {answer}");
+    }
 }

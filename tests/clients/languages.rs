@@ -103,7 +103,7 @@ async fn w4_java_frameworks_get_their_locks_and_shedlock_reports_finished_runs()
 }
 
 #[tokio::test]
-async fn the_released_java_adapters_work() {
+async fn the_java_adapters_of_an_earlier_release_work() {
     for release in Release::since("0.1.1") {
         let server = Server::new().await;
         let _sidecar = server.start().await;
@@ -112,10 +112,12 @@ async fn the_released_java_adapters_work() {
 }
 
 #[tokio::test]
-async fn w13_the_java_adapters_work_with_a_released_server() {
-    let server = Server::new().await;
-    let _sidecar = server.start_released(&Release::without_reports()).await;
-    keeps_the_contract(&server, None).await;
+async fn w13_the_java_adapters_work_with_the_server_of_an_earlier_release() {
+    for release in Release::without_reports() {
+        let server = Server::new().await;
+        let _sidecar = server.start_released(&release).await;
+        keeps_the_contract(&server, None).await;
+    }
 }
 
 async fn keeps_the_contract(server: &Server, release: Option<&Release>) {

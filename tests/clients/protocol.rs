@@ -55,16 +55,39 @@ async fn a_leader_and_a_standby_get_lines_between_two_renewals() {
     }
 }
 
+fn server_without_a_store() -> Server {
+    Server::on(Store::at(&format!("redis://127.0.0.1:{}", free_port()), ()))
+}
+
+async fn all_clients_name_the_store(server: &Server, release: Option<&Release>) {
+    for (language, program) in PROGRAMS {
+        let program = Client::new(language, program, release).start(&server.url, "once");
+        program.logs("Redis").await;
+    }
+}
+
 #[tokio::test]
 async fn e2_python_node_java_and_bash_say_why_the_server_cannot_compete() {
-    let store = format!("127.0.0.1:{}", free_port());
-    let server = Server::on(Store::at(&format!("redis://{store}"), ()));
+    let server = server_without_a_store();
+    let _sidecar = server.start().await;
+    all_clients_name_the_store(&server, None).await;
+}
+
+#[tokio::test]
+async fn e2_python_node_java_and_bash_of_an_earlier_release_say_why_too() {
+    let server = server_without_a_store();
+    let _sidecar = server.start().await;
+    for release in Release::since("0.1.3") {
+        all_clients_name_the_store(&server, Some(&release)).await;
+    }
+}
+
+#[tokio::test]
+async fn e2_bash_of_a_middle_release_keeps_waiting_while_python_node_and_java_say_why() {
+    let server = server_without_a_store();
     let _sidecar = server.start().await;
     // It takes a line with a code for the end.
     let released = Client::new("bash", "client.sh", Some(&Release::new("0.1.2"))).start(&server.url, "once");
-    for (language, program) in PROGRAMS {
-        let program = Client::new(language, program, None).start(&server.url, "once");
-        program.logs("Redis").await;
-    }
+    all_clients_name_the_store(&server, None).await;
     assert!(!released.stderr().contains("Redis"));
 }

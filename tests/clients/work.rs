@@ -87,19 +87,23 @@ pub(crate) async fn w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs(c
     tokio::join!(program.ends_after(Signal::TERM), slow.ends_after(Signal::TERM));
 }
 
-pub(crate) async fn w13_it_works_with_a_released_server_but_not_without_its_watchdog(client: Client) {
-    let server = Server::new().await;
-    let _sidecar = server.start_released(&Release::without_reports()).await;
-    for (mode, code) in [("complains", 0), ("raises", 1)] {
-        assert!(
-            after(&server, client.start(&server.url, mode), code)
-                .await
-                .is_null()
-        );
+pub(crate) async fn w13_it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog(
+    client: Client,
+) {
+    for release in Release::without_reports() {
+        let server = Server::new().await;
+        let _sidecar = server.start_released(&release).await;
+        for (mode, code) in [("complains", 0), ("raises", 1)] {
+            assert!(
+                after(&server, client.start(&server.url, mode), code)
+                    .await
+                    .is_null()
+            );
+        }
+        let mut program = watched(&client, &server, "4000");
+        program.fails_with("too old for a watchdog").await;
+        assert!(!program.stdout().contains("leads"));
     }
-    let mut program = watched(&client, &server, "4000");
-    program.fails_with("too old for a watchdog").await;
-    assert!(!program.stdout().contains("leads"));
 }
 
 pub(crate) async fn w13_the_end_of_a_released_client_is_no_failure(client: Client) {

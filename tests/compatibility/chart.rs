@@ -80,7 +80,11 @@ async fn the_released_values_create_the_same_objects() {
     ];
     for release in Release::all() {
         let released = release.source().join(CHART);
-        for set in sets {
+        let newer = "operator.allLeases=true,metrics.prometheusRule.enabled=true,metrics.prometheusRule.job=lw,metrics.prometheusRule.ignoredLabels={zone}";
+        for set in sets
+            .into_iter()
+            .chain(release.is_at_least("0.1.3").then_some(newer))
+        {
             assert_kept(
                 &objects(&released, &released, set).await,
                 &objects(&today(), &released, set).await,

@@ -22,8 +22,8 @@ impl Term<'_> {
         self.lease(json!({"released": true}), HOUR)
     }
 
-    /// Released by this version, which leaves an empty holder and a duration of one second.
-    pub(crate) fn released_today(self) -> Value {
+    /// Released as since version 0.1.3, with an empty holder and a duration of one second.
+    pub(crate) fn released_with_empty_holder(self) -> Value {
         let mut lease = self.released();
         lease["spec"]["holderIdentity"] = "".into();
         lease["spec"]["leaseDurationSeconds"] = 1.into();

@@ -4,20 +4,25 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
-/// Makes a test of each function that takes a `Release`. It gets all releases, or those since a version.
+/// Makes a test of each function that takes a `Release`. It gets all chosen releases, those since a version, or those without reports.
 macro_rules! with_each_release {
     ($($case:ident),+ $(,)?) => {
         with_each_release! { since "0.1.0": $($case),+ }
     };
     (since $oldest:literal: $($case:ident),+ $(,)?) => {$(
         mod $case {
-            with_each_release!(@test with_each_release, $oldest, $case);
+            with_each_release!(@test with_each_release, since($oldest), $case);
         }
     )+};
-    (@test $name:ident, $oldest:literal, $case:ident $(, $store:expr)?) => {
+    (without_reports: $($case:ident),+ $(,)?) => {$(
+        mod $case {
+            with_each_release!(@test with_each_release, without_reports(), $case);
+        }
+    )+};
+    (@test $name:ident, $choose:ident($($version:literal)?), $case:ident $(, $store:expr)?) => {
         #[tokio::test]
         async fn $name() {
-            for release in leasewarden_harness::Release::since($oldest) {
+            for release in leasewarden_harness::Release::$choose($($version)?) {
                 println!("with {release:?}");
                 super::$case(&release $(, $store)?).await;
             }
@@ -31,10 +36,10 @@ macro_rules! on_each_store {
         mod $case {
             use leasewarden_harness::Store;
 
-            with_each_release!(@test leases, $oldest, $case, Store::kubernetes().await);
-            with_each_release!(@test file, $oldest, $case, Store::file());
-            with_each_release!(@test redis, $oldest, $case, Store::redis().await);
-            with_each_release!(@test mongodb, $oldest, $case, Store::mongodb().await);
+            with_each_release!(@test leases, since($oldest), $case, Store::kubernetes().await);
+            with_each_release!(@test file, since($oldest), $case, Store::file());
+            with_each_release!(@test redis, since($oldest), $case, Store::redis().await);
+            with_each_release!(@test mongodb, since($oldest), $case, Store::mongodb().await);
         }
     };
 }
@@ -46,6 +51,7 @@ mod facts;
 mod http;
 mod leases;
 mod operator;
+mod other_tools;
 mod placement;
 mod reading;
 mod reports;

@@ -138,7 +138,7 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         (Some(term(6).held(HOUR)), "LeaseHeld"),
         (Some(term(6).crashed()), "LeaderCrashed"),
         (Some(Term("x", 7).held(HOUR)), "LeaseHeld"),
-        (Some(Term("x", 7).released_today()), "LeaseReleased"),
+        (Some(Term("x", 7).released_with_empty_holder()), "LeaseReleased"),
         (Some(Term("f", 9).held(HOUR)), "LeaseHeld"),
     ];
     if release.has_reports() {

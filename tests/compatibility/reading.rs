@@ -19,6 +19,8 @@ with_each_release! {
     locks_in_mongodb_look_the_same,
 }
 
+with_each_release!(since "0.1.3": a_minimum_hold_looks_the_same);
+
 /// Both versions give the same exit code and output, apart from additions and the time that has passed.
 pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
     // Each process knows the API server's time only to a second. So they may disagree about a lock that has just expired.
@@ -143,6 +145,18 @@ async fn no_release_of_this_version_looks_like_a_wipe(release: &Release) {
         let run = format!("run {stream} --no-wait --ttl=1h -- true");
         released.output(&run).await.success();
     }
+}
+
+async fn a_minimum_hold_looks_the_same(release: &Release) {
+    let stages = Stage::both(release, Store::kubernetes().await);
+    for (stage, stream) in stages.iter().zip(["old", "new"]) {
+        let job = format!("run {stream} --ttl=1h --min-hold=1h -- true");
+        stage.output(&job).await.success();
+        answer_alike(&stages, &format!("history {stream}")).await;
+    }
+    let dashboards = [stages[0].dashboard().await, stages[1].dashboard().await];
+    // The digit begins a time, and rules out `null`.
+    show_alike(&dashboards, "", r#""holdFrom":1"#, &[]).await;
 }
 
 /// These stores keep no history, so a dashboard concludes it from what it reads.

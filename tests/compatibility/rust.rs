@@ -13,6 +13,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use futures_util::Stream;
 use k8s_openapi::{
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
     apimachinery::pkg::apis::meta::v1::{Condition, Time},
@@ -56,7 +57,8 @@ macro_rules! implement {
 implement! {
     [Sized]: LeaderElectionCoordinator, LeaseLockServiceBuilder, Contract, Failure;
     [Clone]: leasewarden::LeaderElector, leasewarden::Leadership, Flamingock<NoopLockService>, CaseResult, Notes,
-        LeaseLockServiceBuilder, Follower, Follower<u8>, DeadLetters, LockRequest<'static>;
+        LeaseLockServiceBuilder, Follower, Follower<u8>, DeadLetters, LockRequest<'static>, leasewarden::Election;
+    [Clone + Eq + Hash]: leasewarden::Leader;
     [Clone + Eq]: leasewarden::Grant, leasewarden::LockState, ElectionEvent, StreamStatus, WorkEnd, Verdict, PastLeader,
         ChangeStreamLeaderSpec, Pause, WorkStatus;
     [Copy + Eq]: StatusPolicy, Ended, Decision;
@@ -71,7 +73,7 @@ implement! {
     [Error + Clone + Eq]: InvalidInput, leasewarden::LockError, NotHeld, CoordinatorError, Unfinished, StaleToken, LeadershipLost;
     [From<InvalidInput>]: LockError, CoordinatorError;
     [From<ClusterError>]: ConnectError;
-    [Clone + Clock]: SystemClock, ManualClock;
+    [Clone + Clock]: SystemClock, ManualClock, TokioClock;
     [Clone + leasewarden::LockService]: leasewarden::LeaseLockService, InMemoryLockService, NoopLockService, MongoLockService,
         RedisLockService, SqliteLockService, Arc<NoopLockService>;
     [Clone + PartialEq + Serialize + DeserializeOwned]: FencingToken, ChangeStreamLeader, ChangeStreamLeaderSpec,
@@ -215,6 +217,7 @@ fn clocks(clock: &dyn Clock, manual: &ManualClock) {
     yields::<()>(clock.sleep_until(clock.now()));
     manual.advance(clock.now().since(Moment::NEVER));
     manual.set_wall(clock.wall());
+    let _: tokio::runtime::Handle = clock.runtime();
 }
 
 fn locks(locks: Arc<dyn LockService>, stream: &StreamName, instance: &InstanceId, ttl: Ttl) {
@@ -365,6 +368,39 @@ fn failures(failure: &Failure, letters: &DeadLetters) {
     if let FollowError::Unreadable { event, source, .. } = any() {
         drop::<(String, HandlerError)>((event, source));
     }
+}
+
+fn campaigns(elector: LeaderElector, election: &Election, stream: &StreamName) {
+    fn triggers(_: impl Stream<Item = ()> + Send + Sync + Unpin + 'static) {}
+
+    let elector: LeaderElector = elector.drain_timeout(Duration::ZERO);
+    let _: [Result<Election, CoordinatorError>; 2] = [elector.campaign(stream), elector.campaign("")];
+    yields::<Option<&str>>(election.run(async { stream.as_str() }));
+    // The work may outlive the borrow of the election.
+    yields::<Result<Option<u8>, _>>(tokio::spawn(election.run(async { 1 })));
+    yields::<Result<(), Unfinished>>(election.resign(Duration::ZERO));
+    triggers(election.elected());
+    let _: [bool; 3] = [election.is_leader(), election.is_alive(), election.is_ready()];
+    let _: Option<Leadership> = election.leadership();
+    let _: tokio::sync::watch::Receiver<Leader> = election.leader();
+    let _: String = match any() {
+        Leader::Other(name) => name,
+        Leader::ThisProcess | Leader::Unknown => String::new(),
+    };
+}
+
+fn fallible_work(coordinator: &LeaderElectionCoordinator, leadership: Leadership, stream: &StreamName) {
+    let work = |_: Leadership| async { any::<Result<(), Box<dyn Display>>>() };
+    let _: Result<(), CoordinatorError> = coordinator.register_fallible(stream, any(), work);
+    let _: tokio_util::sync::CancellationToken = leadership.stop_token();
+    let work = |_: Leadership| async { Ok(stream.as_str()) };
+    yields::<Result<Result<&str, ()>, LeadershipLost>>(leadership.run_and_release(work));
+}
+
+fn exact_names_and_contexts(builder: LeaseLockServiceBuilder, kubeconfig: &std::path::Path) {
+    yields::<Result<kube::Config, ClusterError>>(config_from(Some(kubeconfig), Some("")));
+    let _: LeaseLockServiceBuilder = builder.exact_name().clock(TokioClock::new());
+    let _ = ConnectError::PrefixWithExactName(String::new());
 }
 
 /// Hidden from the documentation, but a program can call it.

@@ -3,12 +3,6 @@
 use leasewarden_harness::{Process, Release, Signal, Store, command, output};
 use serde_json::json;
 
-fn without_reports() -> impl Iterator<Item = Release> {
-    Release::all()
-        .into_iter()
-        .filter(|release| !release.has_reports())
-}
-
 async fn takes_turns_with_a_command_that_fails(release: &Release, store: Store) {
     let program = release.program();
     let old = |arguments: &[&str]| {
@@ -44,21 +38,21 @@ async fn takes_turns_with_a_command_that_fails(release: &Release, store: Store) 
 
 #[tokio::test]
 async fn w13_a_release_gets_no_false_failure_in_redis() {
-    for release in without_reports() {
+    for release in Release::without_reports() {
         takes_turns_with_a_command_that_fails(&release, Store::redis().await).await;
     }
 }
 
 #[tokio::test]
 async fn w13_a_release_gets_no_false_failure_in_mongodb() {
-    for release in without_reports() {
+    for release in Release::without_reports() {
         takes_turns_with_a_command_that_fails(&release, Store::mongodb().await).await;
     }
 }
 
 #[tokio::test]
 async fn w13_a_release_gets_no_false_failure_in_a_file() {
-    for release in without_reports() {
+    for release in Release::without_reports() {
         takes_turns_with_a_command_that_fails(&release, Store::file()).await;
     }
 }

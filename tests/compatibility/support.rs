@@ -105,7 +105,11 @@ impl Stage {
     }
 
     pub(crate) async fn dashboard(&self) -> Server {
-        let mut process = Process::start(&mut self.command("dashboard --listen=127.0.0.1:0"));
+        self.dashboard_with(&[]).await
+    }
+
+    pub(crate) async fn dashboard_with(&self, options: &[&str]) -> Server {
+        let mut process = Process::start(self.command("dashboard --listen=127.0.0.1:0").args(options));
         let url = process.line().await.trim_end_matches('/').to_owned();
         Server { process, url }
     }

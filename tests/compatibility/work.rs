@@ -6,6 +6,12 @@ use serde_json::{Value, json};
 
 use crate::support::Stage;
 
+with_each_release! {
+    without_reports:
+    w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure,
+    after_a_rollback_the_released_operator_removes_the_state_and_shows_new_replicas,
+}
+
 fn state(status: &Value) -> Option<&str> {
     let conditions = status["conditions"].as_array()?;
     conditions.iter().find(|each| each["type"] == "Working")?["reason"].as_str()
@@ -22,9 +28,8 @@ async fn status(objects: &kube::Api<DynamicObject>, fits: impl Fn(&Value) -> boo
     .await
 }
 
-#[tokio::test]
-async fn w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure() {
-    let stages = Stage::both(&Release::without_reports(), Store::kubernetes().await);
+async fn w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure(release: &Release) {
+    let stages = Stage::both(release, Store::kubernetes().await);
     let objects = stages[1].install_crd().await;
     let _operator = stages[1].operator().await;
     let start =
@@ -57,9 +62,8 @@ async fn w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failu
     assert!(!shown["history"].to_string().contains("Failed"), "{shown:#}");
 }
 
-#[tokio::test]
-async fn after_a_rollback_the_released_operator_removes_the_state_and_shows_new_replicas() {
-    let [released, today] = Stage::both(&Release::without_reports(), Store::kubernetes().await);
+async fn after_a_rollback_the_released_operator_removes_the_state_and_shows_new_replicas(release: &Release) {
+    let [released, today] = Stage::both(release, Store::kubernetes().await);
     let objects = today.install_crd().await;
     let object = json!({
         "apiVersion": "leasewarden.dev/v1beta1", "kind": "ChangeStreamLeader",

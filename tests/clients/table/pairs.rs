@@ -48,7 +48,7 @@ fn each_possible_pair_has_a_row() {
     assert!(missing.is_empty(), "no row has {missing:?}");
 }
 
-/// `hack/needs.sh` finds a test's servers by its name.
+/// `hack/test.sh` finds a test's servers by its name.
 #[test]
 fn each_row_names_its_servers() {
     for row in ROWS {

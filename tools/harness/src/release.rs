@@ -1,4 +1,10 @@
 //! The released versions, which `hack/released.sh` takes from the git history.
+//!
+//! With `LEASEWARDEN_TEST_RELEASES=ends`, as in CI, tests get only the latest and the oldest release. `make release-check` runs them with
+//! all releases, and finds them by their paths:
+//!
+//! - Outside the target `compatibility`, a test that uses a release has `earlier_release` in its path.
+//! - A test that works with neither the latest nor the oldest release has `middle_release` instead. CI leaves it out.
 
 use std::{path::PathBuf, process::Command};
 
@@ -10,35 +16,53 @@ pub struct Release {
 }
 
 impl Release {
-    /// All of them, the latest first.
+    /// All that `LEASEWARDEN_TEST_RELEASES` chooses, the latest first.
     pub fn all() -> Vec<Self> {
         let versions = script(&["versions"]);
         let versions = versions.lines().map(str::to_owned);
         versions.map(|version| Self { version }).collect()
     }
 
-    /// The one with this version. Tests name their releases, so that a new release never takes a check away from an older one.
+    /// The one with this version. Unless it is the oldest, the test needs `middle_release` in its path.
     pub fn new(version: &str) -> Self {
         let version = version.to_owned();
         Self { version }
     }
 
-    /// This version and all later ones, the latest first.
+    /// Those of [`all`](Self::all) with this version or a later one. Panics if there is none.
     pub fn since(version: &str) -> Vec<Self> {
-        let mut all = Self::all();
-        let oldest = all.iter().position(|release| release.version == version);
-        all.truncate(oldest.expect(version) + 1);
-        all
+        Self::matching(|release| release.is_at_least(version))
     }
 
-    /// The last one whose replicas, server and clients know neither outcomes nor a watchdog.
-    pub fn without_reports() -> Self {
-        Self::new("0.1.1")
+    /// Those of [`all`](Self::all) whose replicas, server and clients know neither outcomes nor a watchdog. Panics if there is none.
+    pub fn without_reports() -> Vec<Self> {
+        Self::matching(|release| !release.has_reports())
+    }
+
+    fn matching(fits: impl Fn(&Self) -> bool) -> Vec<Self> {
+        let mut releases = Self::all();
+        releases.retain(fits);
+        assert!(
+            !releases.is_empty(),
+            "no release fits, so this test would check nothing. Compare its version with `hack/released.sh versions`"
+        );
+        releases
+    }
+
+    /// Whether it is this version or a later one.
+    pub fn is_at_least(&self, version: &str) -> bool {
+        let numbers = |version: &str| -> Vec<u32> {
+            version
+                .split('.')
+                .map(|part| part.parse().expect(version))
+                .collect()
+        };
+        numbers(&self.version) >= numbers(version)
     }
 
     /// Whether its replicas report on their work, and its readers show that.
     pub fn has_reports(&self) -> bool {
-        !matches!(self.version.as_str(), "0.1.0" | "0.1.1")
+        self.is_at_least("0.1.2")
     }
 
     /// The folder with its files.

@@ -8,7 +8,7 @@ fn the_schema_is_up_to_date() {
     let file = read("charts/leasewarden/values.schema.json");
     assert!(
         file == schema && read("charts/leasewarden/files/values.schema.json") == schema,
-        "values.schema.json differs from values.yaml; run: make chart"
+        "values.schema.json differs from values.yaml; run: make generate"
     );
 }
 
@@ -18,7 +18,7 @@ fn the_crd_is_up_to_date() {
     let own = read("crds/changestreamleaders.leasewarden.dev.yaml");
     assert!(
         read("charts/leasewarden/files/crd.yaml") == own,
-        "files/crd.yaml differs from crds/; run: make chart"
+        "files/crd.yaml differs from crds/; run: make generate"
     );
 }
 

@@ -72,7 +72,7 @@ fn immutable_fields(kind: &str) -> &'static [&'static str] {
 }
 
 #[test]
-fn no_upgrade_to_documented_values_changes_an_immutable_field() {
+fn no_upgrade_from_this_or_an_earlier_release_changes_an_immutable_field() {
     let sets: Vec<_> = documented_values().into_iter().map(with_worker).collect();
     let mut today = Immutable::default();
     for values in &sets {

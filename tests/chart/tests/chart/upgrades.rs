@@ -161,17 +161,19 @@ async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, sets: &[Value
 
 /// Helm 3 cannot roll back to a role that it has kept. `docs/upgrading.md` says so.
 #[tokio::test]
-async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades() {
-    a_leader_keeps_its_lock(&Stage::new("helm3").await, &Release::new("0.1.1"), &sets(), false).await;
+async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades_from_an_earlier_release() {
+    for release in Release::without_reports() {
+        a_leader_keeps_its_lock(&Stage::new("helm3").await, &release, &sets(), false).await;
+    }
 }
 
 #[tokio::test]
-async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_and_a_rollback() {
+async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_from_an_earlier_release_and_a_rollback() {
     a_leader_keeps_its_lock(&Stage::new("helm").await, &Release::new("0.1.0"), &sets(), true).await;
 }
 
 #[tokio::test]
-async fn a_leader_keeps_its_lock_through_an_upgrade_from_each_later_release_and_a_rollback() {
+async fn a_leader_keeps_its_lock_through_an_upgrade_from_each_other_earlier_release_and_a_rollback() {
     for release in Release::since("0.1.2") {
         a_leader_keeps_its_lock(&Stage::new("helm").await, &release, &sets()[..1], true).await;
     }

@@ -11,6 +11,6 @@ fn the_readme_is_up_to_date() {
     let made = output(&mut helm_docs).unwrap();
     assert!(
         read("charts/leasewarden/README.md") == made,
-        "README.md differs from values.yaml; run: make chart"
+        "README.md differs from values.yaml; run: make generate"
     );
 }

@@ -371,12 +371,14 @@ async fn w13_leaders_that_report_nothing_alert_only_by_their_lock() {
 }
 
 #[tokio::test]
-async fn w13_the_rules_work_with_the_released_operator() {
-    let mut stories = Stories::of(Operator::of(command(Release::without_reports().program())).await);
-    let (leading, expired) = (Lock(Held, "{}", ""), Lock(Expired, "{}", ""));
-    stories.add("leads", &[Lead(leading, FOREVER)], None).await;
-    add_alerts_of_the_lock(&mut stories, leading, expired).await;
-    stories.replay.check();
+async fn w13_the_rules_work_with_the_operator_of_an_earlier_release() {
+    for release in Release::without_reports() {
+        let mut stories = Stories::of(Operator::of(command(release.program())).await);
+        let (leading, expired) = (Lock(Held, "{}", ""), Lock(Expired, "{}", ""));
+        stories.add("leads", &[Lead(leading, FOREVER)], None).await;
+        add_alerts_of_the_lock(&mut stories, leading, expired).await;
+        stories.replay.check();
+    }
 }
 
 #[tokio::test]
