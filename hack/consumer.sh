@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks the `cargo add` lines of the docs. First it runs them in empty programs beside each version of kube, and reads from the
-# dependency graph whether those would build. Then it builds and runs the two programs of tests/consumer with them.
+# dependency graph whether those would build. With --build, it then builds and runs the two programs of tests/consumer with them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 readonly repository=$PWD
@@ -90,6 +90,7 @@ check "$usual" "kube = '5'" "$(openapi 0.29 latest)"
 check "$aws" "rustls = '0.23'"
 check "$aws" "kube = { version = '3', default-features = false, features = ['rustls-tls', 'aws-lc-rs'] }" "$(openapi 0.27 latest)"
 echo "consumer: the lines fit each version of kube"
+[ "${1:-}" = --build ] || exit 0
 
 # Both builds choose the same Kubernetes version for the library, so its k8s-openapi is compiled only once.
 build() { # line, options of cargo build...

@@ -3,14 +3,12 @@
 # on this machine.
 #
 #   hack/dist-check.sh FOLDER      FOLDER has the results of hack/dist.sh
-#
-# Run it with `make dist-check`, which installs crane and krew, and passes the path of helm in HELM.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 folder=$(cd "${1:?the folder with the release}" && pwd)
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
-crane=$(hack/tools.sh --path crane)
+crane=$(hack/tools.sh crane)
 work=$(mktemp -d)
 "$crane" registry serve --address localhost:0 2>"$work/log" &
 trap 'kill %1; rm -rf "$work"' EXIT
@@ -18,7 +16,7 @@ trap 'kill %1; rm -rf "$work"' EXIT
 (cd "$folder" && sha256sum --check --quiet SHA256SUMS)
 
 export KREW_ROOT=$work/krew
-"$(hack/tools.sh --path krew)" install --manifest "$folder/leasewarden.yaml" --archive "$folder/leasewarden-$version-linux-"*.tar.gz
+"$(hack/tools.sh krew)" install --manifest "$folder/leasewarden.yaml" --archive "$folder/leasewarden-$version-linux-"*.tar.gz
 [ "$("$KREW_ROOT/bin/kubectl-leasewarden" --version)" = "leasewarden $version" ]
 
 until registry=localhost:$(sed -n 's/.* serving on port //p' "$work/log") && [ "$registry" != localhost: ]; do
@@ -30,6 +28,6 @@ hack/publish.sh "$folder" "$registry"
 tar --extract --file "$work/root.tar" --directory "$work" usr/local/bin/leasewarden
 [ "$("$work/usr/local/bin/leasewarden" --version)" = "leasewarden $version" ]
 export HELM_CACHE_HOME=$work/helm
-"${HELM:?run it with: make dist-check}" template leasewarden "oci://$registry/charts/leasewarden" --plain-http >"$work/objects"
+"$(hack/tools.sh helm)" template leasewarden "oci://$registry/charts/leasewarden" --plain-http >"$work/objects"
 grep "image: .*/leasewarden:$version" "$work/objects"
 echo "dist: the release in $folder is good"

@@ -4,7 +4,7 @@
 #   hack/dist.sh FOLDER            builds everything into FOLDER
 #   hack/dist.sh --index FOLDER    writes only the krew manifest and the checksums, for the programs in FOLDER
 #
-# Run it with `make dist`, which installs cargo-auditable and auditable2cdx, and passes the path of helm in HELM.
+# Run it with `make dist`, which puts cargo-auditable, auditable2cdx and Helm into PATH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -83,7 +83,7 @@ hack/image.sh "$out/leasewarden-$version-$platform.oci.tar" "ghcr.io/leasewarden
     "$work/program/leasewarden"
 
 echo "dist: the chart"
-"${HELM:?run it with: make dist}" package charts/leasewarden --destination "$work" >/dev/null
+helm package charts/leasewarden --destination "$work" >/dev/null
 # Helm keeps the times of the files, so pack them again.
 mkdir "$work/chart"
 tar --extract --directory "$work/chart" --file "$work/leasewarden-$version.tgz"

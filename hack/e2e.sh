@@ -6,7 +6,8 @@
 # ordinary files instead. This script removes the cgroups. If it was killed, the next run removes them.
 #
 # Run it with `make e2e`, which compiles everything first, and passes cargo's arguments in WORKSPACE.
-# `make bench-crash` names another test target in SUITE.
+# The benchmark of crash takeover names another test target in SUITE. With OPTIMIZED=1, the image has the program of a release.
+# The node has no network, so PROGRAMS must name further programs of tools/controlplane that the tests need.
 #
 #   hack/e2e.sh [arguments for the tests, such as a name]
 set -euo pipefail
@@ -135,7 +136,7 @@ suite=${SUITE:-e2e}
 tests=$(cargo build --quiet ${WORKSPACE:?run it by: make e2e} --test "$suite" --message-format=json |
     sed -n 's/.*"executable":"\([^"]*\/'"$suite"'-[^"]*\)".*/\1/p' | tail -1)
 [ -x "$tests" ] || die "cargo did not say where the tests are"
-for program in kubelet kube-scheduler helm promtool kube-router; do
+for program in kubelet kube-scheduler helm promtool ${PROGRAMS:-}; do
     "$BIN/controlplane" path "$program" >/dev/null
 done
 LEASEWARDEN_E2E_HELM3=$(hack/tools.sh helm@3.19.0) || die "Helm 3 is missing, and hack/tools.sh cannot install it"
@@ -143,7 +144,16 @@ export LEASEWARDEN_E2E_HELM3
 
 echo "e2e: making the images"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
-PATH=$(dirname "$(hack/tools.sh --path cargo-auditable)"):$PATH hack/static.sh "$work/bin"
+mkdir "$work/bin"
+if [ -n "${OPTIMIZED:-}" ]; then
+    auditable=$(hack/tools.sh cargo-auditable)
+    PATH=${auditable%/*}:$PATH hack/static.sh "$work/bin"
+    readelf --sections "$work/bin/leasewarden" | grep '\.dep-v0' >/dev/null || die "the program has no list of its dependencies"
+else
+    # Only the last step differs for a static program. cargo would compile all dependencies again for this flag.
+    rustc src/main.rs --edition 2024 -C target-feature=+crt-static -C strip=symbols \
+        --extern "leasewarden=$BIN/libleasewarden.rlib" -L "dependency=$BIN/deps" -o "$work/bin/leasewarden"
+fi
 cc -Os -static -o "$work/bin/pause" tests/e2e/src/pause.c
 # This release knows nothing of crash takeover.
 cp "$(hack/released.sh program 0.1.0)" "$work/bin/released"
@@ -152,7 +162,6 @@ mkdir "$work/images"
 hack/image.sh "$work/images/leasewarden.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden"
 hack/image.sh "$work/again.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden" >/dev/null
 cmp "$work/images/leasewarden.tar" "$work/again.tar" || die "two images of the same program differ"
-readelf --sections "$work/bin/leasewarden" | grep -q '\.dep-v0' || die "the program has no list of its dependencies"
 ! readelf --program-headers "$work/bin/leasewarden" | grep -q INTERP || die "the program is not static"
 hack/image.sh "$work/images/coordinator.tar" leasewarden.local/coordinator:1 "$BIN/examples/coordinator"
 hack/image.sh "$work/images/pause.tar" leasewarden.local/pause:1 "$work/bin/pause"

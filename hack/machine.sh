@@ -31,6 +31,17 @@ install_tool() { # tool
     hack/tools.sh --path "$1" >/dev/null 2>&1 && hack/tools.sh "$1" </dev/null
 }
 
+has() { # programs...
+    type -P "$@" >/dev/null
+}
+
+# Gives the tests our version of a program, or else the machine's. hack/test.sh puts this folder first in PATH.
+provide() { # tool, and the name of its program
+    local file
+    ! file=$(install_tool "$1") || ln -sf "$file" "$LEASEWARDEN_TEST_PROGRAMS/$2"
+    has "$2"
+}
+
 # Go takes a quarter of an hour to build an API server, so it does that only for those who choose a version.
 get_api_server() {
     if [ -n "$(given_api_server)" ]; then

@@ -5,13 +5,13 @@
 #
 # FOLDER has the results of hack/dist.sh for one or more processors. To try it, use a registry on your machine:
 #
-#   "$(hack/tools.sh --path crane)" registry serve --address localhost:5000
+#   "$(hack/tools.sh crane)" registry serve --address localhost:5000
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 folder=${1:?the folder with the release} registry=${2:?the registry, such as ghcr.io/leasewarden}
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
-crane=$(hack/tools.sh --path crane)
+crane=$(hack/tools.sh crane)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

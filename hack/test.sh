@@ -1,145 +1,165 @@
 #!/usr/bin/env bash
-# Runs the tests of a tier, and prints one summary.
+# Gets the servers, runs tests on them, and prints one summary. The profiles of .config/nextest.toml choose the tests.
 #
-#   hack/test.sh first         `make test`: the targets below, without the tests of .config/second-tier.txt
-#   hack/test.sh second        `make test-rest`: all other tests. So a new target is in this tier until you add it below
-#   hack/test.sh all           `make test-all`: both
-#   hack/test.sh all ARGS...   the tests that these arguments of `cargo nextest list` choose
+#   hack/test.sh quick               `make test`
+#   hack/test.sh long [ARGS...]      `make test-long`: the other tests of CI
+#   hack/test.sh release [ARGS...]   `make test-release`: the rest
+#   hack/test.sh all ARGS...         any tests. ARGS are those of `cargo nextest list`
 #
-# A test never skips itself. If this machine cannot get a program, this script leaves out the tests that need it (hack/needs.sh), and
-# the summary says so. With CI=true, that is an error.
+# A test never skips itself. If this machine cannot get a server, this script leaves out its tests, and the summary says so. With CI=true,
+# that is an error.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source hack/machine.sh
-source hack/needs.sh
-
-readonly TESTS=(integration stores change_streams contract telemetry dashboard chart)
-readonly EXAMPLES=(blocking_work coordinator custom_lock_service)
 
 die() {
     echo "test: $1" >&2
     exit 1
 }
 
-tier=${1:?first, second or all}
+# nextest cannot combine profiles itself.
+profile() { # name
+    echo "($(sed -n "/^\[profile.$1\]/,/^'''/s/^ //p" .config/nextest.toml))"
+}
+
+level=${1:?quick, long, release or all}
 shift
 cargo=(--color never --locked --features "${FEATURES:?run it by: make test}")
-packages=(--workspace) targets=() programs=(--bins --examples) downloads=$ALL_NEEDS doctests=()
-case $tier in
-    first)
-        packages=(-p leasewarden -p leasewarden-chart) downloads=$FIRST_NEEDS
-        targets=(--lib "${TESTS[@]/#/--test=}" "${EXAMPLES[@]/#/--example=}")
+without_servers=(--lib --test={contract,telemetry} --example={blocking_work,coordinator,custom_lock_service})
+packages=(--workspace) targets=("$@") programs=(--bins --examples) doctests=()
+case $level in
+    quick)
+        chosen=$(profile quick)
+        # nextest would also compile the targets that the profile leaves out.
+        packages=(-p leasewarden -p leasewarden-chart)
+        targets=("${without_servers[@]}" --test={integration,stores,change_streams,dashboard,chart})
         programs=(--bin={leasewarden,controlplane} --example={follow,mirror})
         ;;
-    second) doctests=(tools/ tests/ --skip tests/chart/) ;;
-    all) ;;
-    *) die "there is no tier $tier" ;;
+    long)
+        chosen="all() - $(profile quick) - $(profile release-only)" doctests=(tools/ tests/ --skip tests/chart/)
+        export LEASEWARDEN_TEST_RELEASES=ends
+        ;;
+    release) chosen="($(profile release-only) | $(profile each-release))" ;;
+    all) chosen='all()' ;;
+    *) die "there is no level $level" ;;
 esac
 
 set_up_machine
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+export LEASEWARDEN_TEST_PROGRAMS=$work/bin
 mkdir "$work/bin"
-touch "$work/"{left-out,reasons,doctests}
+touch "$work/"{log,missing,left-out,notes}
 PATH=$work/bin:$PATH
 # Debian does not put PostgreSQL's programs into PATH.
 for folder in /usr/lib/postgresql/*/bin; do
     [ ! -d "$folder" ] || PATH=$PATH:$folder
 done
-
-# cargo-nextest runs all targets at once, which saves minutes if they wait for servers. Compiling it would take longer than that.
-if get cargo-nextest cargo-nextest || has cargo-nextest; then
-    runner=nextest
-elif [ "$tier" = first ]; then
-    runner=libtest
-else
-    die "this needs cargo-nextest: $(how_to_get cargo-nextest). Or use: cargo test --features cli,testkit $*"
-fi
-# shellcheck source=hack/runners/nextest.sh
-source "hack/runners/$runner.sh"
-choice=("${cargo[@]}" "${packages[@]}" "${targets[@]}" "$@")
-
-download() {
-    [ $# != 0 ] || while read -ra need; do "${need[@]:1}" >/dev/null || true; done <<<"$downloads"
-}
-# The pipe only makes the downloads run beside the compiler.
-download "$@" | { build "${programs[@]}" >"$work/binaries" && list_tests >"$work/all"; }
-binaries=$(<"$work/binaries")
-
-# From here on, each list has lines of "TARGET TEST".
-sed -n 's/^[^#]/^&/p' .config/second-tier.txt >"$work/slow"
-[ $# != 0 ] || while read -r pattern; do
-    grep -qE "$pattern" "$work/all" || die "no test matches this line of .config/second-tier.txt: ${pattern#^}"
-done <"$work/slow"
-grep -E "^(lib|leasewarden_chart$(printf '|%s' "${TESTS[@]}" "${EXAMPLES[@]}")) " "$work/all" | grep -vEf "$work/slow" >"$work/first" || true
-grep -vxFf "$work/first" "$work/all" >"$work/second" || true
-chosen=$work/$tier
-
-leave_out() { # pattern, reason
-    [ "${CI:-}" != true ] || die "CI leaves nothing out, but some tests need $2"
-    printf '%5d that need %s\n' "$(grep -E "$1" "$chosen" | tee -a "$work/left-out" | wc -l)" "$2" >>"$work/reasons"
-    sed -i -E "/$1/d" "$chosen"
-}
-while read -ra need; do
-    ! grep -qE "${need[0]}" "$chosen" || "${need[@]:1}" </dev/null >"$work/reason" || leave_out "${need[0]}" "$(<"$work/reason")"
-done <<<"$ALL_NEEDS"
-! is_existing_cluster || ! grep -qE "$OWN_CLUSTER" "$chosen" ||
-    leave_out "$OWN_CLUSTER" "a cluster of their own. To run them, unset USE_EXISTING_CLUSTER"
-
 # The Java programs are short, so their optimizing compiler only costs time.
 export JAVA_TOOL_OPTIONS="${JAVA_TOOL_OPTIONS:-} -XX:TieredStopAtLevel=1"
 # Helm, kubectl and the control planes are short-lived too, so they collect their garbage less often.
 export GOGC=${GOGC:-400}
-# Tests get these when they need them, but the compilers would starve the other tests.
-prepare() { # pattern of the tests, command...
-    ! grep -qE "$1" "$chosen" || "${@:2}" >/dev/null
+code=0
+
+logged() { # command...
+    "$@" 2>&1 | tee -a "$work/log" || code=$?
 }
-prepare '^(chart|compatibility|monitoring) |helm3' "$binaries/controlplane" path helm
-if [ "$tier" != first ]; then
-    prepare '^monitoring ' "$binaries/controlplane" path helm-docs
-    prepare '^monitoring ' "$binaries/controlplane" path promtool
-    prepare '^interop ' "$binaries/controlplane" path clientgo-elector
-    prepare '^interop rivals::' hack/rivals.sh
-    for version in $(hack/released.sh versions); do
-        prepare '^(compatibility|soak) ' hack/released.sh program "$version"
-        for language in python node java; do
-            prepare "^clients .*$language.*${version//./_}" hack/clients.sh install "$language" "$version"
-        done
+
+is_existing_cluster() {
+    [[ ${USE_EXISTING_CLUSTER:-} =~ ^(1|[tT][rR][uU][eE])$ ]]
+}
+
+missing() { # filter, what those tests need, how to get it
+    printf '%s\t%s. To run them, %s\n' "${1//$'\n'/}" "$2" "$3" >>"$work/missing"
+}
+
+get_servers() {
+    local name program
+    if is_existing_cluster; then
+        missing "$(profile needs-own-cluster)" 'a cluster of their own' 'unset USE_EXISTING_CLUSTER'
+    elif ! get_api_server; then
+        missing "$(profile needs-kubernetes)" 'a Kubernetes API server' "$(how_to_get_api_server test)"
+    fi
+    [ -n "${TEST_ASSET_HELM:-}" ] || [ -x "${KUBEBUILDER_ASSETS:-}/helm" ] || install_tool helm >/dev/null ||
+        missing "$(profile needs-helm)" 'Helm 4' "$(how_to_get helm), or set TEST_ASSET_HELM to its path"
+    for name in redis:redis-server valkey:valkey-server mongodb:mongod; do
+        program=${name#*:}
+        provide "$program" "$program" || missing "test(${name%:*})" "$program" "$(how_to_get "$program"), or put $program into PATH"
     done
-    for language in python node java; do
-        prepare "^clients .*$language" hack/clients.sh install "$language"
+    ! has mongod || mongod --version >/dev/null || missing 'test(mongodb)' 'a mongod that starts' 'use a processor with AVX or ARMv8.2'
+    has setpriv setsid script || missing "$(profile needs-util-linux)" 'setpriv, setsid and script' 'install util-linux'
+}
+
+# As a default filter, ours narrows one in ARGS. With --filterset, it would add to it.
+choice=(--tool-config-file "make:$work/choice.toml" --profile choice --run-ignored all "${cargo[@]}" "${packages[@]}" "${targets[@]}")
+choose() { # filter
+    printf "[profile.choice]\ndefault-filter = '''%s'''\n" "$1" >"$work/choice.toml"
+}
+
+list() { # filter, options...
+    choose "$1"
+    cargo-nextest nextest list --message-format oneline "${@:2}" "${choice[@]}"
+}
+
+with_nextest() {
+    local binaries link filter reason tests server=()
+    # The pipe only makes the downloads run beside the compiler.
+    get_servers | { build "${programs[@]}" >"$work/binaries" && list "$chosen" >/dev/null; }
+    binaries=$(<"$work/binaries")
+    # Tests also use the neighbours of a server, such as redis-cli. Those come last, so that they hide no program of the machine.
+    for link in "$work"/bin/*; do
+        [ ! -L "$link" ] || PATH=$PATH:$(dirname "$(readlink "$link")")
     done
-    for recipe in fastapi express spring jest; do
-        prepare "^clients .*$recipe" hack/clients.sh recipe "$recipe"
-    done
-elif ! is_existing_cluster; then
-    [ -z "${LEASEWARDEN_KUBERNETES:-}" ] || prepare "$ON_KUBERNETES" "$binaries/controlplane" run -- true
-    # All servers of this tier are on this machine by now, and kube's own client would ask a proxy for them too.
+    ln -s "$binaries/controlplane" "$work/bin/"
+
+    while IFS=$'\t' read -r filter reason; do
+        tests=$(list "$chosen & $filter" --cargo-quiet </dev/null)
+        [ -n "$tests" ] || continue
+        [ "${CI:-}" != true ] || die "CI leaves nothing out, but some tests need $reason"
+        printf 'Left out %d tests that need %s\n' "$(tee -a "$work/left-out" <<<"$tests" | wc -l)" "$reason" >>"$work/notes"
+        chosen+=" - $filter"
+    done <"$work/missing"
+    if [ -s "$work/left-out" ]; then
+        cp "$work/left-out" "$binaries/left-out.txt"
+        echo "${binaries#"$PWD"/}/left-out.txt has their names." >>"$work/notes"
+    fi
+
+    tests=$(list "$chosen & $(profile needs-kubernetes)" --cargo-quiet)
+    [ -z "$tests" ] || server=(controlplane run --)
+    if [ "$level" = quick ]; then
+        echo "For long fault scenarios, earlier releases and other languages: make test-long" >>"$work/notes"
+        # By then, all servers of these tests are on this machine, and kube's own client would ask a proxy for them too.
+        is_existing_cluster || server+=(env -u{HTTPS,HTTP,ALL,NO}_PROXY -u{https,http,all,no}_proxy)
+    fi
+    # Linux would write the compiler's gigabytes to the disk during the tests. Meanwhile, a server that needs a page of its program stands still.
+    sync -f "$binaries" 2>/dev/null || true
+    choose "$chosen"
+    logged hack/report-stalls.sh "${server[@]}" cargo-nextest nextest run --cargo-quiet --retries 0 "${choice[@]}"
+}
+
+# Compiling nextest would take longer than these tests.
+without_nextest() {
+    local how
+    how="$(how_to_get cargo-nextest), or run: cargo install --locked cargo-nextest"
+    [[ $level = quick && ${CI:-} != true ]] || die "this needs cargo-nextest. To get it, $how"
     unset {HTTPS,HTTP,ALL,NO}_PROXY {https,http,all,no}_proxy
-fi
-
-code=0 server=()
-[ $# != 0 ] || cargo test --quiet "${cargo[@]}" "${packages[@]}" --doc --no-fail-fast -- "${doctests[@]}" 2>&1 |
-    tee "$work/doctests" || code=$?
-! grep -qE "$ON_KUBERNETES" "$chosen" || server=("$binaries/controlplane" run --)
-# Linux would write the compiler's gigabytes to the disk during the tests. Meanwhile, a server that needs a page of its program stands still.
-sync -f "$binaries" 2>/dev/null || true
-run_tests "$chosen" "${server[@]}" 2>&1 | tee "$work/tests" || code=$?
-
-count() { # word, file
-    awk -v word="$1" '/^test result: |^     Summary \[/ { for (i = 2; i <= NF; i++) if ($i ~ "^" word) sum += $(i - 1) }
-        END { print sum + 0 }' "$2"
+    # The tests of a target share one process, with its limit of open files.
+    ulimit -Sn hard
+    logged cargo test --no-fail-fast "${cargo[@]}" "${without_servers[@]}" -- --skip={lease::model::server,stores::work::tests}::
+    logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=sqlite::{others::,many::three_services_}
+    echo "Left out all tests with servers, because they need cargo-nextest. To run them, $how" >>"$work/notes"
 }
-passed=$(count passed "$work/tests")
-# A test that timed out, is ignored or never started counts as failed.
-failed=$(($(wc -l <"$chosen") - passed + $(count '(failed|ignored)' "$work/doctests")))
 
+if provide cargo-nextest cargo-nextest; then with_nextest; else without_nextest; fi
+[[ $# != 0 || $level = release ]] || logged cargo test --quiet "${cargo[@]}" "${packages[@]}" --doc --no-fail-fast -- "${doctests[@]}"
+
+count() { # pattern of the word after a number
+    awk -v word="$1" '/^test result: |^     Summary \[/ { for (i = 2; i <= NF; i++) if ($i ~ "^" word && $(i - 1) ~ /^[0-9]+$/) sum += $(i - 1) }
+        END { print sum + 0 }' "$work/log"
+}
+failed=$(count '(failed|exec|timed|ignored)')
 echo
-if [ -s "$work/left-out" ]; then
-    cp "$work/left-out" "$binaries/left-out.txt"
-    echo "These tests were left out. ${binaries#"$PWD"/}/left-out.txt has their names."
-    cat "$work/reasons"
-fi
-[ "$tier" != first ] || echo "Long fault scenarios, earlier releases and other languages are in the second tier: make test-rest"
-echo "$((passed + $(count passed "$work/doctests"))) passed, $failed failed, $(wc -l <"$work/left-out") skipped"
-[ "$code:$failed" = 0:0 ]
+cat "$work/notes"
+[[ $code = 0 || $failed != 0 ]] || die "the run ended early; the reason is above"
+echo "$(count passed) passed, $failed failed, $(wc -l <"$work/left-out") skipped"
+[ "$failed" = 0 ]

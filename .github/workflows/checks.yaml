@@ -1,4 +1,4 @@
-# Runs the same targets as .ci/run, side by side. Also compiles with the oldest Rust, and tests on macOS.
+# Runs the same targets as .ci/run, side by side. Also tests on macOS.
 name: Checks
 
 on:
@@ -26,16 +26,10 @@ jobs:
             command: make check
           - target: test
             command: make test
-          - target: test-rest
-            command: make test-rest
-          - target: test-bare
-            command: make test-bare && hack/bare.sh cargo test --locked
-          - target: test-oldest
-            command: make test-oldest
-          - target: oldest-rust (1.89)
-            command: make oldest-rust
+          - target: test-long
+            command: make test-long test-1.18
           - target: e2e
-            command: sudo --preserve-env env "PATH=$PATH" make e2e OPTIMIZED=1
+            command: sudo --preserve-env env "PATH=$PATH" make e2e
     steps:
       - uses: actions/checkout@v7.0.1
         with:
@@ -45,7 +39,7 @@ jobs:
       - run: ${{ matrix.command }}
         env:
           CI: "true"
-          CARGO_INCREMENTAL: "0"
+          LEASEWARDEN_TEST_RELEASES: ends
       - uses: actions/upload-artifact@v7.0.1
         if: failure() || cancelled()
         with:

@@ -14,6 +14,11 @@ defaults:
     shell: bash
 
 jobs:
+  release-check:
+    uses: ./.github/workflows/release-check.yaml
+    permissions:
+      contents: read
+
   linux:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -27,7 +32,7 @@ jobs:
         with:
           persist-credentials: false
       - name: Check that the tag is the version, and that the changelog has it
-        run: test "$GITHUB_REF_NAME" = "v$(make version)" && make notes
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml && hack/notes.sh
       - uses: ./.github/actions/setup
       - run: make dist dist-check
       - uses: actions/upload-artifact@v7.0.1
@@ -67,7 +72,7 @@ jobs:
 
   # Pushes the image and the chart to ghcr.io, and signs them.
   registry:
-    needs: [linux, desktop]
+    needs: [release-check, linux, desktop]
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -92,7 +97,7 @@ jobs:
           PASSWORD: ${{ github.token }}
         run: |
           cosign login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$PASSWORD"
-          make publish REGISTRY=ghcr.io/leasewarden | tee pushed
+          hack/publish.sh target/dist ghcr.io/leasewarden | tee pushed
           xargs -n 1 cosign sign --yes <pushed
 
   # Publishes the crate. crates.io trusts this workflow, so there is no password.
@@ -131,7 +136,7 @@ jobs:
           path: target/dist
           merge-multiple: true
       # Each job has written these two files for its own programs.
-      - run: make dist-index
+      - run: hack/dist.sh --index target/dist
       - name: Attest where the files come from
         uses: actions/attest@v4.1.1
         with:
@@ -139,4 +144,4 @@ jobs:
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}
-        run: make notes | gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" --notes-file - target/dist/*
+        run: hack/notes.sh | gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" --notes-file - target/dist/*

@@ -1,4 +1,4 @@
-# Values of the chart. `make chart` generates README.md and values.schema.json from this file. A comment `# -- …` describes the value
+# Values of the chart. `make generate` generates README.md and values.schema.json from this file. A comment `# -- …` describes the value
 # below it. A comment `# @schema {…}` adds to its JSON schema what the default value does not tell.
 
 # @schema {type: object, additionalProperties: true}

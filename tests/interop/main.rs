@@ -1,4 +1,4 @@
-//! Leasewarden beside other libraries and languages. These tests need Go, Java, Python or another build, so they are in the second tier.
+//! Leasewarden beside other libraries and languages. These tests need Go, Java, Python or another build, so `make test` leaves them out.
 
 #![cfg(target_os = "linux")]
 #![allow(

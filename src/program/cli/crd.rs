@@ -42,7 +42,7 @@ mod tests {
         let file = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
             file == yaml().unwrap(),
-            "{path} differs from src/crd.rs; regenerate it with `make crds` \
+            "{path} differs from src/crd.rs; regenerate it with `make generate` \
              (cargo run --features cli -- crd > crds/changestreamleaders.leasewarden.dev.yaml)"
         );
     }
