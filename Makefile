@@ -38,6 +38,8 @@ SUITE := e2e
 # Incremental compilation slows down a first build. It pays off while you edit, and run some tests with ARGS.
 ifeq ($(ARGS),)
 export CARGO_INCREMENTAL ?= 0
+# With huge pages, the allocator of rustc causes far fewer page faults.
+export MALLOC_CONF ?= $(if $(wildcard /sys/kernel/mm/transparent_hugepage),thp:always)
 endif
 
 CHECK_QUICK := fmt-check lint-scripts spelling links dependencies
