@@ -2,6 +2,8 @@
 # Finds out what this machine has. `make demo` and `make test` ask before they compile, so that nobody waits minutes for an error.
 
 set_up_machine() {
+    # After `make -j`, cargo would warn of a jobserver that it cannot reach.
+    unset MAKEFLAGS MFLAGS
     require_compilers
     # Servers create Unix sockets there, whose paths are limited to 107 bytes.
     [[ ! ${TMPDIR:-} =~ .{50} ]] || export TMPDIR=/tmp

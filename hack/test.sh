@@ -4,7 +4,7 @@
 #   hack/test.sh quick               `make test`
 #   hack/test.sh long [ARGS...]      `make test-long`: the other tests of CI
 #   hack/test.sh release [ARGS...]   `make test-release`: the rest
-#   hack/test.sh all ARGS...         any tests. ARGS are those of `cargo nextest list`
+#   hack/test.sh all ARGS...         any tests. ARGS are those of `cargo nextest list`, and --no-capture
 #
 # A test never skips itself. If this machine cannot get a server, this script leaves out its tests, and the summary says so. With CI=true,
 # that is an error.
@@ -25,14 +25,23 @@ profile() { # name
 level=${1:?quick, long, release or all}
 shift
 cargo=(--color never --locked --features "${FEATURES:?run it by: make test}")
-without_servers=(--lib --test={contract,telemetry} --example={blocking_work,coordinator,custom_lock_service})
-packages=(--workspace) targets=("$@") programs=(--bins --examples) doctests=()
+packages=(--workspace) targets=() programs=(--bins --examples) doctests=() run=(--cargo-quiet --retries 0)
+for argument; do
+    case $argument in
+        --nocapture | --no-capture) run+=(--no-capture) ;;
+        # cargo ignores it beside --workspace, and would compile the dependencies again without that.
+        -p* | --package*) die "choose a package like this: ARGS='-E \"package(NAME)\"'" ;;
+        *) targets+=("$argument") ;;
+    esac
+done
 case $level in
     quick)
         chosen=$(profile quick)
         # nextest would also compile the targets that the profile leaves out.
-        packages=(-p leasewarden -p leasewarden-chart)
-        targets=("${without_servers[@]}" --test={integration,stores,change_streams,dashboard,chart})
+        packages=(-p leasewarden -p leasewarden-chart) targets=(--lib)
+        while IFS='()' read -r _ name; do
+            if [ -e "examples/$name.rs" ]; then targets+=("--example=$name"); else targets+=("--test=$name"); fi
+        done < <(grep -o 'binary([^)]*)' <<<"$chosen")
         programs=(--bin={leasewarden,controlplane} --example={follow,mirror})
         ;;
     long)
@@ -47,6 +56,7 @@ esac
 set_up_machine
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+trap 'exit 130' INT
 export LEASEWARDEN_TEST_PROGRAMS=$work/bin
 mkdir "$work/bin"
 touch "$work/"{log,missing,left-out,notes}
@@ -62,12 +72,17 @@ export GOGC=${GOGC:-400}
 code=0
 
 logged() { # command...
-    "$@" 2>&1 | tee -a "$work/log" || code=$?
+    # After Ctrl-C, nextest still has failures to print.
+    "$@" 2>&1 | tee -ia "$work/log" || code=$?
 }
 
 is_existing_cluster() {
     [[ ${USE_EXISTING_CLUSTER:-} =~ ^(1|[tT][rR][uU][eE])$ ]]
 }
+
+# The quick tests download nothing, and kube's own client would ask a proxy even for a server on this machine.
+without_proxy=(env)
+is_existing_cluster || without_proxy+=(-u{HTTPS,HTTP,ALL,NO}_PROXY -u{https,http,all,no}_proxy)
 
 missing() { # filter, what those tests need, how to get it
     printf '%s\t%s. To run them, %s\n' "${1//$'\n'/}" "$2" "$3" >>"$work/missing"
@@ -103,6 +118,7 @@ list() { # filter, options...
 
 with_nextest() {
     local binaries link filter reason tests server=()
+    cargo-nextest nextest show-config version >/dev/null
     # The pipe only makes the downloads run beside the compiler.
     get_servers | { build "${programs[@]}" >"$work/binaries" && list "$chosen" >/dev/null; }
     binaries=$(<"$work/binaries")
@@ -128,26 +144,33 @@ with_nextest() {
     [ -z "$tests" ] || server=(controlplane run --)
     if [ "$level" = quick ]; then
         echo "For long fault scenarios, earlier releases and other languages: make test-long" >>"$work/notes"
-        # By then, all servers of these tests are on this machine, and kube's own client would ask a proxy for them too.
-        is_existing_cluster || server+=(env -u{HTTPS,HTTP,ALL,NO}_PROXY -u{https,http,all,no}_proxy)
+        server+=("${without_proxy[@]}")
     fi
     # Linux would write the compiler's gigabytes to the disk during the tests. Meanwhile, a server that needs a page of its program stands still.
     sync -f "$binaries" 2>/dev/null || true
     choose "$chosen"
-    logged hack/report-stalls.sh "${server[@]}" cargo-nextest nextest run --cargo-quiet --retries 0 "${choice[@]}"
+    logged hack/report-stalls.sh "${server[@]}" cargo-nextest nextest run "${run[@]}" "${choice[@]}"
+    skipped=$(wc -l <"$work/left-out")
 }
 
-# Compiling nextest would take longer than these tests.
+# Only nextest can read the profiles, and compiling it would take longer than these tests.
 without_nextest() {
-    local how
+    local how binaries ran='the unit tests, and the lock on a file'
     how="$(how_to_get cargo-nextest), or run: cargo install --locked cargo-nextest"
     [[ $level = quick && ${CI:-} != true ]] || die "this needs cargo-nextest. To get it, $how"
-    unset {HTTPS,HTTP,ALL,NO}_PROXY {https,http,all,no}_proxy
+    if is_existing_cluster || get_api_server; then
+        binaries=$(build "${programs[@]}") ran+=' and on Kubernetes'
+        logged "$binaries/controlplane" run -- "${without_proxy[@]}" \
+            cargo test "${cargo[@]}" --test integration -- --test-threads 6 lease_contract:: lease_expiry::
+    fi
     # The tests of a target share one process, with its limit of open files.
     ulimit -Sn hard
-    logged cargo test --no-fail-fast "${cargo[@]}" "${without_servers[@]}" -- --skip={lease::model::server,stores::work::tests}::
+    cargo test --no-run "${cargo[@]}" --lib --test={contract,telemetry,stores}
+    logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={contract,telemetry} -- \
+        --skip={lease::model::{server,walk},placement::tests::{moves,spreading},stores::work::tests}::
     logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=sqlite::{others::,many::three_services_}
-    echo "Left out all tests with servers, because they need cargo-nextest. To run them, $how" >>"$work/notes"
+    echo "This ran only $ran. The other tests need cargo-nextest. To run them, $how" >>"$work/notes"
+    skipped='the others'
 }
 
 if provide cargo-nextest cargo-nextest; then with_nextest; else without_nextest; fi
@@ -161,5 +184,5 @@ failed=$(count '(failed|exec|timed|ignored)')
 echo
 cat "$work/notes"
 [[ $code = 0 || $failed != 0 ]] || die "the run ended early; the reason is above"
-echo "$(count passed) passed, $failed failed, $(wc -l <"$work/left-out") skipped"
+echo "$(count passed) passed, $failed failed, $skipped skipped"
 [ "$failed" = 0 ]
