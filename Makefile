@@ -28,8 +28,10 @@ with = tool=$(call tool,$(1)); PATH=$${tool%/*}:$$PATH;
 # Keeps the old file if the command fails.
 into = > $(1).new && mv $(1).new $(1)
 
-ARGS ?=
 # Only the command line sets these, because many environments have such names for other purposes.
+ARGS :=
+FMT :=
+RUNS := 5
 STORE :=
 CLUSTER :=
 KEEP :=
@@ -83,7 +85,7 @@ generate: build ## Update the CRD, the chart's files and the command reference
 test-long: ## Test faults, clients and earlier releases, as CI does
 	@hack/test.sh long $(ARGS)
 
-# Go takes minutes to build kube-router, so only `e2e-release` tests network policies.
+# Go takes minutes to build kube-router, so only `e2e-release` tests the network and admission policies of strict platforms.
 e2e: E2E = $(if $(filter bench_crash,$(SUITE)),PROGRAMS=clientgo-elector) hack/e2e.sh --skip policy::
 e2e-release: E2E = $(REVISION) OPTIMIZED=1 PROGRAMS=kube-router hack/e2e.sh
 e2e: ## Test the chart and the image on a real node; needs root
@@ -92,20 +94,28 @@ e2e e2e-release:
 	SUITE=$(SUITE) WORKSPACE='$(WORKSPACE)' $(E2E) $(ARGS)
 
 test-loaded: ## Look for flaky tests beside busy loops (RUNS=5)
-	@hack/beside-load.sh $(or $(RUNS),5) $(MAKE) test
+	@hack/beside-load.sh $(RUNS) $(MAKE) test
 
 soak: ## Run many leaders under random faults (ARGS=--help)
 	cargo build --locked --release -p leasewarden-soak -p leasewarden-controlplane --bins
 	$(TARGET)/release/leasewarden-soak $(ARGS)
 
+# The help needs no optimized build, and `crash` measures the programs of `make e2e`.
 bench: ## Run a benchmark of docs/dev/benchmarks.md (ARGS=rivals)
+ifneq ($(filter crash -h --help,$(or $(ARGS),--help)),)
+	CARGO_INCREMENTAL=0 cargo build $(WORKSPACE) --bin leasewarden-bench --example worker
+	@$(BIN)/leasewarden-bench $(ARGS)
+else
 	cargo build --locked --release -p leasewarden -p leasewarden-bench -p leasewarden-controlplane --features leasewarden/cli --bins
 	@$(TARGET)/release/leasewarden-bench $(ARGS)
+endif
 
 ##@ Releases
 
 release-check: ## Run all checks that CI leaves out; needs root
-	@code=0; for part in $(RELEASE_CHECK); do \
+	@[ "$$(id -u)" = 0 ] || { echo 'release-check: e2e-release needs root. Run: sudo -E env "PATH=$$PATH" make release-check' >&2; exit 1; }
+	@git diff --quiet HEAD || { echo 'release-check: a release is made from a commit. Commit your changes first' >&2; exit 1; }
+	@type -P go >/dev/null || { $(call with,go) }; code=0; for part in $(RELEASE_CHECK); do \
 	  echo "== $$part"; SECONDS=0; result=passed; $(MAKE) $$part || { result=FAILED code=1; }; results+=($$SECONDS $$result $$part); \
 	done; printf '%5d s  %s  %s\n' "$${results[@]}"; exit $$code
 
@@ -166,7 +176,7 @@ clippy:
 	$(ALONE) cargo clippy --locked --lib -- -D warnings
 
 docs:
-	RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps --lib --example embed
+	RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps --lib --example embed --bin=leasewarden-{bench,demo,soak}
 
 released-api:
 	hack/released.sh api
@@ -189,7 +199,7 @@ test-release:
 test-bare:
 	hack/bare.sh make demo test
 	hack/bare.sh cargo test --locked
-	ALSO=$(call tool,cargo-nextest) hack/bare.sh make test
+	nextest=$(call tool,cargo-nextest); ALSO=$$nextest hack/bare.sh make test
 
 recording-check:
 	@$(MAKE) recording RECORDING=$(TARGET)/recording.svg

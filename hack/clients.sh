@@ -152,6 +152,9 @@ lint() {
     cp -R src/program/dashboard/page "$work/node"
     (cd "$work/node" && node_modules/.bin/eslint --max-warnings 0 page && node_modules/.bin/tsc --project page)
 
+    # Building this recipe checks its types.
+    hack/clients.sh recipe express >/dev/null
+
     # This compiles the package and the tests with -Xlint:all -Werror.
     hack/clients.sh install java >/dev/null
 }

@@ -19,7 +19,7 @@ grep -q "cargo-auditable@$auditable\$" Dockerfile || die "the version of cargo-a
 
 # Patterns in .dockerignore begin at the root. Patterns for git match in any folder, unless they begin with a slash.
 mapfile -t ignored < <(sed -nE 's,^(!?)/?([^#].*)$,--exclude=\1/\2,p' .dockerignore)
-# These are the files of the published crate, which `make package` compiles. cargo also reads each package of the workspace.
+# These are the files of the published crate, which `make install-check` compiles. cargo also reads each package of the workspace.
 mapfile -t needed < <(cargo package --quiet --locked --allow-dirty --list)
 [ ${#needed[@]} != 0 ] || die "cargo cannot list the files of the crate"
 lost=$(git ls-files --cached --ignored "${ignored[@]}" -- "${needed[@]}" '*/Cargo.toml' '*.rs' hack/static.sh)

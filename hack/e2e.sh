@@ -136,6 +136,7 @@ suite=${SUITE:-e2e}
 tests=$(cargo build --quiet ${WORKSPACE:?run it by: make e2e} --test "$suite" --message-format=json |
     sed -n 's/.*"executable":"\([^"]*\/'"$suite"'-[^"]*\)".*/\1/p' | tail -1)
 [ -x "$tests" ] || die "cargo did not say where the tests are"
+"$tests" --list "$@" | grep ': test$' >/dev/null || die "no test matches: $*. Correct ARGS, or run a skipped test with make e2e-release"
 for program in kubelet kube-scheduler helm promtool ${PROGRAMS:-}; do
     "$BIN/controlplane" path "$program" >/dev/null
 done

@@ -47,8 +47,8 @@ unpack() { # version
   commit=$(awk -v version="$1" '$1 == version { print $2 }' <<< "$RELEASES")
   [ -n "$commit" ] || fail "there is no release $1. Choose one of: ${versions[*]}"
   [[ " ${versions[*]} " = *" $1 "* ]] ||
-    fail "LEASEWARDEN_TEST_RELEASES=ends leaves out release $1. Unset the variable." \
-      "If a test needs this release, put middle_release into its name, so that only 'make release-check' runs it"
+    fail "LEASEWARDEN_TEST_RELEASES=ends leaves out release $1." \
+      "If a test needs it, put middle_release into the test's name, and run 'make test-release'. Otherwise unset the variable"
   home=$cache/$1-$commit
   [ ! -d "$home/source" ] || return 0
   git cat-file -e "$commit" ||

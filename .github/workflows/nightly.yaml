@@ -27,14 +27,14 @@ jobs:
 
   newest-kubernetes:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
           fetch-depth: 0 # the released commits are built from the history
       - uses: ./.github/actions/setup
-      - run: make --keep-going test test-long LEASEWARDEN_KUBERNETES=1.37
+      - run: make --keep-going test test-long test-release LEASEWARDEN_KUBERNETES=1.37
         env:
           CI: "true"
       - uses: actions/upload-artifact@v7.0.1

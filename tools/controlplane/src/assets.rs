@@ -134,7 +134,7 @@ pub(crate) fn kubectl() -> PathBuf {
         .unwrap_or_else(|| PathBuf::from("kubectl"))
 }
 
-fn variable_of(name: &str) -> String {
+pub(crate) fn variable_of(name: &str) -> String {
     format!("TEST_ASSET_{}", name.to_uppercase().replace('-', "_"))
 }
 

@@ -40,9 +40,9 @@ pub enum Error {
     #[error(
         "{program} must be built once, but there is no `go` on PATH. Do one of these:\n  \
          - install Go 1.26 or newer (https://go.dev/dl); the first build takes a minute or two\n  \
-         - TEST_ASSET_{variable}=FILE\n  \
+         - {variable}=FILE\n  \
          - {cache}=DIR, a cache that was built on another machine of the same kind (now: {folder})",
-        variable = program.to_uppercase().replace('-', "_"),
+        variable = crate::assets::variable_of(program),
         cache = cache::VARIABLE, folder = folder.display()
     )]
     NoGoForOne {
