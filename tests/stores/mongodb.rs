@@ -142,7 +142,7 @@ async fn a_late_release_frees_no_lock_and_a_late_acquisition_keeps_none() {
     let (a, b) = (instance("a"), instance("b"));
     let mut tries = Vec::new();
     for _ in 0..2 {
-        tries.push(network.delay());
+        tries.push(network.delay(&stream));
         let acquired = locks.try_acquire(&stream, &a, ttl).await;
         assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
         eventually("a new connection works", async || {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use leasewarden::{LockError, LockService, Ttl};
+use leasewarden::{LockError, LockService, StreamName, Ttl};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{
@@ -14,11 +14,18 @@ use tokio::{
 
 use crate::{eventually, instance, orders};
 
+/// Decides when data goes on in one direction.
+#[derive(Default)]
+struct Gate {
+    is_cut: watch::Sender<bool>,
+    /// The next request with this text waits for `true`.
+    late: Mutex<Option<(String, watch::Receiver<bool>)>>,
+}
+
 /// Forwards connections to a server on this machine.
 pub(crate) struct Network {
     pub port: u16,
-    /// Whether requests are delivered. Each connection keeps the one that it began with.
-    delivers: Arc<Mutex<watch::Sender<bool>>>,
+    requests: Arc<Gate>,
     /// The requests, and the replies.
     carried: [Arc<Mutex<Vec<u8>>>; 2],
 }
@@ -27,8 +34,8 @@ impl Network {
     pub(crate) async fn to(server: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let delivers = Arc::new(Mutex::new(watch::Sender::new(true)));
-        let current = Arc::clone(&delivers);
+        let requests = Arc::<Gate>::default();
+        let gate = Arc::clone(&requests);
         let carried = [Arc::default(), Arc::default()];
         let [sent, received] = carried.clone();
         tokio::spawn(async move {
@@ -38,23 +45,13 @@ impl Network {
                 };
                 let (requests, to_client) = client.into_split();
                 let (replies, to_server) = server.into_split();
-                tokio::spawn(forward(
-                    requests,
-                    to_server,
-                    current.lock().unwrap().subscribe(),
-                    Arc::clone(&sent),
-                ));
-                tokio::spawn(forward(
-                    replies,
-                    to_client,
-                    watch::channel(true).1,
-                    Arc::clone(&received),
-                ));
+                tokio::spawn(forward(requests, to_server, Arc::clone(&gate), Arc::clone(&sent)));
+                tokio::spawn(forward(replies, to_client, Arc::default(), Arc::clone(&received)));
             }
         });
         Self {
             port,
-            delivers,
+            requests,
             carried,
         }
     }
@@ -78,13 +75,14 @@ impl Network {
     /// Keeps what is sent on all connections, or delivers it again.
     #[cfg(all(feature = "cli", target_os = "linux"))]
     pub(crate) fn cut_off(&self, is_cut: bool) {
-        self.delivers.lock().unwrap().send_replace(!is_cut);
+        self.requests.is_cut.send_replace(is_cut);
     }
 
-    /// Keeps what is sent on the present connections, until the returned sender sends `true`. New connections are not affected.
-    pub(crate) fn delay(&self) -> watch::Sender<bool> {
-        let late = std::mem::replace(&mut *self.delivers.lock().unwrap(), watch::Sender::new(true));
-        late.send_replace(false);
+    /// Keeps the next request about this stream, and all after it on its connection, until the returned sender sends `true`. Delaying the
+    /// present connections would not do, because a driver may open a new one for any request.
+    pub(crate) fn delay(&self, stream: &StreamName) -> watch::Sender<bool> {
+        let (late, arrives) = watch::channel(false);
+        *self.requests.late.lock().unwrap() = Some((stream.to_string(), arrives));
         late
     }
 }
@@ -92,13 +90,24 @@ impl Network {
 async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut delivers: watch::Receiver<bool>,
+    gate: Arc<Gate>,
     carried: Arc<Mutex<Vec<u8>>>,
 ) {
     let mut buffer = vec![0; 1 << 16];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         carried.lock().unwrap().extend(&buffer[..length]);
-        if delivers.wait_for(|delivers| *delivers).await.is_err()
+        let data = String::from_utf8_lossy(&buffer[..length]);
+        let late = gate
+            .late
+            .lock()
+            .unwrap()
+            .take_if(|(text, _)| data.contains(&*text));
+        if let Some((_, mut arrives)) = late
+            && arrives.wait_for(|arrives| *arrives).await.is_err()
+        {
+            return;
+        }
+        if gate.is_cut.subscribe().wait_for(|is_cut| !is_cut).await.is_err()
             || to.write_all(&buffer[..length]).await.is_err()
         {
             return;
@@ -110,7 +119,7 @@ async fn forward(
 pub(crate) async fn keeps_its_lock_after_a_late_release(locks: &impl LockService, network: &Network) {
     let (a, ttl) = (instance("a"), Ttl::from_secs(600).unwrap());
     locks.try_acquire(&orders(), &a, ttl).await.unwrap();
-    let late = network.delay();
+    let late = network.delay(&orders());
     let released = locks.release(&orders(), &a).await;
     assert!(matches!(released, Err(LockError::Unknown(_))), "{released:?}");
     let acquire = async || locks.try_acquire(&orders(), &a, ttl).await;

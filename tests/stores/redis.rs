@@ -237,7 +237,7 @@ async fn a_late_acquisition_does_not_lock_what_was_released() {
     let network = Network::to(server.port).await;
     let locks = RedisLockService::new(&format!("redis://127.0.0.1:{}", network.port)).unwrap();
     assert_eq!(locks.lock_state(&orders()).await, Ok(None)); // connects
-    let late = network.delay();
+    let late = network.delay(&orders());
     let acquired = locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT).await;
     assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
     eventually("a new connection works", async || {
