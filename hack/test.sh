@@ -4,7 +4,7 @@
 #   hack/test.sh quick               `make test`
 #   hack/test.sh long [ARGS...]      `make test-long`: the other tests of CI
 #   hack/test.sh release [ARGS...]   `make test-release`: the rest
-#   hack/test.sh all ARGS...         any tests. ARGS are those of `cargo nextest list`, and --no-capture
+#   hack/test.sh all ARGS...         any tests. ARGS are those of `cargo nextest list`, --no-capture and --fail-fast
 #
 # A test never skips itself. If this machine cannot get a server, this script leaves out its tests, and the summary says so. With CI=true,
 # that is an error.
@@ -29,6 +29,7 @@ packages=(--workspace) targets=() programs=(--bins --examples) doctests=() run=(
 for argument; do
     case $argument in
         --nocapture | --no-capture) run+=(--no-capture) ;;
+        --fail-fast) run+=(--fail-fast) ;;
         # cargo ignores it beside --workspace, and would compile the dependencies again without that.
         -p* | --package*) die "choose a package like this: ARGS='-E \"package(NAME)\"'" ;;
         *) targets+=("$argument") ;;
@@ -36,12 +37,12 @@ for argument; do
 done
 case $level in
     quick)
-        chosen=$(profile quick)
+        chosen="$(profile quick) - $(profile release-only)"
         # nextest would also compile the targets that the profile leaves out.
         packages=(-p leasewarden -p leasewarden-chart) targets=(--lib)
         while IFS='()' read -r _ name; do
             if [ -e "examples/$name.rs" ]; then targets+=("--example=$name"); else targets+=("--test=$name"); fi
-        done < <(grep -o 'binary([^)]*)' <<<"$chosen")
+        done < <(profile quick | grep -o 'binary([^)]*)')
         programs=(--bin={leasewarden,controlplane} --example={follow,mirror})
         ;;
     long)
@@ -120,7 +121,8 @@ with_nextest() {
     local binaries link filter reason tests server=()
     cargo-nextest nextest show-config version >/dev/null
     # The pipe only makes the downloads run beside the compiler.
-    get_servers | { build "${programs[@]}" >"$work/binaries" && list "$chosen" >/dev/null; }
+    get_servers | { build "${programs[@]}" >"$work/binaries" && list "$chosen" >"$work/tests"; }
+    [ -s "$work/tests" ] || die "none of the tests in '$level' matches: ${targets[*]}. Check the name. make test ARGS=... chooses from all tests"
     binaries=$(<"$work/binaries")
     # Tests also use the neighbours of a server, such as redis-cli. Those come last, so that they hide no program of the machine.
     for link in "$work"/bin/*; do
@@ -150,6 +152,9 @@ with_nextest() {
     sync -f "$binaries" 2>/dev/null || true
     choose "$chosen"
     logged hack/report-stalls.sh "${server[@]}" cargo-nextest nextest run "${run[@]}" "${choice[@]}"
+    # With --no-capture, each test has printed a summary of its own.
+    grep '^     Summary' "$work/log" >"$work/summary" || true
+    mv "$work/summary" "$work/log"
     skipped=$(wc -l <"$work/left-out")
 }
 
