@@ -27,7 +27,7 @@ const READ_LIMIT: Duration = Duration::from_secs(75);
 
 pub(crate) struct Connection {
     client: Client,
-    /// The time in the last reply, and when that reply came.
+    /// The time of the API server when the last reply came.
     server_time: Mutex<Option<(Timestamp, Instant)>>,
 }
 
@@ -55,17 +55,30 @@ impl Connection {
     }
 
     pub(crate) async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, BoxError> {
+        let sent = Instant::now();
         let reply = timeout(REPLY_LIMIT, self.client.send(request)).await;
         let reply = reply.map_err(|_| format!("no reply within {REPLY_LIMIT:?}"))??;
         if let Some(date) = server_time(reply.headers())
             && let Ok(date) = Timestamp::try_from(date)
         {
-            *lock(&self.server_time) = Some((date, Instant::now()));
+            self.learn_time(date, sent.elapsed());
         }
         Ok(reply)
     }
 
-    /// The time of the API server. It may be up to a second behind, but is never ahead.
+    /// A `Date` has whole seconds, so an estimate stays as long as it agrees with them. If each reply replaced it, the time of a busy
+    /// operator would move in steps, and all that is due within a second would be due at once.
+    fn learn_time(&self, date: Timestamp, round_trip: Duration) {
+        let mut known = lock(&self.server_time);
+        let estimate = known.and_then(|(time, at)| time.checked_add(at.elapsed()).ok());
+        let latest = date
+            .checked_add(Duration::from_secs(1) + round_trip)
+            .unwrap_or(date);
+        let time = estimate.filter(|estimate| (date..latest).contains(estimate));
+        *known = Some((time.unwrap_or(date), Instant::now()));
+    }
+
+    /// The time of the API server. It may be up to a second behind.
     pub(crate) fn now(&self) -> Timestamp {
         match *lock(&self.server_time) {
             Some((said, at)) => said.checked_add(at.elapsed()).unwrap_or(Timestamp::MAX),
@@ -92,6 +105,18 @@ pub(crate) fn explain(error: kube::Error) -> LockError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_moves_evenly_between_whole_seconds_and_follows_a_clock_that_is_set() {
+        let connection = Connection::new(Config::new("http://127.0.0.1:1".parse().unwrap())).unwrap();
+        let mut times = Vec::new();
+        for date in [100, 100, 101, 101, 101, 102, 50, 200] {
+            connection.learn_time(Timestamp::from_second(date).unwrap(), Duration::ZERO);
+            times.push(connection.now().as_millisecond() / 100);
+            tokio::time::advance(Duration::from_millis(400)).await;
+        }
+        assert_eq!(times, [1000, 1004, 1010, 1014, 1018, 1022, 500, 2000]);
+    }
 
     #[tokio::test]
     async fn the_time_comes_from_the_api_server() {
