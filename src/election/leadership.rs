@@ -164,7 +164,8 @@ impl Leadership {
     }
 
     /// Says that the work has failed, and asks all clones to [stop](Self::stop_requested). Then [`release`](Self::release) the lock, or
-    /// return from the work of a coordinator. The stream shows as `Failing` until a later leader's work goes well. A panic counts as a
+    /// return from the work of a coordinator. The stream shows as `Failing` until the work runs again, and longer if it keeps failing.
+    /// A panic counts as a
     /// failure without this call.
     ///
     /// **Everybody who may read the lock can read `message`**, so keep secrets and your users' data out of it. It is cut after 256 bytes.

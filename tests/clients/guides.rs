@@ -57,11 +57,14 @@ async fn follow(folder: &Path, replica: &mut Command, stop: Signal, cause: &str)
     second.prints("processed an order").await;
 
     let mut first = start();
-    for (file, cause) in [("fail", cause), ("hang", "stalled: no progress for 5s")] {
+    for (file, state, cause) in [
+        ("fail", "Leading", cause),
+        ("hang", "Failing", "stalled: no progress for 5s"),
+    ] {
         fs::write(folder.join(file), "").unwrap();
         eventually_within(LIMIT, cause, async || {
-            let status = output(&mut leasewarden(&["status", "--store", &store])).await;
-            status.stdout.contains("Failing") && status.stderr.contains(&format!("({cause})"))
+            let status = output(&mut leasewarden(&["status", "-owide", "--store", &store])).await;
+            status.stdout.contains(state) && status.stdout.contains(&format!("({cause})"))
         })
         .await;
     }

@@ -163,7 +163,7 @@ async fn w6_a_standby_replaces_a_leader_whose_thread_is_blocked(user: &User) {
     assert!(next.token() > blocked.token());
     // Its late release changes nothing.
     blocked.release().await;
-    let row = user.sees("blocked", "Failing", "Failed once (stalled").await;
+    let row = user.sees("blocked", "Leading", "Failed once (stalled").await;
     assert_eq!(row["holder"], next.instance());
     next.release().await;
     assert_eq!(user.listed("blocked").await, Value::Null);
@@ -185,7 +185,7 @@ async fn a_killed_leader_counts_as_a_failure(user: &User) {
     let _next = within("it leads", user.elector("b", 3600).lead("killed"))
         .await
         .unwrap();
-    user.sees("killed", "Failing", "did not renew the lock in time")
+    user.sees("killed", "Leading", "did not renew the lock in time")
         .await;
 }
 

@@ -158,7 +158,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
             step(&format!("{} {}", args.stream, change.result))?;
             if was_blocked {
                 note(
-                    "a replica that has failed may pause for a minute before it tries again. The stream then shows as Failing for \
+                    "a replica that has failed may pause for a minute before it tries again. The stream may then show as Failing for \
                      another minute",
                 );
             }

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Wait until a stream works, has a leader, or has none.
 ///
-/// Wait until the state is Leading. After a failure, that takes a minute of work:
+/// Wait until the state is Leading. After repeated failures, that takes a minute of work:
 ///
 ///   leasewarden wait orders --for working --timeout 2m
 ///

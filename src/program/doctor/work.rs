@@ -58,13 +58,7 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         State::Overdue => Hint(format!(
             "{text} Check whether {replica} still runs, and can reach the store"
         )),
-        // Each takeover after a lost node looks like this for a minute.
-        State::Failing
-            if stream.leader().is_some()
-                && work.is_some_and(|work| {
-                    work.failures == 1 && work.outcome.is_none() && work.problem.is_none()
-                }) =>
-        {
+        State::Leading if stream.runs_after_one_failure() => {
             Hint(format!("{text} If it fails again, read the logs of its replicas"))
         }
         State::Failing if work.is_some_and(|work| work.problem.is_some()) => Fix(format!(

@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,6 +14,8 @@ use crate::lock::{Outcome, Phase, Vacancy, WorkRecord};
 
 /// A shorter silence never makes a leader overdue, because observers know the store's time only to a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
+/// Uninstalling a controller leaves its Lease behind. This long after its expiry, a new leader is no longer expected.
+const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(1);
 
 /// The state of a stream. The first one that applies counts. Users read these names in a status, so they never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,11 +23,11 @@ pub(crate) enum State {
     Paused,
     /// The leader has missed its renewals, but the lock has not expired yet.
     Overdue,
-    /// The last work failed and none has recovered since, or the leader reports a lasting problem.
+    /// The work has failed and does not run again, or it has failed several times in a row, or the leader reports a lasting problem.
     Failing,
     /// An instance leads, and its work has not ended.
     Leading,
-    /// The last work finished. Or it was stopped, and nobody has declared the stream.
+    /// The last work finished. Or it was stopped or abandoned, and nobody has declared the stream.
     Idle,
     NoLeader,
 }
@@ -89,12 +91,22 @@ impl ObservedStream {
             Phase::Stalled { .. } => " The work may still run, so a standby waits until the lock expires.",
             _ if outcome.is_some() => " The work has ended, but the lock is still held.",
             _ if work.is_some_and(|work| work.problem.is_some()) => "",
+            _ if self.runs_after_one_failure() => " The work has started again.",
             _ => " The work has started again. A finished run or a minute of work ends this state.",
         };
         if let Some(trouble) = trouble.filter(|_| !self.was_shut_down()) {
-            return (State::Failing, trouble + sequel);
+            let state = if self.runs_after_one_failure() {
+                State::Leading
+            } else {
+                State::Failing
+            };
+            return (state, trouble + sequel);
         }
         let (state, why) = match (self.phase, outcome) {
+            (Phase::Free(Vacancy::Expired), _) if self.is_abandoned(now) => (
+                State::Idle,
+                "The Lease of another tool expired more than an hour ago, so it looks abandoned.",
+            ),
             (Phase::Free(vacancy), _) => vacant(vacancy, outcome, self.is_declared),
             _ if self.is_foreign() => (State::Leading, "An instance of another tool leads."),
             (_, None) => return (State::Leading, leading(work)),
@@ -112,6 +124,22 @@ impl ObservedStream {
             ),
         };
         (state, why.to_owned())
+    }
+
+    /// As with a Pod, one crash is history once the work runs again. Only a crash loop is a state.
+    pub(crate) fn runs_after_one_failure(&self) -> bool {
+        let is_first =
+            |work: &WorkRecord| work.failures == 1 && work.outcome.is_none() && work.problem.is_none();
+        matches!(self.phase, Phase::Working { .. }) && self.work.as_deref().is_some_and(is_first)
+    }
+
+    /// A token shows that the Lease is ours, and only looks foreign, as after `kubectl replace`.
+    fn is_abandoned(&self, now: Timestamp) -> bool {
+        let expiry = self.lease().and_then(|lease| lease.lock.expiry);
+        self.is_foreign()
+            && !self.is_declared
+            && self.timeline.terms().all(|term| term.token.is_none())
+            && expiry.is_some_and(|at| now.duration_since(at) >= ABANDONED_AFTER)
     }
 
     /// Whether the last leader was stopped while its work ran, and released the lock. No leader may ever come to end earlier failures, so

@@ -266,7 +266,7 @@ impl Scene {
         })
         .await;
         let expected = match self.row.failure() {
-            Some(cause) => vec!["Failing", "Failed once", cause],
+            Some(cause) => vec!["Leading", "Failed once", cause],
             None if self.row.watchdog == Watchdog::Watched => vec!["Leading", "with a watchdog"],
             None => vec!["Leading", "without a watchdog"],
         };

@@ -1,5 +1,5 @@
 //! `make demo`: three workers share three streams. The demo stops one leader, kills another, and shows how long each takeover took.
-//! Then a fourth worker joins, and gets its share. At last, a leader hangs and is replaced, and all streams recover. The locks are on a
+//! Then a fourth worker joins, and gets its share. At last, a leader hangs and is replaced. The locks are on a
 //! real Kubernetes API server, or outside Kubernetes.
 
 mod cluster;
@@ -179,6 +179,7 @@ impl<'a> Demo<'a> {
         }
 
         let crashed = self.leader("orders")?;
+        let interrupted = self.led_by(crashed.worker());
         self.replace(&crashed, Signal::Kill, "killed").await?;
         let late = format!("WRITE orders {} {} 1", crashed.instance, crashed.token);
         let refusal = self.store.answer(&late);
@@ -191,21 +192,14 @@ impl<'a> Demo<'a> {
         ));
         let shown = self.place.leaders().await?.to_string();
         println!("\n$ {}\n{shown}", self.place.command());
-        if shown.contains("Failing") {
-            println!(
-                "After a crash, a stream shows as Failing until its new leader has worked for a minute.\n"
-            );
-        }
 
         self.join().await?;
-        self.hang().await?;
+        self.hang(&interrupted).await?;
 
-        self.say("waiting a minute, until the new leaders have proven that their work runs");
         let shown = self.until("every stream is healthy", |demo, shown| {
             shown.healthy() == STREAMS.len() && STREAMS.iter().all(|stream| demo.is_shown(stream, shown))
         });
         let shown = shown.await?;
-        self.say("  every stream is healthy");
         println!("\n$ {}\n{shown}", self.place.command());
 
         let mut all_right = true;
@@ -238,12 +232,11 @@ impl<'a> Demo<'a> {
     }
 
     /// Lets the work of a leader hang, and waits until its watchdog has made room for another.
-    async fn hang(&mut self) -> Result<()> {
-        // The newcomer leads the fewest streams, so it is the next in line for any other.
-        let mut leaders = STREAMS.into_iter().filter_map(|stream| self.store.last(stream));
-        let leader = leaders
-            .find(|last| last.worker() != NEWCOMER)
-            .ok_or("one worker leads all streams")?;
+    async fn hang(&mut self, interrupted: &[Write]) -> Result<()> {
+        // A second failure in a row would make a stream `Failing` for a minute.
+        let has_crashed = |last: &Write| interrupted.iter().any(|write| write.stream == last.stream);
+        let leaders = STREAMS.into_iter().filter_map(|stream| self.store.last(stream));
+        let leader = leaders.min_by_key(has_crashed).ok_or("nobody leads")?;
         let hung = Instant::now();
         self.store.hang(&leader.stream);
         self.say(&format!(

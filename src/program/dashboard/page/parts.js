@@ -80,6 +80,7 @@ export function row(stream, view, span) {
     const button = element("button", { type: "button", "data-open": id, "aria-haspopup": "dialog" }, prefix(namespace, view), name);
     const standbysTitle = standbys?.join(", ") ?? "Unknown, because the replicas do not use --spread";
     const isCalm = work.state === "Leading" || work.state === "Idle";
+    const hasRecentFailure = work.state === "Leading" && Boolean(work.failures);
     return element(
         "tr",
         { class: isCalm ? "" : `marked ${work.state}` },
@@ -91,7 +92,7 @@ export function row(stream, view, span) {
         element("td", { class: "extra number" }, held?.token ?? NONE),
         element("td", { class: "extra number", title: standbysTitle }, standbys ? number(standbys.length) : NONE),
         element("td", { class: "history" }, timeline(stream, view, span)),
-        element("td", { class: "cause" }, !isCalm && element("p", {}, work.why), ...tags(stream)),
+        element("td", { class: "cause" }, (!isCalm || hasRecentFailure) && element("p", {}, work.why), ...tags(stream)),
     );
 }
 

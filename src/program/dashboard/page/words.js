@@ -6,7 +6,7 @@
 
 /** @type {Record<State, Label>} */
 export const STATES = {
-    Failing: ["✕", "Failing", "The last work failed, or the leader reports a problem"],
+    Failing: ["✕", "Failing", "The work has failed and does not run, it keeps failing, or the leader reports a problem"],
     Overdue: ["!", "Overdue", "The leader has missed its renewals, but its lock has not expired yet"],
     NoLeader: ["∅", "No leader", "Nobody leads, although somebody should"],
     Paused: ["‖", "Paused", "Nobody can lead until the pause ends"],

@@ -8,6 +8,7 @@ use super::*;
 use crate::{
     crd::Ended,
     program::observe::{
+        foreign::Foreign,
         lease::{
             ObservedLease,
             tests::{foreign, lease, reporting, second, wiped},
@@ -47,6 +48,11 @@ fn the_state_follows_from_the_lease_and_the_time() {
         (lease("a", 1, 100), [Leading, Overdue, NoLeader]),
         (foreign("a", 1, 100), [Leading, Overdue, NoLeader]),
         (held(json!({"never_renews": true})), [Leading, Leading, NoLeader]),
+        (held(json!({"failures": 1})), [Leading, Overdue, Failing]),
+        (
+            held(json!({"failures": 1, "problem": "slow"})),
+            [Failing, Overdue, Failing],
+        ),
         (held(json!({"failures": 2})), [Failing, Overdue, Failing]),
         (held(json!({"problem": "slow"})), [Failing, Overdue, NoLeader]),
         (held(json!({"outcome": "finished"})), [Idle; 3]),
@@ -86,6 +92,31 @@ fn the_state_follows_from_the_lease_and_the_time() {
             [states(&lease, false), states(&lease, true)],
             [[Idle; 3], [NoLeader; 3]],
             "{lease:?}"
+        );
+    }
+}
+
+#[test]
+fn only_an_undeclared_lease_of_another_tool_is_idle_an_hour_after_its_expiry() {
+    let mut theirs = foreign("a", 1, 100);
+    theirs.foreign = Some(Foreign::Election);
+    let mut replaced = lease("a", 1, 100);
+    replaced.foreign = theirs.foreign;
+    for (lease, is_declared, now, expected) in [
+        (&theirs, false, 3714, State::NoLeader),
+        (&theirs, false, 3715, State::Idle),
+        (&theirs, true, 3715, State::NoLeader),
+        (&replaced, false, 3715, State::NoLeader),
+        (&lease("a", 1, 100), false, 3715, State::NoLeader),
+    ] {
+        let stream = ObservedStream {
+            is_declared,
+            ..stream(lease.clone(), now)
+        };
+        let (state, why) = stream.state(second(now));
+        assert_eq!(
+            (state, why.contains("looks abandoned")),
+            (expected, expected == State::Idle)
         );
     }
 }
