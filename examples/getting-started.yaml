@@ -16,6 +16,7 @@ spec:
       labels: {app: worker}
     spec:
       serviceAccountName: worker
+      nodeSelector: {kubernetes.io/os: linux}
       containers:
         - name: worker
           image: ghcr.io/leasewarden/leasewarden:0.1.4

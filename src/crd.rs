@@ -83,12 +83,12 @@ pub const HISTORY_MAX: usize = 10;
         json_path = ".status.acquireTime",
         description = "How long this instance has led"
     ),
-    // Not a date, because kubectl prints a date in the future as <invalid>.
+    // Not a date, because kubectl prints a date in the future as <invalid>. The API server shows the first of these fields that exists.
     printcolumn(
         name = "Expires",
         type_ = "string",
-        json_path = ".status.expirationTime",
-        description = "The instance leads at least until this time (UTC)"
+        json_path = ".status['expirationTime','expires']",
+        description = "When the lock expires unless it is renewed: a time (UTC), or else a limit such as within 15s"
     ),
     printcolumn(
         name = "State",
@@ -288,6 +288,11 @@ pub struct ChangeStreamLeaderStatus {
     /// 3 seconds, and if there are too many streams to keep it up to date for all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration_time: Option<Time>,
+
+    /// When the lock expires unless it is renewed, in words that stay true after a renewal: within 15s, or never for a pause without an
+    /// end. The column EXPIRES shows this if there is no expirationTime. Absent if the lock is not held.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
 
     /// The fencing token of this leadership. Each later leadership has a higher one. Absent if no instance leads, and for leaders
     /// of other tools, which have no token.

@@ -67,8 +67,8 @@ operator:
   # between to keep EXPIRES and LAG up to date. `TransitionsOnly`: only on such changes, so there is no lag and no alert about it.
   statusPolicy: Full
   # @schema {minimum: 1}
-  # -- The most status writes per second that only keep EXPIRES and LAG up to date. If that is not enough for all streams, some show
-  # no EXPIRES, and LAG is late. The operator always writes changes of leadership at once.
+  # -- The most status writes per second that only keep EXPIRES and LAG up to date. If that is not enough for all streams, EXPIRES has
+  # a limit instead of a time for some, and LAG is late. The operator always writes changes of leadership at once.
   statusWritesPerSecond: 20
   # @schema {pattern: "^([1-9][0-9]*(s|m|h))?$"}
   # -- Delete Leases, and their ChangeStreamLeaders, that have been free for this long, such as `24h`. This is for programs with many
@@ -327,8 +327,9 @@ affinity: {}
 # -- Tolerations of the Pods.
 tolerations: []
 # @schema {additionalProperties: {type: string}}
-# -- Labels of the nodes that the Pods may run on.
-nodeSelector: {}
+# -- Labels of the nodes that the Pods may run on. The image needs Linux.
+nodeSelector:
+  kubernetes.io/os: linux
 # -- Priority class of the Pods.
 priorityClassName: ""
 # @schema {minimum: 1}

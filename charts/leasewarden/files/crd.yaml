@@ -28,8 +28,8 @@ spec:
       jsonPath: .status.acquireTime
       name: Since
       type: date
-    - description: The instance leads at least until this time (UTC)
-      jsonPath: .status.expirationTime
+    - description: "When the lock expires unless it is renewed: a time (UTC), or else a limit such as within 15s"
+      jsonPath: .status['expirationTime','expires']
       name: Expires
       type: string
     - description: "Whether the work gets done: Leading, Idle, Paused, Overdue, Failing or NoLeader"
@@ -237,6 +237,10 @@ spec:
                   TTL below 3 seconds, and if there are too many streams to keep it up to date for
                   all.
                 format: date-time
+                nullable: true
+                type: string
+              expires:
+                description: "When the lock expires unless it is renewed, in words that stay true after a renewal: within 15s, or never for a pause without an end. The column EXPIRES shows this if there is no expirationTime. Absent if the lock is not held."
                 nullable: true
                 type: string
               fencingToken:

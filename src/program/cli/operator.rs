@@ -75,8 +75,8 @@ pub(crate) struct Args {
     )]
     status_policy: Policy,
 
-    /// The most status writes per second that only keep an expirationTime or a lag up to date. If that is not enough, some statuses
-    /// have no expirationTime. The operator always writes changes of leadership or state at once.
+    /// The most status writes per second that only keep an expirationTime or a lag up to date. If that is not enough, EXPIRES has a
+    /// limit instead of a time for some streams. The operator always writes changes of leadership or state at once.
     #[arg(
         long,
         env = "LEASEWARDEN_STATUS_WRITES_PER_SECOND",

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, Time};
 use kube::{ResourceExt, api::ListParams};
 use serde::{
@@ -21,7 +22,7 @@ use crate::{
         ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, Ended, HELD, PastLeader, READY,
         StatusPolicy, WORKING, WorkStatus,
     },
-    lock::{Message, Outcome, Phase, WorkRecord, is_endless_pause},
+    lock::{Message, Outcome, Phase, Ttl, WorkRecord, is_endless_pause},
 };
 
 /// The label of objects that the operator created.
@@ -214,13 +215,13 @@ pub(crate) fn status(
 ) -> ChangeStreamLeaderStatus {
     let (leader, lease) = (stream.leader(), stream.lease());
     let own_lease = lease.filter(|lease| lease.may_lock(&stream.name));
-    let ttl = lease.and_then(|lease| lease.lock.ttl);
+    let ttl = lease.and_then(|lease| lease.lock.ttl.or(lease.duration));
     let is_endless = leader
         .zip(ttl)
         .is_some_and(|(leader, ttl)| is_endless_pause(&leader.holder, ttl));
     let shows_expiry = policy == StatusPolicy::Full
         && ttl >= Some(SHORTEST_TTL)
-        && lease.is_some_and(|lease| lease.is_labelled)
+        && lease.is_some_and(|lease| lease.is_labelled || lease.foreign.is_some())
         && !is_endless;
     let mut status = ChangeStreamLeaderStatus {
         observed_generation: generation,
@@ -232,6 +233,13 @@ pub(crate) fn status(
             .and_then(|leader| leader.transitions)
             .or_else(|| own_lease?.transitions),
         expiration_time: stream.expires_at.filter(|_| shows_expiry).map(time),
+        expires: leader.and(lease).map(|lease| {
+            if is_endless {
+                "never".to_owned()
+            } else {
+                within(lease.duration)
+            }
+        }),
         fencing_token: stream.token(),
         lease_uid: lease.and_then(ResourceExt::uid),
         lease_resource_version: lease.map(|lease| lease.version.to_string()),
@@ -251,6 +259,13 @@ pub(crate) fn status(
         }
     }
     status
+}
+
+/// The longest time that a lock can have left. Without a TTL in the Lease, standbys assume the default.
+fn within(ttl: Option<Duration>) -> String {
+    let ttl =
+        SignedDuration::try_from(ttl.unwrap_or(Ttl::DEFAULT.as_duration())).unwrap_or(SignedDuration::MAX);
+    format!("within {}", format!("{ttl:#}").replace(' ', ""))
 }
 
 /// For what the Lease alone does not show. WHY gets the message too, because the table has no column for `Ready`.

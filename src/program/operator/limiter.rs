@@ -5,14 +5,18 @@
 //!
 //! All namespaces share one budget. It follows the statuses that the watches report, so a replica that takes over knows it already.
 //!
-//! A namespace always gets an equal share. If others have taken more, they give it back with their next refreshes.
+//! A namespace always gets an equal share. If others have taken more, they give it back with their next refreshes. The elections of other tools
+//! get only what our streams leave, and give it back in the same way.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
 use super::{plan::Priority, queue::Key};
-use crate::crd::ChangeStreamLeaderStatus;
+use crate::{
+    crd::{ChangeStreamLeaderStatus, READY},
+    program::observe::{resource, state::Reason},
+};
 
 /// One write per second. Costs are integers, so that their sum does not drift.
 const WRITE: u64 = 1_000_000;
@@ -32,10 +36,14 @@ pub(crate) struct Limiter {
     costs: HashMap<Key, u64>,
     /// The sum for each namespace that has costs.
     by_namespace: HashMap<Arc<str>, u64>,
+    /// The sum of `foreign_costs`, which are those of other tools' elections.
+    foreign_used: u64,
+    foreign_costs: HashMap<Key, u64>,
     overdue: Turns,
     late: Turns,
     lags: Turns,
     last_lag: Option<Instant>,
+    last_refused_lag: Option<Instant>,
 }
 
 impl Limiter {
@@ -50,7 +58,14 @@ impl Limiter {
     pub(crate) fn record(&mut self, object: &Key, status: Option<&ChangeStreamLeaderStatus>) {
         let refreshed = status.filter(|status| status.expiration_time.is_some());
         let ttl = refreshed.and_then(|status| status.lease_duration_seconds?.try_into().ok());
-        let (before, cost) = (self.costs.remove(object).unwrap_or(0), ttl.and_then(cost));
+        let mut cost = ttl.and_then(cost);
+        let ready = refreshed.and_then(|status| resource::reason(status, READY));
+        self.foreign_used -= self.foreign_costs.remove(object).unwrap_or(0);
+        if let Some(cost) = cost.take_if(|_| ready == Some(Reason::ForeignLease)) {
+            self.foreign_used += cost;
+            self.foreign_costs.insert(object.clone(), cost);
+        }
+        let before = self.costs.remove(object).unwrap_or(0);
         let change = |sum: u64| sum - before + cost.unwrap_or(0);
         self.used = change(self.used);
         self.costs.extend(cost.map(|cost| (object.clone(), cost)));
@@ -72,6 +87,13 @@ impl Limiter {
         with(self.used) > limit && with(*own.unwrap_or(&0)).saturating_mul(namespaces) > limit
     }
 
+    /// Whether our streams and their lags leave room for an `expirationTime` of another tool's election.
+    pub(crate) fn has_room_for_foreign(&self, object: &Key, ttl: Duration, now: Instant) -> bool {
+        let others = self.used + self.foreign_used - self.foreign_costs.get(object).unwrap_or(&0);
+        self.last_refused_lag.is_none_or(|at| at + LAG_SHARE_LASTS <= now)
+            && others + cost(ttl.as_secs()).unwrap_or(0) <= self.limit
+    }
+
     /// Whether one more status may begin to show an overdue leader.
     pub(crate) fn admit_overdue(&mut self, now: Instant) -> bool {
         self.overdue
@@ -85,10 +107,15 @@ impl Limiter {
             Priority::LateRefresh => self.late.take(10, Duration::from_millis(100), now),
             Priority::Lag => {
                 self.last_lag = Some(now);
-                let spare = self.limit.saturating_sub(self.used);
+                let spare = self.limit.saturating_sub(self.used + self.foreign_used);
                 let turns = (spare / WRITE).max(1);
                 let interval = (1000 * turns * WRITE).checked_div(spare);
-                interval.is_some_and(|ms| self.lags.take(turns, Duration::from_millis(ms), now))
+                let is_admitted =
+                    interval.is_some_and(|ms| self.lags.take(turns, Duration::from_millis(ms), now));
+                if !is_admitted {
+                    self.last_refused_lag = Some(now);
+                }
+                is_admitted
             }
         }
     }
@@ -159,6 +186,30 @@ mod tests {
             assert_eq!(refresh(&mut limiter, "large", 1000), 66);
             assert_eq!(refresh(&mut limiter, "flood", 1000), 129);
         }
+    }
+
+    #[test]
+    fn other_tools_get_only_what_our_streams_and_their_lags_leave() {
+        let at = "2026-01-01T00:00:00Z";
+        let ready = json!({"type": READY, "status": "True", "reason": "ForeignLease", "message": "", "lastTransitionTime": at});
+        let status = json!({"expirationTime": at, "leaseDurationSeconds": 15, "conditions": [ready]});
+        let status = from_value(status).unwrap();
+        let refresh_foreign = |limiter: &mut Limiter| {
+            let shown = (0..500).filter(|election| {
+                let key = Key::new(Some("kube-system"), &election.to_string());
+                let fits = limiter.has_room_for_foreign(&key, Duration::from_secs(15), Instant::now());
+                limiter.record(&key, fits.then_some(&status));
+                fits
+            });
+            shown.count()
+        };
+        let mut limiter = Limiter::new(20);
+        assert_eq!(refresh_foreign(&mut limiter), 200);
+        assert_eq!(refresh(&mut limiter, "shop", 150), 150);
+        assert_eq!(refresh_foreign(&mut limiter), 50);
+        assert!(!limiter.admit(Priority::Lag, Instant::now()));
+        assert_eq!(refresh_foreign(&mut limiter), 0);
+        assert_eq!(count(|now| limiter.admit(Priority::Lag, *now)), 50);
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! Decides what a status says, how urgent its write is, and which Events it causes. Everything here is a pure function of the Lease, the
 //! object and the time.
 //!
-//! A status is written on every change of leadership or state. In between, it is written only when a sixth of the TTL is left until its
+//! A status is written on every change of leadership or state. In between, it is written only shortly before its
 //! `expirationTime`, or when its lag is far off. Otherwise each status would be a second heartbeat of its Lease.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
 
 use jiff::Timestamp;
 
@@ -56,6 +60,8 @@ pub(crate) struct Facts {
     pub(crate) policy: StatusPolicy,
     /// Whether the budget has no room for an `expirationTime`.
     pub(crate) is_over_budget: bool,
+    /// Whether the CRD is known to have the field `expires`.
+    pub(crate) crd_has_expires: bool,
     pub(crate) crash_takeover: Option<Condition>,
     /// The condition `Ready`, if the Lease differs from `spec.paused`.
     pub(crate) unmet_pause: Option<Condition>,
@@ -98,7 +104,8 @@ pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Fa
         let ready = ready.after(resource::condition(shown, READY).as_ref());
         resource::replace_ready(&mut status, &ready);
     }
-    let priority = priority(shown, &status, facts.is_over_budget, now);
+    let priority = priority(shown, &status, facts.is_over_budget, now)
+        .or((facts.crd_has_expires && lacks_expiry(shown)).then_some(Priority::LateRefresh));
     status.expiration_time.take_if(|_| facts.is_over_budget);
 
     let may_be_outdated = |lease: &Arc<ObservedLease>| {
@@ -115,6 +122,11 @@ pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Fa
         status,
         priority,
     }
+}
+
+/// Whether an older operator or an older CRD has left the column EXPIRES empty.
+pub(crate) fn lacks_expiry(shown: &ChangeStreamLeaderStatus) -> bool {
+    shown.holder_identity.is_some() && shown.expiration_time.is_none() && shown.expires.is_none()
 }
 
 pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
@@ -137,6 +149,7 @@ fn priority(
     let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref().map(|work| work.lag_seconds));
     // The API server drops these fields if the CRD is older than the operator. Writing them again would not help. With a newer CRD, they
     // never appear without another change.
+    unchanged.expires.take_if(|_| before.expires.is_none());
     unchanged.work = unchanged
         .work
         .zip(shown_lag)
@@ -203,10 +216,15 @@ pub(crate) fn requeue_after(
 }
 
 /// When the status has to be written again, so that its `expirationTime` does not pass while the leader renews the lock.
+///
+/// That is when between a quarter and a sixth of the TTL is left, so after the leader's second renewal. Each Lease has its own moment.
+/// Otherwise all that expire in the same second would be written at once, and changes would wait behind them.
 fn refresh_at(status: &ChangeStreamLeaderStatus) -> Option<Timestamp> {
-    let ttl = u64::try_from(status.lease_duration_seconds?).ok()?;
+    let least = Duration::from_secs(status.lease_duration_seconds?.try_into().ok()?) / 6;
     let expires = status.expiration_time.as_ref()?.0;
-    expires.checked_sub(Duration::from_secs(ttl) / 6).ok()
+    let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&status.lease_uid);
+    let jitter = (least / 2).mul_f64(fastrand::Rng::with_seed(hash).f64());
+    expires.checked_sub(least + jitter).ok()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Keeps the statuses up to date: looks at an object and its Lease, and carries out the [`plan`] as far as the limiter allows.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -16,7 +16,7 @@ use super::{
     entry::Entry,
     limiter::OVERDUE_PER_SECOND,
     pause,
-    plan::{Facts, Priority, is_overdue, plan, requeue_after},
+    plan::{Facts, Priority, is_overdue, lacks_expiry, plan, requeue_after},
     queue::{Again, Key},
     scope::Scope,
 };
@@ -78,7 +78,7 @@ pub(crate) async fn run(scope: &Scope, stop: Stopping) {
 /// Queues the objects whose leaders have become overdue, until dropped. No event tells of that, because the Lease stays the same.
 ///
 /// One pass each second is much cheaper than a timer for each stream, which would reconcile all healthy ones too. A timer would also miss
-/// some, because a reply may set our idea of the server's time back by up to a second, and because a renewal may arrive late.
+/// some, because a renewal may arrive late.
 async fn find_overdue(scope: &Scope) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -159,12 +159,12 @@ async fn reconcile(scope: &Scope, object: &Entry) -> Reconciled {
         own => own.unwrap_or(operator.args.status_policy()),
     };
     let plan_for = |lease: Option<&Arc<ObservedLease>>| {
-        let (now, ttl) = (operator.connection.now(), lease.and_then(|lease| lease.duration));
+        let now = operator.connection.now();
         let facts = Facts {
             now,
             policy,
-            is_over_budget: ttl
-                .is_some_and(|ttl| lock(&operator.limiter).is_over_budget(&key, ttl, Instant::now())),
+            is_over_budget: lease.is_some_and(|lease| is_over_budget(scope, &key, lease)),
+            crd_has_expires: scope.crd_has_expires.load(Relaxed),
             crash_takeover: lease.and_then(|lease| crash_takeover::condition(scope, lease, now)),
             unmet_pause: pause::condition(scope, object, lease.map(Arc::as_ref), now),
             defers_overdue,
@@ -196,6 +196,15 @@ async fn reconcile(scope: &Scope, object: &Entry) -> Reconciled {
     Ok(requeue_after(shown, lease.as_deref(), operator.connection.now()))
 }
 
+fn is_over_budget(scope: &Scope, object: &Key, lease: &ObservedLease) -> bool {
+    let (limiter, ttl) = (&scope.operator.limiter, lease.duration.unwrap_or_default());
+    if lease.foreign.is_none() {
+        return lock(limiter).is_over_budget(object, ttl, Instant::now());
+    }
+    // Without a watch, the operator would have to poll for the renewal.
+    scope.lease(&Key::of(lease)).is_none() || !lock(limiter).has_room_for_foreign(object, ttl, Instant::now())
+}
+
 /// The Lease as it is now. `known` is the version from the watch.
 async fn read(
     scope: &Scope,
@@ -221,8 +230,17 @@ async fn write(scope: &Scope, object: &Entry, status: &ChangeStreamLeaderStatus)
     let objects = scope.api::<ChangeStreamLeader>(object);
     let mut object = object.for_writing(&objects).await?;
     object.status = Some(status.clone());
-    objects
+    let stored = objects
         .replace_status(&object.name_any(), &write_params(), &object)
         .await?;
+    if status.expires.is_some() {
+        let is_kept = stored.status.is_some_and(|stored| stored.expires.is_some());
+        if !scope.crd_has_expires.swap(is_kept, Relaxed) && is_kept {
+            // A long pause has no timer that would do this soon.
+            for object in scope.objects.state_filter(|object| lacks_expiry(&object.status)) {
+                scope.object_queue.recheck(Key::of(&*object));
+            }
+        }
+    }
     Ok(())
 }

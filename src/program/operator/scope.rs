@@ -5,7 +5,7 @@
 use std::{
     collections::BTreeSet,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
 };
 
 use futures_util::StreamExt;
@@ -55,6 +55,8 @@ pub(crate) struct Scope {
     pub(crate) lease_queue: Queue,
     pub(crate) object_queue: Queue,
     pub(crate) pauses: Pauses,
+    /// Whether the last write of `status.expires` has stored it. An older CRD drops that field.
+    pub(crate) crd_has_expires: AtomicBool,
     /// The Lease and the object, for those objects that are not named after their Lease.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
     /// Whether the Leases and the objects have a first list. kube's `wait_until_ready` wakes only the last task that has asked.
@@ -73,6 +75,7 @@ impl Scope {
             namespace,
             leases,
             objects,
+            crd_has_expires: AtomicBool::default(),
             by_lease: Mutex::default(),
             listed: Sender::default(),
             lease_queue: Queue::default(),

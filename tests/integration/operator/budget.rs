@@ -26,6 +26,39 @@ async fn the_default_policy_is_for_objects_that_have_none() {
 }
 
 #[tokio::test]
+async fn kubectl_shows_a_time_or_a_limit_for_each_held_lock_also_after_an_upgrade() {
+    let mut stage = Stage::empty("expires").await;
+    let a = stage.instance("a");
+    let mut full = spec("full");
+    full.status_policy = Some(StatusPolicy::Full);
+    stage.write_object("full", full).await;
+    stage.start(&["--status-policy=TransitionsOnly"]);
+    a.acquire("plain", Duration::from_secs(630)).await;
+    stage.holder_is("plain", Some("a")).await;
+    let expires = async |stage: &Stage, name| {
+        states::cell(
+            &stage.kubectl(&["get", "csleaders", name]).await.success(),
+            "EXPIRES",
+        )
+    };
+    assert_eq!(expires(&stage, "plain").await, "within 10m30s");
+    assert_eq!(expires(&stage, "full").await, "");
+
+    stage.operator = None;
+    let older = Patch::Merge(json!({"status": {"expires": null}}));
+    stage
+        .objects()
+        .patch_status("plain", &PatchParams::default(), &older)
+        .await
+        .unwrap();
+    stage.start(&["--status-policy=TransitionsOnly"]);
+    a.acquire("full", Duration::from_secs(630)).await;
+    let time = stage.holder_is("full", Some("a")).await.expiration_time;
+    assert_eq!(expires(&stage, "full").await, time.unwrap().0.to_string());
+    stage.status("plain", |status| status.expires.is_some()).await;
+}
+
+#[tokio::test]
 async fn a_status_write_keeps_the_metadata_of_the_object() {
     let mut stage = Stage::empty("metadata").await;
     stage.write_object("orders", spec("orders")).await;

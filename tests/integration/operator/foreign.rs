@@ -58,7 +58,7 @@ async fn elections_are_shown_with_their_history_and_alert_only_once_declared() {
     stage.start(&["--all-leases", SERVES[0]]);
     let status = stage.holder_is(DOTTED, Some("a_1")).await;
     assert_eq!(condition(&status, READY), is("True", "ForeignLease"));
-    assert_eq!(status.expiration_time, None);
+    assert!(status.expiration_time.is_some());
     stage.says("abandoned", WORKING, "NoLeader").await;
 
     // The watch keeps the order. So once the operator shows our stream, it has seen these renewals.
@@ -174,6 +174,7 @@ async fn k4_a_declared_election_is_ready_and_is_never_written_to() {
 
         let status = stage.holder_is("controller", Some("a_1")).await;
         assert_eq!(condition(&status, READY), is("True", "ForeignLease"));
+        assert_eq!(status.expires.as_deref(), Some("within 10m"));
         let status = stage.says("paused", READY, "RequestRefused").await;
         assert!(status.condition(READY).unwrap().message.contains("another tool"));
         stage.operator().says("spec.paused is not followed").await;

@@ -79,11 +79,20 @@ async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() 
     new.kill();
     _ = stage
         .shows(
-            "Failing",
+            "Leading",
             "did not renew the lock in time). The work has started again.",
         )
         .await;
-    let status = stage.says("orders", WORKING, "Failing").await;
+    let wait = [
+        "wait",
+        "csleaders/orders",
+        "--for=condition=Working",
+        "--timeout=0s",
+    ];
+    stage.kubectl(&wait).await.success();
+    let waited = stage.program("wait orders --for=working --timeout=0s").await;
+    waited.assert(0, "Leading. Failed once");
+    let status = stage.says("orders", WORKING, "Leading").await;
     let lost = &status.history[0];
     assert_eq!(
         (lost.ended, lost.outcome.as_deref()),
@@ -91,7 +100,7 @@ async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() 
     );
     let findings = stage.program("doctor orders").await.stdout;
     assert!(
-        findings.contains("hint  orders: Failing. Failed once"),
+        findings.contains("hint  orders: Leading. Failed once"),
         "{findings}"
     );
     // A minute of work would end the failure too.
@@ -274,7 +283,7 @@ async fn w11_a_pause_shows_its_reason_and_is_not_working() {
         .await
         .success();
     let cell = stage.shows("Paused", "The stream is paused: migration").await;
-    assert_eq!(cell("EXPIRES"), "");
+    assert_eq!(cell("EXPIRES"), "never");
     let wait = ["wait", "csleaders/orders", "--for=condition=Working"];
     stage
         .kubectl(&[&wait[..], &["--timeout=1s"]].concat())

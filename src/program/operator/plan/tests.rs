@@ -87,6 +87,10 @@ fn a_status_follows_from_the_lease_and_the_time() {
     for (lease, now, expected) in table {
         let status = first(&lease, now);
         assert_eq!(brief(&status), expected);
+        assert_eq!(
+            status.expires.as_deref(),
+            expected.contains("True").then_some("within 15s")
+        );
         assert_eq!(planned(&status, Some(&lease), now).priority, None, "{expected}");
     }
     let missing = planned(&ChangeStreamLeaderStatus::default(), None, 100).status;
@@ -172,8 +176,13 @@ fn the_history_is_bounded_and_has_each_leadership_once() {
 
 #[test]
 fn renewals_are_written_once_for_two_thirds_of_a_ttl_if_the_policy_and_the_budget_allow() {
+    let due = refresh_at(&first(&lease("a", 1, 0), 0)).unwrap().as_second() + 1;
     let table: [(_, _, &[i64]); 3] = [
-        (StatusPolicy::Full, false, &[0, 13, 23, 33, 43, 53, 60, 65]),
+        (
+            StatusPolicy::Full,
+            false,
+            &[0, due, due + 10, due + 20, due + 30, due + 40, 60, 65],
+        ),
         // The leader is elected, turns overdue, and expires.
         (StatusPolicy::Full, true, &[0, 60, 65]),
         (StatusPolicy::TransitionsOnly, false, &[0, 60, 65]),
@@ -220,8 +229,8 @@ fn an_object_is_reconciled_again_when_its_lock_may_expire() {
     let seconds = |status: &_, lease: Option<&_>, now| {
         requeue_after(status, lease, second(now)).map(|wait| wait.as_secs())
     };
-    // The TTL is 15 s, and a sixth of it is 2.5 s.
-    assert_eq!(seconds(&status, Some(&held), 100), Some(12));
+    let due = refresh_at(&status).unwrap().as_second().abs_diff(100);
+    assert_eq!(seconds(&status, Some(&held), 100), Some(due));
     assert_eq!(seconds(&without, Some(&held), 100), Some(15));
     // It has expired a moment after the status was computed.
     assert_eq!(seconds(&without, Some(&held), 115), Some(1));
@@ -255,6 +264,45 @@ fn an_expiry_that_was_left_out_comes_back_as_a_late_refresh() {
         ["a True LeaseHeld -1", "a True LeaseHeld 115"]
     );
     assert_eq!(plan.priority, Some(Priority::LateRefresh));
+}
+
+#[test]
+fn refreshes_of_the_same_second_are_spread_between_the_second_renewal_and_the_last_sixth() {
+    for (ttl, least_ms, most_ms) in [(15, 2500, 3750), (60, 10_000, 15_000)] {
+        let mut status = first(&lease("a", 1, 100), 100);
+        status.lease_duration_seconds = Some(ttl);
+        let mut tenths = [0; 10];
+        for uid in 0..1000 {
+            status.lease_uid = Some(uid.to_string());
+            let left = second(115)
+                .duration_since(refresh_at(&status).unwrap())
+                .as_millis();
+            assert!((least_ms..most_ms).contains(&left), "{left}");
+            tenths[usize::try_from((left - least_ms) * 10 / (most_ms - least_ms)).unwrap()] += 1;
+        }
+        assert!(tenths.iter().all(|count| *count < 150), "{tenths:?}");
+    }
+}
+
+#[test]
+fn an_empty_expires_is_written_only_if_the_crd_is_known_to_keep_it() {
+    let held = lease("a", 1, 100);
+    let mut old = first(&held, 100);
+    (old.expiration_time, old.expires) = (None, None);
+    for crd_has_expires in [false, true] {
+        let facts = || Facts {
+            is_over_budget: true,
+            crd_has_expires,
+            ..Facts::default()
+        };
+        let plan = plan_with(old.clone(), Some(&held), 101, facts());
+        assert_eq!(plan.priority, crd_has_expires.then_some(Priority::LateRefresh));
+        let renewed = lease("a", 1, 105);
+        assert_eq!(
+            plan_with(plan.status, Some(&renewed), 106, facts()).priority,
+            None
+        );
+    }
 }
 
 #[test]

@@ -111,7 +111,13 @@ fn resources_and_scheduling_follow_the_values() {
         "defaults that nobody took away stay"
     );
     let pod = &one(&objects, "Deployment")["spec"]["template"]["spec"];
-    for key in ["nodeSelector", "priorityClassName", "tolerations", "affinity"] {
+    for pod in [pod, &one(&objects, "Pod")["spec"]] {
+        assert_eq!(
+            pod["nodeSelector"],
+            json!({"a": "b", "kubernetes.io/os": "linux"})
+        );
+    }
+    for key in ["priorityClassName", "tolerations", "affinity"] {
         assert_eq!(pod[key], given[key], "{key}");
     }
 }

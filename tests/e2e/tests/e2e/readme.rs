@@ -1,4 +1,4 @@
-//! The README's commands alone lead to a table with the cluster's own leaders.
+//! The README's commands alone lead to a table with a stream of the user's, and the cluster's own leaders.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use leasewarden_e2e::eventually;
 
 use crate::{
     getting_started::shell,
-    support::{Namespace, Release, forget_crd, keep, node},
+    support::{Namespace, Release, forget_crd, keep, node, pod_of},
 };
 
 const ELECTIONS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
@@ -16,6 +16,7 @@ fn command(start: &str) -> String {
     let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md");
     let readme = std::fs::read_to_string(readme).unwrap();
     readme
+        .replace("\\\n", "")
         .lines()
         .map(|line| line.trim_start_matches("$ "))
         .find(|line| line.starts_with(start))
@@ -23,8 +24,43 @@ fn command(start: &str) -> String {
         .to_owned()
 }
 
+/// Deletes the README's replicas, also if the test fails.
+struct Workers;
+
+impl Drop for Workers {
+    fn drop(&mut self) {
+        let delete = command("kubectl apply ").replace("apply", "delete --cascade=foreground");
+        let _ = std::panic::catch_unwind(|| shell(&format!("{delete}; kubectl delete lease orders")));
+    }
+}
+
+fn a_killed_leader_is_replaced_and_its_stream_is_leading() {
+    let status = || {
+        node()
+            .json(&["get", "csleaders", "-n", "default", "orders"])
+            .unwrap()["status"]
+            .take()
+    };
+    let first = status()["holderIdentity"].as_str().unwrap().to_owned();
+    shell(&format!(
+        "kill -KILL {}",
+        node().wait_for_process("default", &pod_of(&first))
+    ));
+    eventually("another replica leads", || {
+        status()["holderIdentity"]
+            .as_str()
+            .is_some_and(|holder| holder != first)
+            .then_some(())
+    });
+    let row = shell("kubectl get csleaders orders --output wide");
+    assert!(
+        row.contains(" Leading ") && row.contains("Failed once (crashed"),
+        "{row}"
+    );
+}
+
 #[test]
-fn the_chart_shows_the_scheduler_and_the_controller_manager_and_records_a_restart() {
+fn each_row_has_a_holder_and_an_expiry_and_takeovers_are_recorded() {
     forget_crd();
     // These two only clean up.
     let namespace = Namespace("leasewarden-system".to_owned());
@@ -33,6 +69,8 @@ fn the_chart_shows_the_scheduler_and_the_controller_manager_and_records_a_restar
         namespace: &namespace,
     };
     shell(&command("helm install "));
+    let _workers = Workers;
+    shell(&command("kubectl apply "));
     let lease = |name| node().json(&["get", "lease", "-n", "kube-system", name]).unwrap();
     let holder = |name| lease(name)["spec"]["holderIdentity"].as_str().unwrap().to_owned();
     let table = eventually("the table has the cluster's own leaders", || {
@@ -43,7 +81,14 @@ fn the_chart_shows_the_scheduler_and_the_controller_manager_and_records_a_restar
                 .lines()
                 .any(|row| words.iter().all(|word| row.contains(word)))
         };
-        if ELECTIONS.into_iter().all(is_shown) {
+        let is_whole = |row: &str| {
+            let cells: Vec<_> = row.split_whitespace().collect();
+            matches!(cells[..], [_, _, _, "True", _, expires, "Leading", _] if expires.ends_with('Z'))
+        };
+        if ELECTIONS.into_iter().all(is_shown)
+            && table.contains(" worker-")
+            && table.lines().skip(1).all(is_whole)
+        {
             Ok(table)
         } else {
             Err(table)
@@ -54,6 +99,8 @@ fn the_chart_shows_the_scheduler_and_the_controller_manager_and_records_a_restar
         !table.contains("kube-node-lease") && !table.contains("apiserver"),
         "{table}"
     );
+
+    a_killed_leader_is_replaced_and_its_stream_is_leading();
 
     let first = holder("kube-scheduler");
     node().restart_scheduler().unwrap();
