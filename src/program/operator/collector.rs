@@ -74,8 +74,10 @@ impl Collector for StreamMetrics {
             encoder,
             streams: &streams,
         };
-        page.locks(&self.standbys())?;
-        page.work()
+        let standbys = self.standbys();
+        page.locks(&standbys)?;
+        page.work()?;
+        page.alert_inputs(&standbys)
     }
 }
 
@@ -124,11 +126,56 @@ impl<'a> Stream<'a> {
         ]
     }
 
+    /// The CRD only accepts names that Prometheus accepts, and neither `state` nor those of [`Self::labels`].
+    fn alert_labels(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let labels = self.object.spec.alert_labels.iter();
+        labels.map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// The numbers that the chart's alerts read, by their label `state`.
+    fn alert_inputs(&self, standbys: &Standbys) -> [(&'static str, Option<i64>); 8] {
+        let leader = self.object.state.map(|state| i64::from(state != State::NoLeader));
+        [
+            ("Leader", leader.or(self.held())),
+            ("Failures", self.failures()),
+            ("Lag", self.lag()),
+            ("Standbys", self.standbys(standbys)),
+            ("Paused", self.paused()),
+            ("TTLTooLong", self.ttl_too_long()),
+            ("Transitions", self.transitions()),
+            ("FinishedRuns", self.finished_runs()),
+        ]
+    }
+
+    fn held(&self) -> Option<i64> {
+        (!self.is_resting).then_some(self.status.holder_identity.is_some().into())
+    }
+
+    fn failures(&self) -> Option<i64> {
+        Some(self.trouble()?.0)
+    }
+
+    fn lag(&self) -> Option<i64> {
+        self.status.work.as_ref()?.lag_seconds
+    }
+
+    fn paused(&self) -> Option<i64> {
+        (self.object.held == Some(Reason::Paused)).then_some(1)
+    }
+
+    fn ttl_too_long(&self) -> Option<i64> {
+        is_blocked(self.status).then_some(1)
+    }
+
+    fn transitions(&self) -> Option<i64> {
+        self.status.lease_transitions.map(i64::from)
+    }
+
     fn finished_runs(&self) -> Option<i64> {
         Some(self.status.work.as_ref()?.finished_runs).filter(|runs| *runs > 0)
     }
 
-    /// The failures in a row and the cause, if the work is not well. That may also be so in the states that come before `Failing`.
+    /// The failures in a row and the cause, if the work is not well. That may also be so in other states than `Failing`.
     fn trouble(&self) -> Option<(i64, Option<&'a String>)> {
         // The status of a stream that was shut down keeps its count for the next leader.
         if matches!(self.object.state, Some(State::Idle | State::NoLeader)) {
@@ -149,7 +196,7 @@ impl<'a> Stream<'a> {
             &lease_name_of(&self.object.spec),
             &self.object.spec.stream_name,
         )?;
-        names.len().try_into().ok()
+        names.len().try_into().ok().filter(|_| !self.is_resting)
     }
 }
 
@@ -167,31 +214,23 @@ impl<'a> Page<'a, '_> {
     fn locks(&mut self, standbys: &Standbys) -> fmt::Result {
         // Users alert if this is 0.
         let held = "1 if an instance leads the stream, or else 0";
-        self.gauge("stream_held", held, |stream| {
-            (!stream.is_resting).then_some(stream.status.holder_identity.is_some().into())
-        })?;
+        self.gauge("stream_held", held, Stream::held)?;
         let expires = "When the lock expires if the leader does not renew it";
         self.gauge("stream_expiration_timestamp_seconds", expires, |stream| {
             Some(stream.status.expiration_time.as_ref()?.0.as_second())
         })?;
         let too_long = "1 if a crashed holder would block the stream for more than a day";
-        self.gauge("stream_ttl_too_long", too_long, |stream| {
-            is_blocked(stream.status).then_some(1)
-        })?;
-        self.gauge("stream_paused", "1 if the stream is paused", |stream| {
-            (stream.object.held == Some(Reason::Paused)).then_some(1)
-        })?;
+        self.gauge("stream_ttl_too_long", too_long, Stream::ttl_too_long)?;
+        self.gauge("stream_paused", "1 if the stream is paused", Stream::paused)?;
         self.gauge("stream_standbys", STANDBYS_HELP, |stream| {
-            stream.standbys(standbys).filter(|_| !stream.is_resting)
+            stream.standbys(standbys)
         })?;
         let holder = "The instance that leads the stream";
         self.info("stream_holder_info", holder, |stream| {
             Some([("holder", stream.status.holder_identity.as_deref()?)])
         })?;
         let transitions = "How often the lock of the stream was acquired";
-        self.counter("stream_transitions", transitions, |stream| {
-            stream.status.lease_transitions.map(i64::from)
-        })
+        self.counter("stream_transitions", transitions, Stream::transitions)
     }
 
     fn work(&mut self) -> fmt::Result {
@@ -199,7 +238,7 @@ impl<'a> Page<'a, '_> {
             Some([("state", stream.object.state?.to_string())])
         })?;
         let failures = "How many leaderships in a row have failed. Absent if the work is well";
-        self.gauge("stream_failures", failures, |stream| Some(stream.trouble()?.0))?;
+        self.gauge("stream_failures", failures, Stream::failures)?;
         let message = "The problem of the work, or else its last failure";
         self.info("stream_failure_info", message, |stream| {
             Some([("message", stream.trouble()?.1?)])
@@ -207,16 +246,29 @@ impl<'a> Page<'a, '_> {
         let finished = "How many leaderships have finished their work";
         self.counter("stream_finished_runs", finished, Stream::finished_runs)?;
         let lag = "How far the work is behind its input";
-        self.gauge("stream_lag_seconds", lag, |stream| {
-            stream.status.work.as_ref()?.lag_seconds
-        })?;
-        // The CRD only accepts names that Prometheus accepts, and none of those that the series has already.
+        self.gauge("stream_lag_seconds", lag, Stream::lag)?;
         let labels = "The labels for the alerts about the stream";
         self.info("stream_alert_labels", labels, |stream| {
-            let labels = stream.object.spec.alert_labels.iter();
-            let labels: Vec<_> = labels.map(|(name, value)| (name.as_str(), value)).collect();
+            let labels: Vec<_> = stream.alert_labels().collect();
             (!labels.is_empty()).then_some(labels)
         })
+    }
+
+    /// Repeats other metrics with the stream's alert labels, because a query that joins labels of unknown names is too long to read.
+    fn alert_inputs(&mut self, standbys: &Standbys) -> fmt::Result {
+        let (name, help) = ("stream_alert_input", "The numbers that the alerts read");
+        let mut family = self
+            .encoder
+            .encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for stream in self.streams {
+            for (state, value) in stream.alert_inputs(standbys) {
+                let Some(value) = value else { continue };
+                let labels = stream.labels().into_iter().chain([("state", state)]);
+                let labels: Vec<_> = labels.chain(stream.alert_labels()).collect();
+                ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: impl Fn(&Stream<'a>) -> Option<i64>) -> fmt::Result {

@@ -10,7 +10,11 @@ use crate::{
 };
 
 /// The operator's metrics and their labels, as it serves them.
-pub(crate) const METRICS: [(&str, &[&str]); 21] = [
+pub(crate) const METRICS: [(&str, &[&str]); 22] = [
+    (
+        "leasewarden_stream_alert_input",
+        &["namespace", "name", "stream", "state"],
+    ),
     (
         "leasewarden_stream_state",
         &["namespace", "name", "stream", "state"],
@@ -70,7 +74,7 @@ const OF_THE_SCRAPE: [&str; 7] = [
 ];
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ':')
         .filter(|word| !word.is_empty())
 }
 
@@ -95,7 +99,7 @@ fn labels(expression: &str) -> BTreeSet<&str> {
 
 fn metrics(expression: &str) -> BTreeSet<&str> {
     words(expression)
-        .filter(|word| word.starts_with("leasewarden_"))
+        .filter(|word| word.starts_with("leasewarden_") || word.starts_with("leasewarden:"))
         .map(|word| word.trim_end_matches("_bucket"))
         .collect()
 }
@@ -104,8 +108,14 @@ fn metrics(expression: &str) -> BTreeSet<&str> {
 fn the_dashboard_uses_existing_metrics_and_labels() {
     let known: BTreeMap<_, _> = METRICS.into_iter().collect();
     let dashboard = dashboard();
-    // This one only routes alerts.
-    let mut queried = BTreeSet::from(["leasewarden_stream_alert_labels".to_owned()]);
+    // These only serve alerts.
+    let mut queried = BTreeSet::from(
+        [
+            "leasewarden_stream_alert_labels",
+            "leasewarden_stream_alert_input",
+        ]
+        .map(str::to_owned),
+    );
     for expression in expressions(&dashboard) {
         let names = metrics(&expression);
         assert_eq!(names.len(), 1, "{expression}");
@@ -156,7 +166,7 @@ fn the_operator_registers_the_listed_metrics() {
 
 #[test]
 fn alerts_use_existing_metrics_and_labels() {
-    let known: BTreeMap<_, _> = METRICS.into_iter().collect();
+    let mut known = BTreeMap::from(METRICS.map(|(name, labels)| (name, labels.to_vec())));
     let objects = render(
         &json!({"metrics": {"serviceMonitor": {"enabled": true}, "prometheusRule": {"enabled": true}}}),
     );
@@ -166,11 +176,22 @@ fn alerts_use_existing_metrics_and_labels() {
     {
         let expression = rule["expr"].as_str().unwrap();
         assert!(!metrics(expression).is_empty(), "{expression}");
+        let mut had = Vec::new();
+        for name in metrics(expression) {
+            had.extend_from_slice(
+                known
+                    .get(name)
+                    .unwrap_or_else(|| panic!("no metric or earlier record is named {name}")),
+            );
+        }
         for label in labels(expression) {
-            let had = metrics(expression)
-                .iter()
-                .any(|name| known[name].contains(&label));
-            assert!(had || OF_THE_SCRAPE.contains(&label), "{label}: {expression}");
+            assert!(
+                had.contains(&label) || OF_THE_SCRAPE.contains(&label),
+                "{label}: {expression}"
+            );
+        }
+        if let Some(record) = rule["record"].as_str() {
+            known.insert(record, had);
         }
     }
 }

@@ -21,7 +21,9 @@ impl Scrape {
 
     pub(crate) fn is(&self, state: &str) -> bool {
         let end = format!(",state={state:?}}} 1");
-        self.0.iter().any(|line| line.ends_with(&end))
+        self.0
+            .iter()
+            .any(|line| line.starts_with("leasewarden_stream_state{") && line.ends_with(&end))
     }
 }
 
