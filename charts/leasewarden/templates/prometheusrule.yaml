@@ -13,25 +13,26 @@ metadata:
   {{- . | nindent 2 }}
   {{- end }}
 spec:
-  {{- $rules := include "leasewarden.alerts" $ | fromYamlArray }}
-  {{- $kept := list }}
-  {{- range $rules }}
+  {{- $rules := include "leasewarden.records" $ | fromYamlArray }}
+  {{- range include "leasewarden.alerts" $ | fromYamlArray }}
   {{- if not (has .alert $values.disabled) }}
   {{- $annotations := merge (dict "runbook_url" (printf "%s/%s.md" (trimSuffix "/" $values.runbookUrl) .alert)) .annotations }}
   {{- /* Tells the alerts of several installations apart if they share a Prometheus. */}}
   {{- $labels := merge (dict "job" (include "leasewarden.job" $)) $values.alertLabels .labels }}
   {{- /* A label of a rule would replace that of a stream. It only does so for the names that no stream can set. */}}
-  {{- if contains "leasewarden_stream_alert_labels" .expr }}
+  {{- if contains "leasewarden:stream_" .expr }}
   {{- range $name, $value := omit $labels "alertname" "container" "endpoint" "instance" "job" "name" "namespace" "pod" "severity" "state" "stream" }}
   {{- $_ := set $labels $name (printf "{{ with index $labels %q }}{{ . }}{{ else }}%s{{ end }}" $name $value) }}
   {{- end }}
   {{- end }}
-  {{- $kept = append $kept (merge (dict "annotations" $annotations "labels" $labels) .) }}
+  {{- $rules = append $rules (merge (dict "annotations" $annotations "labels" $labels) .) }}
   {{- end }}
   {{- end }}
   groups:
+    {{- /* One group, so that the rules run in order. With a longer interval, the records would miss short failures. */}}
     - name: leasewarden
+      interval: 30s
       rules:
-        {{- toYaml $kept | nindent 8 }}
+        {{- toYaml $rules | nindent 8 }}
 {{- end }}
 {{- end }}

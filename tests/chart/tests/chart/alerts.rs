@@ -1,18 +1,18 @@
-//! The runbooks and the labels of the alerts.
+//! The runbooks, the labels and the length of the alerts.
 
 use std::collections::BTreeSet;
 
 use serde_json::json;
 
 use crate::{
-    queries::{names, on, rules},
+    queries::{alerts, names, on, rules},
     support::{NAMESPACE, RELEASE, one, read, render, root},
 };
 
 #[test]
 fn each_alert_has_a_runbook_and_each_runbook_has_an_alert() {
     let rules = rules(&on());
-    for rule in rules["groups"][0]["rules"].as_array().unwrap() {
+    for rule in alerts(&rules) {
         let url = rule["annotations"]["runbook_url"].as_str().unwrap();
         let (_, path) = url.split_once("/blob/main/").unwrap();
         let page = read(path);
@@ -68,7 +68,7 @@ fn alerts_select_metrics_by_the_label_that_the_monitors_set() {
             let selector = format!("job=\"{}\"", job["replacement"].as_str().unwrap());
             let expr = rule["expr"].as_str().unwrap();
             assert_eq!(
-                expr.matches("leasewarden_").count(),
+                expr.matches("leasewarden_").count() + expr.matches("leasewarden:").count(),
                 expr.matches(&selector).count(),
                 "{expr}"
             );
@@ -85,7 +85,7 @@ fn alerts_can_be_left_out_and_labelled() {
     let rules = rules(&values);
     assert_eq!(names(&rules).len(), 8);
     assert!(!names(&rules).contains("LeasewardenNoLeader"));
-    for rule in rules["groups"][0]["rules"].as_array().unwrap() {
+    for rule in alerts(&rules) {
         // A stream may name another team. `../monitoring` tests that with promtool.
         let team = if rule["alert"].as_str().unwrap().contains("Operator") {
             "a"
@@ -99,5 +99,40 @@ fn alerts_can_be_left_out_and_labelled() {
         let url = format!("https://example.com/{}.md", rule["alert"].as_str().unwrap());
         assert_eq!(rule["annotations"]["runbook_url"], url);
         assert!(rule["expr"].as_str().unwrap().contains("job=\"mine\""));
+    }
+}
+
+#[test]
+fn the_person_on_call_can_read_each_rule() {
+    for rule in rules(&on())["groups"][0]["rules"].as_array().unwrap() {
+        // Some records list the labels of Pods, which alone take about 400 characters.
+        let limit = if rule["alert"].is_string() { 400 } else { 1000 };
+        let expr = rule["expr"].as_str().unwrap();
+        assert!(expr.len() <= limit, "{} characters: {expr}", expr.len());
+    }
+}
+
+/// Labels on records broke the rules in <https://github.com/prometheus-community/helm-charts/issues/3396>.
+#[test]
+fn the_values_for_alerts_leave_the_records_alone() {
+    let mut records = rules(&on());
+    let mut values = on();
+    values["metrics"]["prometheusRule"] = json!({
+        "enabled": true, "disabled": names(&records), "alertLabels": {"team": "a"}, "ignoredLabels": ["job", "state"],
+    });
+    let all = records["groups"][0]["rules"].as_array_mut().unwrap();
+    all.retain(|rule| rule["record"].is_string());
+    assert_eq!(rules(&values), records);
+}
+
+#[test]
+fn the_operator_exports_each_input_that_the_rules_select() {
+    let collector = read("src/program/operator/collector.rs");
+    for rule in rules(&on())["groups"][0]["rules"].as_array().unwrap() {
+        for rest in rule["expr"].as_str().unwrap().split(":stream_input:").skip(1) {
+            if let Some((_, state)) = rest.split_once('}').unwrap().0.split_once("state=") {
+                assert!(collector.contains(&format!("({state}, ")), "{state}");
+            }
+        }
     }
 }

@@ -15,9 +15,14 @@ pub(crate) fn on() -> Value {
     json!({"metrics": {"serviceMonitor": {"enabled": true}, "prometheusRule": {"enabled": true}}})
 }
 
-pub(crate) fn names(rules: &Value) -> BTreeSet<String> {
+/// Leaves out the recording rules.
+pub(crate) fn alerts(rules: &Value) -> impl Iterator<Item = &Value> {
     let rules = rules["groups"][0]["rules"].as_array().unwrap().iter();
-    rules
+    rules.filter(|rule| rule["alert"].is_string())
+}
+
+pub(crate) fn names(rules: &Value) -> BTreeSet<String> {
+    alerts(rules)
         .map(|rule| rule["alert"].as_str().unwrap().to_owned())
         .collect()
 }

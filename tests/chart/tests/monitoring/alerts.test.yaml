@@ -1,16 +1,17 @@
 # Unit tests of the alerts, for `promtool test rules`. The rules are what the chart renders for release lw in namespace
 # leasewarden-system, and are evaluated each minute. Series have the labels that Prometheus gives them by the chart's monitors.
+# Streams without leasewarden_stream_alert_input are those of an older operator.
 tests:
   - name: work that fails for 20 minutes, and has no standby meanwhile
     interval: 1m
     input_series:
-      - series: 'leasewarden_stream_failures{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Failures"}'
         values: '1+1x19 stale'
       - series: 'leasewarden_stream_failure_info{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",message="exit code 1"}'
         values: '1x5 stale'
       - series: 'leasewarden_stream_failure_info{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",message="exit code 3"}'
         values: '_x6 1x13 stale'
-      - series: 'leasewarden_stream_standbys{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Standbys"}'
         values: '0x19 1x10'
     alert_rule_test:
       - eval_time: 4m
@@ -34,12 +35,12 @@ tests:
   - name: a follower that is behind, and catches up
     interval: 1m
     input_series:
-      - series: 'leasewarden_stream_lag_seconds{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Lag"}'
         values: '600x12 300x5'
     alert_rule_test:
       - eval_time: 11m
         alertname: LeasewardenLagging
-        exp_alerts:
+        exp_alerts: &lagging
           - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
             exp_annotations:
               summary: The stream orders is behind
@@ -48,6 +49,18 @@ tests:
       - eval_time: 13m
         alertname: LeasewardenLagging
         exp_alerts: []
+
+  - name: a PodMonitor replaces the ServiceMonitor, and both scrape the Pod for a moment
+    interval: 1m
+    input_series:
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",service="lw-leasewarden-metrics",namespace="shop",name="orders",stream="orders",state="Lag"}'
+        values: '600x6 stale'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Lag"}'
+        values: '_x5 600x10'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: LeasewardenLagging
+        exp_alerts: *lagging
 
   - name: a stream without a leader
     interval: 1m
@@ -118,9 +131,9 @@ tests:
   - name: a stream without a standby
     interval: 1m
     input_series:
-      - series: 'leasewarden_stream_standbys{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Standbys"}'
         values: '0x30'
-      - series: 'leasewarden_stream_standbys{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="returns"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="returns",state="Standbys"}'
         values: '0x5 1x25'
     alert_rule_test:
       - eval_time: 14m
@@ -138,9 +151,9 @@ tests:
   - name: a pause that was forgotten
     interval: 2m
     input_series:
-      - series: 'leasewarden_stream_paused{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Paused"}'
         values: '1x800'
-      - series: 'leasewarden_stream_paused{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="returns"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="returns",state="Paused"}'
         values: '1x60 stale'
     alert_rule_test:
       - eval_time: 23h
@@ -158,7 +171,7 @@ tests:
   - name: a lock with a TTL of decades
     interval: 1m
     input_series:
-      - series: 'leasewarden_stream_ttl_too_long{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="TTLTooLong"}'
         values: '1x10 stale'
       - series: 'leasewarden_operator_leader{job="leasewarden-system/lw-leasewarden",instance="a"}'
         values: '1x12'

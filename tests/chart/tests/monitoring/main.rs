@@ -8,6 +8,7 @@ mod promtool;
 #[path = "../chart/queries.rs"]
 mod queries;
 mod readme;
+mod releases;
 mod replay;
 mod replicas;
 mod runbooks;

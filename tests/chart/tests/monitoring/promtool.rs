@@ -20,38 +20,28 @@ fn promtool_accepts_the_rules() {
             .arg(&file),
     )
     .unwrap();
-    assert!(said.contains("9 rules found"), "{said}");
+    assert!(said.contains(" 22 rules found"), "{said}");
 }
 
 #[test]
 fn each_alert_fires_when_it_should_and_is_silent_when_it_should() {
-    let (folder, rules) = (tempfile::tempdir().unwrap(), rules(&on()));
+    let rules = rules(&on());
     let all: Value = serde_saphyr::from_str(include_str!("alerts.test.yaml")).unwrap();
-    let mut promtool = program("promtool");
-    promtool.args(["test", "rules"]).current_dir(&folder);
     let (mut fires, mut silent) = (BTreeSet::new(), BTreeSet::new());
-    for (number, test) in all["tests"].as_array().unwrap().iter().enumerate() {
+    for test in all["tests"].as_array().unwrap() {
         let expectations = test["alert_rule_test"].as_array().unwrap();
         for expected in expectations {
             let alert = expected["alertname"].as_str().unwrap().to_owned();
             let none = expected["exp_alerts"].as_array().is_none_or(Vec::is_empty);
             if none { &mut silent } else { &mut fires }.insert(alert);
         }
-        // A test gets only the rules that it asks about, because all of them are slow to evaluate for a day.
-        let mut own = rules.clone();
-        let is_asked = |rule: &Value| {
-            expectations
-                .iter()
-                .any(|expected| expected["alertname"] == rule["alert"])
-        };
-        own["groups"][0]["rules"].as_array_mut().unwrap().retain(is_asked);
-        let (rule_file, test_file) = (format!("rules-{number}.yaml"), format!("test-{number}.yaml"));
-        let tests = json!({"rule_files": [rule_file], "evaluation_interval": "1m", "tests": [test]});
-        std::fs::write(folder.path().join(rule_file), own.to_string()).unwrap();
-        std::fs::write(folder.path().join(&test_file), tests.to_string()).unwrap();
-        promtool.arg(test_file);
     }
-    output(&mut promtool).unwrap_or_else(|said| panic!("{said}"));
+    let file = values_file(&rules);
+    let tests = values_file(
+        &json!({"rule_files": [file.path()], "evaluation_interval": "1m", "tests": all["tests"]}),
+    );
+    output(program("promtool").args(["test", "rules"]).arg(tests.path()))
+        .unwrap_or_else(|said| panic!("{said}"));
 
     // Each alert needs both kinds of tests.
     assert_eq!(fires, names(&rules));

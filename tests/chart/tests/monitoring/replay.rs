@@ -10,7 +10,7 @@ use crate::{
     support::{FULLNAME, NAMESPACE, output, program, values_file},
 };
 
-/// The seconds between two scrapes, as in the chart's monitors.
+/// The seconds between two scrapes, and between two evaluations of the rules, as in the chart.
 pub(crate) const INTERVAL: usize = 30;
 
 pub(crate) const FAILING: &str = "LeasewardenWorkFailing";
@@ -167,10 +167,17 @@ impl Replay {
 
     /// Checks the rules that the chart renders from these values.
     pub(crate) fn check_with(self, values: &Value) {
-        let rules = values_file(&rules(values));
-        let tests = values_file(
-            &json!({"rule_files": [rules.path()], "evaluation_interval": "1m", "tests": self.cases}),
-        );
+        self.check_rules(&[rules(values)]);
+    }
+
+    /// Checks the rules of several releases in one Prometheus.
+    pub(crate) fn check_rules(self, releases: &[Value]) {
+        let files: Vec<_> = releases.iter().map(values_file).collect();
+        let paths: Vec<_> = files.iter().map(tempfile::NamedTempFile::path).collect();
+        // promtool ignores the interval of a group.
+        let interval = &releases[0]["groups"][0]["interval"];
+        let tests =
+            values_file(&json!({"rule_files": paths, "evaluation_interval": interval, "tests": self.cases}));
         output(program("promtool").args(["test", "rules"]).arg(tests.path()))
             .unwrap_or_else(|said| panic!("{said}"));
     }
@@ -212,7 +219,7 @@ pub(crate) fn annotations(alert: &str, [summary, description]: &[String; 2]) -> 
 fn expectations(alert: Option<&Alert>, minutes: usize) -> Value {
     let end = format!("{minutes}m");
     let evaluations = |seconds| format!("count_over_time(ALERTS{{alertstate=\"firing\"}}[{seconds}s])");
-    let ever = evaluations(minutes * 60 + 30);
+    let ever = evaluations(minutes * 60 + 15);
     let Some(alert) = alert else {
         return json!({"promql_expr_test": [{"expr": ever, "eval_time": end, "exp_samples": []}]});
     };
@@ -224,10 +231,10 @@ fn expectations(alert: Option<&Alert>, minutes: usize) -> Value {
     let (rest, last) = (last - alert.within_minutes, format!("{last}m"));
     let mut queries = vec![
         is(format!("{ever} > bool 0"), &end, 1),
-        is(evaluations(rest * 60 + 30), &last, rest + 1),
+        is(evaluations(rest * 60 + 15), &last, rest * 2 + 1),
     ];
     if let Some((_, silent)) = alert.ends {
-        let since = evaluations((minutes - silent) * 60 + 30);
+        let since = evaluations((minutes - silent) * 60 + 15);
         queries.push(json!({"expr": since, "eval_time": end, "exp_samples": []}));
     }
     let texts = alert.text.iter().map(|text| {

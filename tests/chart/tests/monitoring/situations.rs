@@ -82,7 +82,9 @@ impl Stories {
             let mut scrape = self.scrape(lock).await;
             for (counter, value) in [
                 ("transitions_total{", transitions),
+                (r#"state="Transitions""#, transitions),
                 ("finished_runs_total{", finished),
+                (r#"state="FinishedRuns""#, finished),
             ] {
                 for line in scrape.0.iter_mut().filter(|line| line.contains(counter)) {
                     *line = format!("{} {value}", line.rsplit_once(' ').unwrap().0);

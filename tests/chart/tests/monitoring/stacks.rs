@@ -16,6 +16,9 @@ use crate::{
     support::{FULLNAME, NAMESPACE},
 };
 
+/// The alert label of the streams, as it stands in a scrape.
+const TEAM: &str = r#",team="shop""#;
+
 /// How a stack labels the operator's series.
 struct Stack {
     name: &'static str,
@@ -109,7 +112,11 @@ impl Stack {
 }
 
 /// The lines of a scrape, as if they were about this stream.
-fn renamed<'a>(scrape: &'a Scrape, namespace: &str, stream: &str) -> impl Iterator<Item = String> + use<'a> {
+pub(crate) fn renamed<'a>(
+    scrape: &'a Scrape,
+    namespace: &str,
+    stream: &str,
+) -> impl Iterator<Item = String> + use<'a> {
     let (namespace, stream) = (format!("namespace={namespace:?}"), format!("{stream:?}"));
     let is_routed = stream.ends_with("-routed\"");
     let lines = scrape.0.iter();
@@ -117,12 +124,13 @@ fn renamed<'a>(scrape: &'a Scrape, namespace: &str, stream: &str) -> impl Iterat
         .filter(move |line| is_routed || !line.contains("alert_labels"))
         .map(move |line| {
             line.replace(r#"namespace="shop""#, &namespace)
+                .replace(TEAM, if is_routed { TEAM } else { "" })
                 .replace(r#""orders""#, &stream)
         })
 }
 
 /// For each alert about streams, scrapes that raise it.
-async fn troubles(stories: &mut Stories, healthy: &[Scrape]) -> Vec<(&'static str, Vec<Scrape>)> {
+pub(crate) async fn troubles(stories: &mut Stories, healthy: &[Scrape]) -> Vec<(&'static str, Vec<Scrape>)> {
     let failed = r#"{"outcome": "failed", "failures": 4, "failure": "panicked"}"#;
     let mut troubles = Vec::new();
     for (alert, step) in [
@@ -134,9 +142,9 @@ async fn troubles(stories: &mut Stories, healthy: &[Scrape]) -> Vec<(&'static st
     ] {
         troubles.push((alert, stories.scrapes(&[step], 0).await));
     }
-    for (alert, metric, value) in [("NoStandby", "standbys", 0), ("TTLTooLong", "ttl_too_long", 1)] {
+    for (alert, state, value) in [("NoStandby", "Standbys", 0), ("TTLTooLong", "TTLTooLong", 1)] {
         let line = format!(
-            r#"leasewarden_stream_{metric}{{namespace="shop",name="orders",stream="orders"}} {value}"#
+            r#"leasewarden_stream_alert_input{{namespace="shop",name="orders",stream="orders",state="{state}"{TEAM}}} {value}"#
         );
         let mut scrapes = healthy.to_vec();
         for scrape in &mut scrapes {
@@ -207,7 +215,7 @@ async fn alerts_keep_the_labels_of_their_cluster_and_outlast_a_pod_of_the_operat
     replay.check_with(&values);
 }
 
-/// Exactly these alerts and those about the operator fire, in each of the last 7 minutes.
+/// Exactly these alerts and those about the operator fire, in each evaluation from the 16th minute on.
 fn expectations(stack: &Stack, alerts: &[(&str, &str, String)]) -> Value {
     let mut blind = stack.alert("west", None);
     (blind["verb"], blind["resource"]) = ("list".into(), "pods".into());
@@ -222,9 +230,9 @@ fn expectations(stack: &Stack, alerts: &[(&str, &str, String)]) -> Value {
             labels["alertname"] = format!("Leasewarden{alert}").into();
             // A pause needs a day.
             labels["alertstate"] = if alert == "Paused" { "pending" } else { "firing" }.into();
-            json!({"labels": selector(&labels), "value": 7})
+            json!({"labels": selector(&labels), "value": 13})
         });
-    let counts = r#"count_over_time(ALERTS{alertstate="firing"}[390s]) or count_over_time(ALERTS{alertname="LeasewardenPaused"}[390s])"#;
+    let counts = r#"count_over_time(ALERTS{alertstate="firing"}[375s]) or count_over_time(ALERTS{alertname="LeasewardenPaused"}[375s])"#;
     let texts = [FAILING, "LeasewardenNoLeader"].map(|name| {
         let alerts = alerts.iter().filter(|(alert, ..)| name.ends_with(alert));
         let alerts = alerts.map(|(_, cluster, stream)| {

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::{
     operator::{Operator, Scrape},
-    queries::on,
+    queries::{on, rules},
     replay::{Alert, FAILING},
     situations::{
         Holding::{Expired, Held, Overdue, Paused, Released},
@@ -372,11 +372,20 @@ async fn w13_leaders_that_report_nothing_alert_only_by_their_lock() {
 
 #[tokio::test]
 async fn w13_the_rules_work_with_the_operator_of_an_earlier_release() {
-    for release in Release::without_reports() {
+    for release in Release::all() {
         let mut stories = Stories::of(Operator::of(command(release.program())).await);
         let (leading, expired) = (Lock(Held, "{}", ""), Lock(Expired, "{}", ""));
         stories.add("leads", &[Lead(leading, FOREVER)], None).await;
         add_alerts_of_the_lock(&mut stories, leading, expired).await;
+        if release.has_reports() {
+            let after_hold = Lock(Expired, FINISHED, "Idle");
+            for rests in [40, 600] {
+                let job = [Lead(RUNNING_JOB, 20), Finish(after_hold, rests)];
+                stories
+                    .add(&format!("a job rests for {rests} s"), &job, None)
+                    .await;
+            }
+        }
         stories.replay.check();
     }
 }
@@ -412,9 +421,44 @@ async fn a_change_of_the_operators_leader_neither_raises_nor_ends_an_alert() {
     stories
         .replay
         .case_of_replicas("no leader", &scrapes, writers, Some(&alert));
+    let once = [Then(LEADING, 480), Lead(AFTER_LOSS, 120), Then(LEADING, FOREVER)];
+    let once = stories.scrapes(&once, 0).await;
+    stories
+        .replay
+        .case_of_replicas("one failure before the gap", &once, writers, None);
     let deleted = [&scrapes[..9], &[Scrape::default()]].concat();
     stories.replay.case("deleted after 4 minutes", &deleted, None);
     stories.replay.check();
+}
+
+/// vmalert sees a record only in its next round (<https://github.com/VictoriaMetrics/VictoriaMetrics/issues/860>). Labels on records broke a
+/// join in <https://github.com/VictoriaMetrics/helm-charts/issues/2616>.
+#[tokio::test]
+async fn alerts_work_if_the_records_arrive_late_and_with_external_labels() {
+    let mut stories = Stories::new().await;
+    let writers = |scrape| match scrape {
+        0..30 => &["a"][..],
+        30..32 => &[],
+        _ => &["b"],
+    };
+    for (name, step) in [
+        (FAILING, Lead(FAILED, 30)),
+        (NO_LEADER, Then(EXPIRED, FOREVER)),
+        (FLAPPING, Lead(LEADING, 60)),
+    ] {
+        let scrapes = stories.scrapes(&[step], 0).await;
+        let alert = Alert::new(name, 8).labelled(&json!({"ruler": "central"}));
+        stories
+            .replay
+            .case_of_replicas(name, &scrapes, writers, Some(&alert));
+    }
+    let mut rules = rules(&on());
+    let group = rules["groups"][0]["rules"].as_array_mut().unwrap();
+    group.reverse();
+    for rule in group {
+        rule["labels"]["ruler"] = "central".into();
+    }
+    stories.replay.check_rules(&[rules]);
 }
 
 #[tokio::test]
