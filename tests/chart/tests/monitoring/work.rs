@@ -25,7 +25,7 @@ const OVERDUE: Lock = Lock(Overdue, "{}", "Overdue");
 const EXPIRED: Lock = Lock(Expired, "{}", "NoLeader");
 const LOST: &str = r#"{"failures": 1, "failure": "worker-0 did not renew the lock in time"}"#;
 const LOST_CAUSE: &str = "Cause: worker-0 did not renew the lock in time";
-const AFTER_LOSS: Lock = Lock(Held, LOST, "Failing");
+const AFTER_LOSS: Lock = Lock(Held, LOST, "Leading");
 const FAILED: Lock = Lock(
     Released,
     r#"{"outcome": "failed", "failures": 4, "failure": "panicked"}"#,
@@ -40,7 +40,7 @@ const STALLED: Lock = Lock(
 const AFTER_STALL: Lock = Lock(
     Held,
     r#"{"failures": 1, "failure": "stalled: no progress for 15s"}"#,
-    "Failing",
+    "Leading",
 );
 const RUNNING_JOB: Lock = Lock(Held, r#"{"finished": 1}"#, "Leading");
 const FINISHED: &str = r#"{"outcome": "finished", "finished": 1}"#;
