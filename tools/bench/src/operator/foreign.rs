@@ -60,7 +60,7 @@ pub(crate) async fn measure(options: &Options) -> Result<Report, Error> {
         without_reports: true,
         ..options.clone()
     };
-    let stage = Stage::new().await?;
+    let stage = Stage::new(&options).await?;
     for namespace in [NAMESPACE, ELECTIONS] {
         stage.namespace(namespace).await?;
     }

@@ -1,6 +1,6 @@
 //! The options, the order of the measurements, and their tables.
 
-use std::{fmt, time::Duration};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use clap::Args;
 use serde::Serialize;
@@ -18,6 +18,9 @@ pub(crate) struct Options {
     /// Print JSON rather than tables
     #[arg(long)]
     pub(crate) json: bool,
+    /// Measure this `leasewarden` binary instead, such as that of an earlier release
+    #[arg(long)]
+    pub(crate) program: Option<PathBuf>,
     /// Leases that are held and renewed while changes of leadership are timed
     #[arg(long, default_value_t = 1000)]
     pub(crate) streams: usize,
@@ -117,14 +120,14 @@ fn print(options: &Options, report: &(impl Serialize + fmt::Display)) -> Result<
 }
 
 async fn only_pods(options: &Options) -> Result<pods::Memory, Error> {
-    let stage = Stage::new().await?;
+    let stage = Stage::new(options).await?;
     let memory = pods::measure(&stage, options.pods).await?;
     stage.end().await?;
     Ok(memory)
 }
 
 async fn measure(options: &Options) -> Result<Report, Error> {
-    let stage = Stage::new().await?;
+    let stage = Stage::new(options).await?;
     progress("measuring the time from a change of leadership to its status");
     let truth = latency::measure(&stage, options).await?;
     let (many, takeover) = if options.leases == 0 {

@@ -1,13 +1,15 @@
 //! Shared by the measurements: an API server with the CRD, namespaces, and the operator in a process of its own.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, Client, api::PostParams};
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_harness::{Process, eventually_within, free_port, http::Request, install_crd, leasewarden};
+use leasewarden_harness::{
+    Process, built, command, eventually_within, free_port, http::Request, install_crd,
+};
 
-use super::Error;
+use super::{Error, Options};
 
 /// A measurement that waits longer than this has failed.
 pub(crate) const LIMIT: Duration = Duration::from_secs(300);
@@ -15,17 +17,29 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(300);
 pub(crate) struct Stage {
     pub(crate) plane: ControlPlane,
     pub(crate) client: Client,
+    program: PathBuf,
 }
 
 impl Stage {
-    pub(crate) async fn new() -> Result<Self, Error> {
+    pub(crate) async fn new(options: &Options) -> Result<Self, Error> {
+        let program = options.program.clone().unwrap_or_else(|| built("leasewarden"));
+        if !program.is_file() {
+            return Err(Error::Failed(format!(
+                "--program: {} is no file",
+                program.display()
+            )));
+        }
         let plane = ControlPlane::builder()
             .without_controller_manager()
             .start()
             .await?;
         let client = plane.client()?;
         install_crd(&client).await;
-        Ok(Self { plane, client })
+        Ok(Self {
+            plane,
+            client,
+            program,
+        })
     }
 
     pub(crate) async fn namespace(&self, name: &str) -> Result<(), Error> {
@@ -54,7 +68,8 @@ impl Stage {
     }
 
     fn start(&self, namespace: &str, args: &[&str]) -> Process {
-        let mut operator = leasewarden(&["operator", "--namespace", namespace, "--log", "error"]);
+        let mut operator = command(&self.program);
+        operator.args(["operator", "--namespace", namespace, "--log", "error"]);
         operator.arg("--metrics-bind-address=").args(args);
         Process::start_uncaptured(operator.env("KUBECONFIG", self.plane.kubeconfig_path()))
     }
