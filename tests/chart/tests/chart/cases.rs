@@ -199,7 +199,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
         case(
             "where pods run",
             json!({
-                "topologySpreadConstraints": [constraint], "nodeSelector": {"kubernetes.io/os": "linux"},
+                "topologySpreadConstraints": [constraint], "nodeSelector": {"kubernetes.io/arch": "amd64"},
                 "tolerations": [{"key": "dedicated", "operator": "Exists", "effect": "NoSchedule"}],
                 "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [
                     {"matchExpressions": [{"key": "kubernetes.io/arch", "operator": "In", "values": ["amd64"]}]}
