@@ -145,7 +145,8 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         let (failing, job) = (Term("g", 10), Term("h", 11));
         let running = json!({"problem": "cannot follow", "lag_s": 120, "watchdog_ms": 60_000, "finished": 2});
         let failed = json!({"outcome": "failed", "failures": 1, "failure": "refused", "finished": 2});
-        let again = json!({"failures": 1, "failure": "refused", "finished": 2, "never_renews": true});
+        // After only one failure, the releases up to 0.1.3 wrongly show work that runs as Failing.
+        let again = json!({"failures": 2, "failure": "refused", "finished": 2, "never_renews": true});
         let finished = json!({"outcome": "finished", "finished": 3});
         steps.extend([
             (Some(with_work(failing.held(HOUR), running)), "LeaseHeld"),
