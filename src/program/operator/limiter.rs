@@ -43,7 +43,8 @@ pub(crate) struct Limiter {
     late: Turns,
     lags: Turns,
     last_lag: Option<Instant>,
-    last_refused_lag: Option<Instant>,
+    /// When lags last needed writes that other tools' elections had, or more.
+    last_shortage: Option<Instant>,
 }
 
 impl Limiter {
@@ -90,7 +91,7 @@ impl Limiter {
     /// Whether our streams and their lags leave room for an `expirationTime` of another tool's election.
     pub(crate) fn has_room_for_foreign(&self, object: &Key, ttl: Duration, now: Instant) -> bool {
         let others = self.used + self.foreign_used - self.foreign_costs.get(object).unwrap_or(&0);
-        self.last_refused_lag.is_none_or(|at| at + LAG_SHARE_LASTS <= now)
+        self.last_shortage.is_none_or(|at| at + LAG_SHARE_LASTS <= now)
             && others + cost(ttl.as_secs()).unwrap_or(0) <= self.limit
     }
 
@@ -107,13 +108,13 @@ impl Limiter {
             Priority::LateRefresh => self.late.take(10, Duration::from_millis(100), now),
             Priority::Lag => {
                 self.last_lag = Some(now);
-                let spare = self.limit.saturating_sub(self.used + self.foreign_used);
+                let spare = self.limit.saturating_sub(self.used);
                 let turns = (spare / WRITE).max(1);
                 let interval = (1000 * turns * WRITE).checked_div(spare);
                 let is_admitted =
                     interval.is_some_and(|ms| self.lags.take(turns, Duration::from_millis(ms), now));
-                if !is_admitted {
-                    self.last_refused_lag = Some(now);
+                if self.lags.taken * WRITE + self.foreign_used > spare {
+                    self.last_shortage = Some(now);
                 }
                 is_admitted
             }
@@ -207,9 +208,8 @@ mod tests {
         assert_eq!(refresh_foreign(&mut limiter), 200);
         assert_eq!(refresh(&mut limiter, "shop", 150), 150);
         assert_eq!(refresh_foreign(&mut limiter), 50);
-        assert!(!limiter.admit(Priority::Lag, Instant::now()));
-        assert_eq!(refresh_foreign(&mut limiter), 0);
         assert_eq!(count(|now| limiter.admit(Priority::Lag, *now)), 50);
+        assert_eq!(refresh_foreign(&mut limiter), 0);
     }
 
     #[test]
