@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, Shared};
-use kube::{Resource, ResourceExt, runtime::reflector::Store};
+use kube::{Resource, ResourceExt, api::PostParams, runtime::reflector::Store};
 use tokio::time::Instant;
 
 use super::{
@@ -184,13 +184,24 @@ async fn reconcile(scope: &Scope, object: &Entry) -> Reconciled {
     let shown = match plan.priority {
         Some(priority) if lock(&operator.limiter).admit(priority, Instant::now()) => {
             lock(&operator.limiter).record(&key, Some(&plan.status));
-            let written = write(scope, object, &plan.status).await;
+            let written = write(scope, object, &plan.status, write_params()).await;
             written.inspect_err(|_| scope.update_budget(&key))?;
             operator.metrics.wrote(priority);
             change::report(operator, object, &plan).await;
             &plan.status
         }
         Some(Priority::LateRefresh) => return Ok(Some(random_below(ASK_AGAIN))),
+        None if lacks_expiry(&object.status) => {
+            let dry_run = PostParams {
+                dry_run: true,
+                ..write_params()
+            };
+            scope
+                .crd_probe
+                .get_or_try_init(|| write(scope, object, &plan.status, dry_run))
+                .await?;
+            &object.status
+        }
         _ => &object.status,
     };
     Ok(requeue_after(shown, lease.as_deref(), operator.connection.now()))
@@ -225,13 +236,18 @@ async fn read(
     }))
 }
 
-async fn write(scope: &Scope, object: &Entry, status: &ChangeStreamLeaderStatus) -> kube::Result<()> {
+async fn write(
+    scope: &Scope,
+    object: &Entry,
+    status: &ChangeStreamLeaderStatus,
+    params: PostParams,
+) -> kube::Result<()> {
     // It has the object's resourceVersion. So if another replica has written in the meantime, this fails.
     let objects = scope.api::<ChangeStreamLeader>(object);
     let mut object = object.for_writing(&objects).await?;
     object.status = Some(status.clone());
     let stored = objects
-        .replace_status(&object.name_any(), &write_params(), &object)
+        .replace_status(&object.name_any(), &params, &object)
         .await?;
     if status.expires.is_some() {
         let is_kept = stored.status.is_some_and(|stored| stored.expires.is_some());

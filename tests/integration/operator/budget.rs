@@ -52,10 +52,10 @@ async fn kubectl_shows_a_time_or_a_limit_for_each_held_lock_also_after_an_upgrad
         .await
         .unwrap();
     stage.start(&["--status-policy=TransitionsOnly"]);
+    stage.status("plain", |status| status.expires.is_some()).await;
     a.acquire("full", Duration::from_secs(630)).await;
     let time = stage.holder_is("full", Some("a")).await.expiration_time;
     assert_eq!(expires(&stage, "full").await, time.unwrap().0.to_string());
-    stage.status("plain", |status| status.expires.is_some()).await;
 }
 
 #[tokio::test]
