@@ -116,12 +116,15 @@ fn the_dashboard_uses_existing_metrics_and_labels() {
         ]
         .map(str::to_owned),
     );
-    for expression in expressions(&dashboard) {
-        let names = metrics(&expression);
+    for expression in expressions(&dashboard)
+        .iter()
+        .flat_map(|query| query.split(" and on "))
+    {
+        let names = metrics(expression);
         assert_eq!(names.len(), 1, "{expression}");
         for name in names {
             let has = known.get(name).unwrap_or_else(|| panic!("there is no {name}"));
-            for label in labels(&expression) {
+            for label in labels(expression) {
                 assert!(
                     has.contains(&label) || OF_THE_SCRAPE.contains(&label),
                     "{name} has no {label}: {expression}"

@@ -93,3 +93,31 @@ fn the_time_that_a_lock_has_left_is_right_between_two_scrapes_and_for_each_clust
     output(program("promtool").args(["test", "rules"]).arg(file.path()))
         .unwrap_or_else(|said| panic!("{said}"));
 }
+
+#[test]
+fn a_stream_that_works_again_after_one_failure_needs_no_attention() {
+    let dashboard = dashboard();
+    let mut panels = dashboard["panels"].as_array().unwrap().iter();
+    let table = panels.find(|panel| panel["title"] == "Needs attention").unwrap();
+    let mut series = Vec::new();
+    for (name, state) in [("orders", "Leading"), ("report", "Failing")] {
+        let state = format!("state={state:?}");
+        for (metric, label) in [
+            ("state", &*state),
+            ("failures", ""),
+            ("failure_info", "message=\"crashed\""),
+        ] {
+            let name = format!("leasewarden_stream_{metric}{{job=\"x\",name={name:?},{label}}}");
+            series.push(json!({"series": name, "values": "1"}));
+        }
+    }
+    // Grafana shows a row for the result of any query.
+    let queries = table["targets"].as_array().unwrap().iter().map(|query| {
+        let query = query["expr"].as_str().unwrap().replace("$job", "x").replace("$namespace", ".*");
+        json!({"expr": format!("count by (name) ({query})"), "exp_samples": [{"labels": "{name=\"report\"}", "value": 1}]})
+    });
+    let queries: Vec<_> = queries.collect();
+    let file = values_file(&json!({"tests": [{"input_series": series, "promql_expr_test": queries}]}));
+    output(program("promtool").args(["test", "rules"]).arg(file.path()))
+        .unwrap_or_else(|said| panic!("{said}"));
+}
