@@ -29,7 +29,7 @@ spec:
       name: Since
       type: date
     - description: "When the lock expires unless it is renewed: a time (UTC), or else a limit such as within 15s"
-      jsonPath: .status['expirationTime','expires']
+      jsonPath: .status.expires
       name: Expires
       type: string
     - description: "Whether the work gets done: Leading, Idle, Paused, Overdue, Failing or NoLeader"
@@ -240,7 +240,7 @@ spec:
                 nullable: true
                 type: string
               expires:
-                description: "When the lock expires unless it is renewed, in words that stay true after a renewal: within 15s, or never for a pause without an end. The column EXPIRES shows this if there is no expirationTime. Absent if the lock is not held."
+                description: "The column EXPIRES: the expirationTime, or else words that stay true after a renewal, such as within 15s, or never for a pause without an end. Absent if the lock is not held. Scripts should read expirationTime."
                 nullable: true
                 type: string
               fencingToken:

@@ -83,11 +83,12 @@ pub const HISTORY_MAX: usize = 10;
         json_path = ".status.acquireTime",
         description = "How long this instance has led"
     ),
-    // Not a date, because kubectl prints a date in the future as <invalid>. The API server shows the first of these fields that exists.
+    // Not a date, because kubectl prints a date in the future as <invalid>. One field, because Lens, Headlamp, Rancher and
+    // OpenShift evaluate the path themselves, and show nothing for a union such as `['a','b']`.
     printcolumn(
         name = "Expires",
         type_ = "string",
-        json_path = ".status['expirationTime','expires']",
+        json_path = ".status.expires",
         description = "When the lock expires unless it is renewed: a time (UTC), or else a limit such as within 15s"
     ),
     printcolumn(
@@ -289,8 +290,8 @@ pub struct ChangeStreamLeaderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expiration_time: Option<Time>,
 
-    /// When the lock expires unless it is renewed, in words that stay true after a renewal: within 15s, or never for a pause without an
-    /// end. The column EXPIRES shows this if there is no expirationTime. Absent if the lock is not held.
+    /// The column EXPIRES: the expirationTime, or else words that stay true after a renewal, such as within 15s, or never for a pause without
+    /// an end. Absent if the lock is not held. Scripts should read expirationTime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
 

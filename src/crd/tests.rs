@@ -74,7 +74,7 @@ fn the_columns_are_as_documented() {
             r#"Held string 0 .status.conditions[?(@.type=="Held")].status"#,
             "Since date 0 .status.acquireTime",
             // A date that lies in the future is printed as <invalid>.
-            "Expires string 0 .status['expirationTime','expires']",
+            "Expires string 0 .status.expires",
             r#"State string 0 .status.conditions[?(@.type=="Working")].reason"#,
             "Age date 0 .metadata.creationTimestamp",
             "Lease string 1 .status.leaseName",

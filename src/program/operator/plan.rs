@@ -104,9 +104,19 @@ pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Fa
         let ready = ready.after(resource::condition(shown, READY).as_ref());
         resource::replace_ready(&mut status, &ready);
     }
+    let limit = status.expires.take();
+    let column = |status: &ChangeStreamLeaderStatus| {
+        let time = status.expiration_time.as_ref();
+        time.map(|time| format!("{:.0}", time.0))
+            .or_else(|| limit.clone())
+    };
+    // An older CRD drops the field, so writing it again would not help.
+    let is_column_wrong =
+        (facts.crd_has_expires || shown.expires.is_some()) && shown.expires != column(shown);
     let priority = priority(shown, &status, facts.is_over_budget, now)
-        .or((facts.crd_has_expires && lacks_expiry(shown)).then_some(Priority::LateRefresh));
+        .or(is_column_wrong.then_some(Priority::LateRefresh));
     status.expiration_time.take_if(|_| facts.is_over_budget);
+    status.expires = column(&status);
 
     let may_be_outdated = |lease: &Arc<ObservedLease>| {
         resource::version(shown) > Some(lease.version)
@@ -126,7 +136,7 @@ pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Fa
 
 /// Whether an older operator or an older CRD has left the column EXPIRES empty.
 pub(crate) fn lacks_expiry(shown: &ChangeStreamLeaderStatus) -> bool {
-    shown.holder_identity.is_some() && shown.expiration_time.is_none() && shown.expires.is_none()
+    shown.holder_identity.is_some() && shown.expires.is_none()
 }
 
 pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
@@ -140,16 +150,16 @@ fn priority(
     is_over_budget: bool,
     now: Timestamp,
 ) -> Option<Priority> {
-    // These two and the lag change with each renewal.
+    // These and the lag change with each renewal.
     let mut unchanged = ChangeStreamLeaderStatus {
         expiration_time: before.expiration_time.clone(),
+        expires: before.expires.clone(),
         lease_resource_version: before.lease_resource_version.clone(),
         ..wanted.clone()
     };
     let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref().map(|work| work.lag_seconds));
     // The API server drops these fields if the CRD is older than the operator. Writing them again would not help. With a newer CRD, they
     // never appear without another change.
-    unchanged.expires.take_if(|_| before.expires.is_none());
     unchanged.work = unchanged
         .work
         .zip(shown_lag)

@@ -174,7 +174,8 @@ async fn k4_a_declared_election_is_ready_and_is_never_written_to() {
 
         let status = stage.holder_is("controller", Some("a_1")).await;
         assert_eq!(condition(&status, READY), is("True", "ForeignLease"));
-        assert_eq!(status.expires.as_deref(), Some("within 10m"));
+        let time = status.expiration_time.map(|time| time.0.to_string());
+        assert_eq!(status.expires.unwrap(), time.as_deref().unwrap_or("within 10m"));
         let status = stage.says("paused", READY, "RequestRefused").await;
         assert!(status.condition(READY).unwrap().message.contains("another tool"));
         stage.operator().says("spec.paused is not followed").await;

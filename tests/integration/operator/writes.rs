@@ -108,7 +108,9 @@ async fn slow_writes_do_not_make_one_expiry_wait_for_another() {
     let soon = jiff::Timestamp::now() + Duration::from_secs(3600);
     let (params, patch) = (
         PatchParams::default(),
-        Patch::Merge(json!({"status": {"expirationTime": format!("{soon:.0}")}})),
+        Patch::Merge(
+            json!({"status": {"expirationTime": format!("{soon:.0}"), "expires": format!("{soon:.0}")}}),
+        ),
     );
     for name in names() {
         stage

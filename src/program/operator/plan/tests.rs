@@ -87,9 +87,11 @@ fn a_status_follows_from_the_lease_and_the_time() {
     for (lease, now, expected) in table {
         let status = first(&lease, now);
         assert_eq!(brief(&status), expected);
+        let time = status.expiration_time.as_ref().map(|time| time.0.to_string());
+        let column = time.as_deref().unwrap_or("within 15s");
         assert_eq!(
             status.expires.as_deref(),
-            expected.contains("True").then_some("within 15s")
+            expected.contains("True").then_some(column)
         );
         assert_eq!(planned(&status, Some(&lease), now).priority, None, "{expected}");
     }
@@ -297,6 +299,7 @@ fn an_empty_expires_is_written_only_if_the_crd_is_known_to_keep_it() {
         };
         let plan = plan_with(old.clone(), Some(&held), 101, facts());
         assert_eq!(plan.priority, crd_has_expires.then_some(Priority::LateRefresh));
+        assert_eq!(plan.status.expires.as_deref(), Some("within 15s"));
         let renewed = lease("a", 1, 105);
         assert_eq!(
             plan_with(plan.status, Some(&renewed), 106, facts()).priority,
