@@ -111,7 +111,9 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
     for number in 0..60 {
         streams.lead(&format!("calm-{number:02}"), "a").await;
     }
-    streams.lead("paused", "paused: migration (kim)").await;
+    streams
+        .lead_for("paused", "paused: migration (kim)", 2_147_483_647)
+        .await;
     streams.lead("released", "b").await;
     let dashboard = streams.dashboard(&[]).await;
     for number in 0..6 {
@@ -146,6 +148,7 @@ async fn streams_that_need_attention_come_first_and_the_keyboard_reaches_all() {
         browser.press(key).await;
     }
     browser.until(&column(1), json!(["paused"])).await;
+    browser.until(&column(5), json!(["never"])).await;
     for key in ["Tab", "Tab", "Enter"] {
         browser.press(key).await;
     }

@@ -58,9 +58,9 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         State::Overdue => Hint(format!(
             "{text} Check whether {replica} still runs, and can reach the store"
         )),
-        State::Leading if stream.runs_after_one_failure() => {
-            Hint(format!("{text} If it fails again, read the logs of its replicas"))
-        }
+        State::Leading if stream.runs_after_one_failure() => Hint(format!(
+            "{text} Only failures in a row count, so look for earlier ones in the logs of its replicas"
+        )),
         State::Failing if work.is_some_and(|work| work.problem.is_some()) => Fix(format!(
             "{text} Read the log of {replica}. If its work hangs, restart it"
         )),
@@ -72,6 +72,9 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
                 "{text} Read the log of {replica}, its last leader. A replica whose work still hangs does not compete, so restart it"
             ))
         }
+        State::Failing if stream.leader().is_some() => Fix(format!(
+            "{text} Read the logs of its replicas. {replica} has the lock now"
+        )),
         State::Failing => Fix(format!(
             "{text} Read the logs of its replicas. The last leader was {replica}"
         )),

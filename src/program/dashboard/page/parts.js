@@ -66,7 +66,8 @@ function prefix(namespace, view) {
  * @param {View} view
  */
 export function expiresIn({ expiresAt }, view) {
-    return expiresAt === null || expiresAt - view.now > NEVER ? NONE : short(expiresAt - view.now);
+    if (expiresAt === null) return NONE;
+    return expiresAt - view.now > NEVER ? "never" : short(expiresAt - view.now);
 }
 
 /**

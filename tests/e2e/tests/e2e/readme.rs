@@ -29,7 +29,7 @@ struct Workers;
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        let delete = command("kubectl apply ").replace("apply", "delete --cascade=foreground");
+        let delete = "kubectl delete --cascade=foreground --filename examples/getting-started.yaml";
         let _ = std::panic::catch_unwind(|| shell(&format!("{delete}; kubectl delete lease orders")));
     }
 }
