@@ -5,6 +5,7 @@
 
 use std::{
     collections::HashMap,
+    convert::Infallible,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -200,7 +201,8 @@ async fn time_changes(
         done.map_err(|e| Error::Failed(e.to_string()))??;
     }
     eventually_within(LIMIT, "every change is shown", async || {
-        lock(&pending).sent.is_empty()
+        let missing: Vec<_> = lock(&pending).sent.keys().cloned().collect();
+        if missing.is_empty() { Ok(()) } else { Err(missing) }
     })
     .await;
     watching.abort();
@@ -267,25 +269,28 @@ async fn renew(
 async fn watch(objects: Api<ChangeStreamLeader>, pending: Arc<Mutex<Pending>>) {
     let follow = async {
         let listed = objects.list(&ListParams::default()).await?;
-        let version = listed.metadata.resource_version.unwrap_or_default();
+        let mut version = listed.metadata.resource_version.unwrap_or_default();
         let seconds = u32::try_from(LIMIT.as_secs()).unwrap_or(290).min(290);
         let params = WatchParams::default().timeout(seconds);
-        let mut events = objects.watch(&params, &version).await?.boxed();
-        while let Some(event) = events.try_next().await? {
-            if let WatchEvent::Modified(ChangeStreamLeader {
-                status: Some(status),
-                spec,
-                ..
-            }) = event
-            {
-                take(&pending, &spec.stream_name, &status, Instant::now());
+        // The API server closes a watch that falls behind in a burst of writes.
+        loop {
+            let mut events = objects.watch(&params, &version).await?.boxed();
+            while let Some(event) = events.try_next().await? {
+                match event {
+                    WatchEvent::Modified(object) => {
+                        version = object.metadata.resource_version.unwrap_or_default();
+                        let status = object.status.unwrap_or_default();
+                        take(&pending, &object.spec.stream_name, &status, Instant::now());
+                    }
+                    WatchEvent::Error(status) => return Err(kube::Error::Api(status)),
+                    _ => {}
+                }
             }
+            progress("the API server has closed the watch of the statuses. Resuming it");
         }
-        Ok::<_, kube::Error>(())
     };
-    if let Err(error) = follow.await {
-        progress(&format!("the watch of the statuses ended: {error}"));
-    }
+    let Err(error): kube::Result<Infallible> = follow.await;
+    progress(&format!("the watch of the statuses ended: {error}"));
 }
 
 fn take(pending: &Mutex<Pending>, stream: &str, status: &ChangeStreamLeaderStatus, at: Instant) {
