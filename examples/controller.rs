@@ -3,41 +3,36 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, StreamExt};
+use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
     Api, Client, ResourceExt,
     runtime::{Config, Controller, controller::Action, watcher},
 };
 use leasewarden::{LeaderElector, LeaseLockService};
-use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().init();
-    serve(Api::default_namespaced(Client::try_default().await?)).await
+    serve(
+        Api::default_namespaced(Client::try_default().await?),
+        Arc::new(()),
+    )
+    .await
 }
 
 // [controller]
-async fn serve(api: Api<ConfigMap>) -> Result<(), Box<dyn Error>> {
-    let mut terminate = signal(SignalKind::terminate())?;
+async fn serve(api: Api<ConfigMap>, context: Arc<()>) -> Result<(), Box<dyn Error>> {
     let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("controller")?;
-    let gate = election.clone();
-    let if_leader = move |object, context| {
-        let done = gate.run(reconcile(object, context));
-        done.map(|done| done.unwrap_or(Ok(Action::await_change())))
+    let controller = || {
+        let reconcile = election.gate(reconcile, Action::await_change());
+        Controller::new(api.clone(), watcher::Config::default().labels("example"))
+            .with_config(Config::default().concurrency(16))
+            .reconcile_all_on(election.elected())
+            .run(reconcile, error_policy, context.clone())
+            .for_each(|result| async move { tracing::debug!(?result, "reconciled") })
     };
-    let controller = Controller::new(api, watcher::Config::default().labels("example"))
-        .with_config(Config::default().concurrency(16))
-        .reconcile_all_on(election.elected())
-        .run(if_leader, error_policy, Arc::new(()))
-        .for_each(|result| async move { tracing::debug!(?result, "reconciled") });
-    let ended = tokio::select! {
-        _ = terminate.recv() => Ok(()),
-        ended = tokio::spawn(controller) => Err(format!("the controller has ended: {ended:?}")),
-    };
-    election.resign(Duration::from_secs(25)).await?; // running reconciles finish first
-    Ok(ended?)
+    Ok(election.run_until_shutdown(controller).await?)
 }
 // [controller]
 

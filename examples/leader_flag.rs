@@ -15,16 +15,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("billing")?;
     tokio::spawn(tick(election.clone())); // also give a clone to your HTTP handlers
-    terminate.recv().await;
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
     Ok(election.resign(Duration::from_secs(25)).await?)
 }
 
 async fn tick(election: Election) {
     loop {
-        if election.is_leader() {
-            println!("a short piece of work");
-        }
-        election.run(send_invoices()).await; // longer work. A standby skips it
+        election.if_leader(send_invoices).await; // a standby skips it
         let leader = election.leader().borrow().clone();
         match leader {
             Leader::ThisProcess => println!("this Pod leads"),

@@ -20,7 +20,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     coordinator.register_fallible("queues", DeploymentMode::SingleLeader, work)?;
     coordinator.start_all()?;
-    terminate.recv().await;
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
     Ok(coordinator.shutdown(Duration::from_secs(25)).await?)
 }
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the `cargo add` lines of the docs. First it runs them in empty programs beside each version of kube, and reads from the
-# dependency graph whether those would build. With --build, it then builds and runs the two programs of tests/consumer with them.
+# dependency graph whether those would build. With --build, it then compiles a controller beside each kube, and runs the two programs of
+# tests/consumer.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 readonly repository=$PWD
@@ -80,7 +81,8 @@ usual=$(block README.md) kube_5=$(line_for 'With kube 5') aws=$(line_for 'With r
 for file in README.md docs/rust.md src/lib.rs; do
     check "$(block "$file")"
 done
-for versions in 0.96:0.23 1:0.25 2:0.26 3:0.27 4:0.28; do
+readonly older=(0.96:0.23 1:0.25 2:0.26 3:0.27 4:0.28)
+for versions in "${older[@]}"; do
     check "$usual" "kube = '${versions%:*}'" "$(openapi "${versions#*:}" earliest)"
 done
 check "$kube_5" "kube = '5'" "$(openapi 0.29 v1_33)"
@@ -91,6 +93,12 @@ check "$aws" "rustls = '0.23'"
 check "$aws" "kube = { version = '3', default-features = false, features = ['rustls-tls', 'aws-lc-rs'] }" "$(openapi 0.27 latest)"
 echo "consumer: the lines fit each version of kube"
 [ "${1:-}" = --build ] || exit 0
+
+for versions in "${older[@]}" 5:0.29; do
+    check "$usual" "kube = { version = '${versions%:*}', features = ['runtime'] }" "$(openapi "${versions#*:}" latest)" "futures-util = '0.3'"
+    cp "$repository/tests/consumer/controller.rs" src/lib.rs
+    cargo check --quiet --lib || fail "the controller does not compile beside kube ${versions%:*}"
+done
 
 # Both builds choose the same Kubernetes version for the library, so its k8s-openapi is compiled only once.
 build() { # line, options of cargo build...

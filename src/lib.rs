@@ -1,20 +1,33 @@
 //! Leader election and locks for services on Kubernetes.
 //!
-//! Run several replicas, but let only one at a time handle each queue, change stream or job:
+//! Run several replicas, but let only one at a time handle each queue, change stream or job.
+//!
+//! # Choose an API
+//!
+//! | you need | use |
+//! |---|---|
+//! | A service: a loop or consumer that runs on one replica. **Most programs are this** | [`LeaderElectionCoordinator`](election::LeaderElectionCoordinator) |
+//! | A controller: a kube-rs `Controller` with warm standbys | [`Election::run_until_shutdown`] |
+//! | A leader flag: all replicas run, and the leader does extra work | [`Election::if_leader`] |
+//! | A job: one replica runs it, and the others skip it | [`LeaderElector::try_lead`] |
+//! | A plain lock: each replica waits for its turn | [`LeaderElector::lead`] |
+//!
+//! The plain lock is the shortest:
 //!
 //! ```no_run
-//! # struct Event; async fn next_event() -> Option<Event> { None }
-//! # async fn process(_: Event, _: Option<leasewarden::FencingToken>) {}
-//! use leasewarden::{LeaderElector, LeaseLockService};
+//! use leasewarden::{LeaderElector, Leadership, LeaseLockService};
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     tracing_subscriber::fmt().init(); // logs who leads, and any problems
 //!     let elector = LeaderElector::new(LeaseLockService::connect().await?);
-//!     let leadership = elector.lead("orders").await?; // waits until this process leads
-//!     while let Some(event) = next_event().await {
-//!         leadership.run(process(event, leadership.token())).await?; // fails if leadership is lost
-//!     }
-//!     leadership.release().await; // another replica takes over at once
+//!     let leadership = elector.lead("orders").await?; // waits for the lock
+//!     leadership.run_and_release(work).await??; // fails if the lock is lost, or the work fails
+//!     Ok(())
+//! }
+//!
+//! async fn work(leadership: Leadership) -> std::io::Result<()> {
+//!     println!("importing orders, {:?}", leadership.token()); // with the token, a database can reject a former leader
 //!     Ok(())
 //! }
 //! ```
@@ -29,7 +42,7 @@
 //!
 //! ```sh
 //! cargo add leasewarden --path ../leasewarden --features latest # with kube 5, leave out the feature
-//! cargo add tokio --features full
+//! cargo add tokio tracing-subscriber --features tokio/full
 //! ```
 //!
 //! Your Pods need [these permissions](https://github.com/leasewarden/leasewarden/blob/main/docs/permissions.yaml). The library logs
@@ -39,17 +52,13 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | lead a stream | [`LeaderElector`] and [`Leadership`] |
-//! | run a kube-rs `Controller`, or ask "am I the leader?" | [`Election`] |
-//! | lead many streams, and shut down cleanly | [`LeaderElectionCoordinator`](election::LeaderElectionCoordinator) |
 //! | spread streams over replicas, move or pause one | [`spread`](election::LeaderElectionCoordinator::spread), [`LeaderElector::transfer`], [`LeaderElector::pause`] |
 //! | follow a MongoDB change stream | [`change_stream`] |
 //! | protect your data from a former leader | [`FencingToken`] |
 //! | test your program without a cluster | [`InMemoryLockService`](lock::InMemoryLockService) |
 //! | choose the cluster, the namespace or the names of the Leases | [`LeaseLockService::builder`] |
 //! | keep the locks in Redis, MongoDB or a file | [`stores`] |
-//! | keep the locks in another store | [`LockService`], and [`testkit`] to test it |
-//! | lock without leader election | [`LockService`] |
+//! | write a store of your own | [`lock`], and [`testkit`] to test it |
 //! | read in a program what `kubectl get csleaders` shows | [`crd`] |
 //!
 //! The [guides](https://github.com/leasewarden/leasewarden/blob/main/docs/README.md) explain how to choose a TTL, how to stop threads
@@ -127,7 +136,10 @@ pub use election::{Election, Leader, LeaderElector, Leadership};
 #[doc(inline)]
 pub use lease::LeaseLockService;
 #[doc(inline)]
-pub use lock::{FencingToken, Grant, InstanceId, LockError, LockService, LockState, StreamName, Ttl};
+pub use lock::{FencingToken, LockError, StreamName, Ttl};
+// Mostly the authors of stores need these, so only the module `lock` lists them.
+#[doc(hidden)]
+pub use lock::{Grant, InstanceId, LockService, LockState};
 
 /// Compiles the README's code.
 #[cfg(doctest)]

@@ -1,12 +1,24 @@
 //! [`Election`]: the coordinator's loop for one stream, for a program that runs on every replica and asks whether it leads.
 
-use std::{fmt, future::Future, sync::Arc, time::Duration};
+mod controller;
+
+use std::{
+    fmt,
+    future::Future,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::{FutureExt, Stream, StreamExt, stream::unfold};
-use tokio::sync::watch;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio::{sync::watch, time::timeout};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{TaskTracker, task_tracker::TaskTrackerToken},
+};
 
+pub use self::controller::ControllerError;
 use super::{
+    contact::Contact,
     coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished},
     elector::LeaderElector,
     leader::{self, Leader, Shown},
@@ -18,8 +30,8 @@ use crate::lock::StreamName;
 
 /// Competes for one stream for as long as your program runs, and tells you whether this process leads. Cheap to clone.
 ///
-/// Use it if your program runs on every replica, and only some of its work needs the leader: a controller with warm standbys, or a
-/// service with a leader flag. [The guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#choose-an-api) shows both.
+/// Use it if your program runs on every replica, and only some of its work needs the leader: a [controller](Self::run_until_shutdown), or a
+/// program with a [leader flag](Self::if_leader). [The guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#choose-an-api) shows both.
 ///
 /// After a loss, a pause or a transfer, it competes again. It ends when you [`resign`](Self::resign), or drop its last clone.
 ///
@@ -31,7 +43,7 @@ use crate::lock::StreamName;
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let locks = InMemoryLockService::new();
 /// let election = LeaderElector::new(locks).campaign("cleanup")?;
-/// if election.run(clean_up()).await.is_none() {
+/// if election.if_leader(clean_up).await.is_none() {
 ///     println!("this process does not lead");
 /// }
 /// election.resign(Duration::from_secs(25)).await?; // before your program exits
@@ -42,6 +54,11 @@ use crate::lock::StreamName;
 pub struct Election(Arc<Campaign>);
 
 struct Campaign {
+    stream: StreamName,
+    elector: LeaderElector,
+    contact: Arc<Contact>,
+    /// That of the first call of `resign`.
+    resign_limit: OnceLock<Duration>,
     coordinator: LeaderElectionCoordinator,
     state: watch::Sender<State>,
     leader: watch::Receiver<Leader>,
@@ -59,10 +76,35 @@ struct State {
 struct Term {
     leadership: Leadership,
     running: TaskTracker,
+    /// Those of `running` that have passed a gate.
+    reconciles: TaskTracker,
     over: CancellationToken,
 }
 
+impl Term {
+    async fn run<F: Future>(&self, work: F) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            () = self.over.cancelled() => None,
+            done = self.leadership.run(work) => done.ok(),
+        }
+    }
+
+    fn progress_if_idle(&self) {
+        if self.reconciles.is_empty() {
+            self.leadership.progress();
+        }
+    }
+}
+
 impl State {
+    /// Begins a piece of work, if that is allowed. A drain waits until the token is dropped.
+    fn enter(&self) -> Option<(Term, TaskTrackerToken)> {
+        // Counted before the check, so that a drain which begins after the check waits for it.
+        let running = self.term.as_ref()?.running.token();
+        Some((self.open_term()?.clone(), running))
+    }
+
     /// The term, if new work may begin.
     fn open_term(&self) -> Option<&Term> {
         let is_open = |term: &&Term| !self.has_resigned && !term.leadership.is_stop_requested();
@@ -88,22 +130,38 @@ impl LeaderElector {
         let (show, leader) = leader::channel(&runtime);
         let mut elector = self.clone();
         elector.leader = Some(show.clone());
+        let contact = Arc::clone(elector.contact.insert(Arc::default()));
         let coordinator = LeaderElectionCoordinator::new(elector);
         let state = watch::Sender::<State>::default();
         let publish = state.clone();
         coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
             lead(leadership, publish.clone(), show.clone())
         })?;
+        runtime.spawn(settle(
+            state.subscribe(),
+            contact.settled.clone(),
+            self.ttl.as_duration(),
+        ));
         // On a runtime that nobody drives, the loop would win the lock and never lead, with both probes green.
         let _entered = runtime.enter();
         coordinator.start_all()?;
         Ok(Election(Arc::new(Campaign {
+            elector: self.clone(),
+            contact,
+            resign_limit: OnceLock::new(),
             coordinator,
             state,
             leader,
             permissions: Permissions::check(&*self.locks, &stream),
+            stream,
         })))
     }
+}
+
+/// Ends the wait of `if_leader` with the first term, with the election, or when the store has been silent for `limit`.
+async fn settle(mut state: watch::Receiver<State>, settled: CancellationToken, limit: Duration) {
+    let _ = timeout(limit, state.changed()).await;
+    settled.cancel();
 }
 
 /// The coordinator's work. The coordinator drops it on a loss, and after the drain timeout.
@@ -111,6 +169,7 @@ async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch
     let term = Term {
         leadership,
         running: TaskTracker::new(),
+        reconciles: TaskTracker::new(),
         over: CancellationToken::new(),
     };
     let _published = Published::new(state, term.clone());
@@ -143,10 +202,12 @@ impl Drop for Published {
 }
 
 impl Election {
-    /// Runs `work` within one leadership, and returns its result. Returns `None` at once if this process does not
-    /// [lead](Self::is_leader).
+    /// Calls `work` if this process [leads](Self::is_leader), and returns the result of its future. A standby returns `None`.
     ///
-    /// If leadership is lost, this drops `work` before its next step, and returns `None`. A request that it has already sent may still take
+    /// Right after [`campaign`](LeaderElector::campaign), this waits for the store's first answer or failure, for at most the TTL. After
+    /// that, it never waits.
+    ///
+    /// If leadership is lost, this drops the work before its next step, and returns `None`. A request that it has already sent may still take
     /// effect. Before a transfer, a pause or [`resign`](Self::resign), the work may finish within the
     /// [drain timeout](LeaderElector::drain_timeout), and the lock is kept meanwhile.
     ///
@@ -154,27 +215,37 @@ impl Election {
     ///
     /// # Cancellation
     /// If you drop the future, `work` is dropped too. This process still leads.
+    pub fn if_leader<W, F>(&self, work: W) -> impl Future<Output = Option<F::Output>> + use<W, F>
+    where
+        W: FnOnce() -> F,
+        F: Future,
+    {
+        let (settled, run) = (
+            self.0.contact.settled.clone(),
+            self.run(async move { work().await }),
+        );
+        async move {
+            settled.cancelled().await;
+            run.await
+        }
+    }
+
+    /// Like [`if_leader`](Self::if_leader), for a future that exists already. **Use `if_leader` instead.**
+    ///
+    /// Some futures start their work when they are created, such as those of `tokio::spawn` and Tokio's `Command::status`. With this
+    /// method, **that work runs on every standby too**. It also skips the work until the store has answered for the first time.
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
         let state = self.0.state.subscribe();
         async move {
-            let (term, _running) = {
-                let state = state.borrow();
-                // Counted before the check, so that a drain which begins after the check waits for it.
-                let running = state.term.as_ref()?.running.token();
-                (state.open_term()?.clone(), running)
-            };
-            tokio::select! {
-                biased;
-                () = term.over.cancelled() => None,
-                done = term.leadership.run(work) => done.ok(),
-            }
+            let (term, _running) = state.borrow().enter()?;
+            term.run(work).await
         }
     }
 
     /// Whether this process leads now, and has not been asked to stop. This only reads the clock, so call it before each piece of work.
     ///
     /// After a true answer, no other replica starts for about a tenth of the TTL: 1.4 s by default. A release waits until then. Put longer
-    /// work into [`run`](Self::run), which also hands over sooner.
+    /// work into [`if_leader`](Self::if_leader), which also hands over sooner.
     pub fn is_leader(&self) -> bool {
         // The borrow keeps the lock from being released before the answer is recorded.
         let state = self.0.state.borrow();
@@ -185,7 +256,7 @@ impl Election {
     }
 
     /// The present leadership, for its [`token`](Leadership::token), [`progress`](Leadership::progress) and [`fail`](Leadership::fail).
-    /// `None` if this process does not [lead](Self::is_leader). Work that is finishing inside [`run`](Self::run) still gets it.
+    /// `None` if this process does not [lead](Self::is_leader). Work that is finishing inside [`if_leader`](Self::if_leader) or a [`gate`](Self::gate) still gets it.
     ///
     /// Do not store it: the lock is not released while it exists.
     pub fn leadership(&self) -> Option<Leadership> {
@@ -219,12 +290,12 @@ impl Election {
         self.0.leader.clone()
     }
 
-    /// Ends the election for all clones: starts no new work, waits for the futures in [`run`](Self::run), and releases the lock. Call it
+    /// Ends the election for all clones: starts no new work, waits for the running work, and releases the lock. Call it
     /// before your program exits.
     ///
     /// Futures are dropped after the [drain timeout](LeaderElector::drain_timeout), or after nine tenths of `limit`. The release also
     /// waits for the last true answer of [`is_leader`](Self::is_leader), so `limit` must be longer than a tenth of the TTL if you use that.
-    /// Inside `run`, this only begins to resign, and returns at once.
+    /// Inside the work, this only begins to resign, and returns at once.
     ///
     /// # Errors
     /// [`Unfinished`] if the lock was not released within `limit`. Exit anyway: it then expires.
@@ -232,6 +303,7 @@ impl Election {
     /// # Cancellation
     /// If you drop the future, the election still ends.
     pub async fn resign(&self, limit: Duration) -> Result<(), Unfinished> {
+        self.0.resign_limit.get_or_init(|| limit);
         self.0.end();
         let shutdown = self.0.coordinator.shutdown(limit);
         if self.0.state.borrow().term_of_caller().is_some() {

@@ -26,10 +26,9 @@ use crate::{
     support::mutex::lock,
 };
 
-/// Runs the work of many streams, each on one instance at a time.
+/// Runs services: the work of one or more streams, each on one replica at a time.
 ///
-/// For each stream it waits until this process leads, runs the work, releases the lock, and starts over. If you have a single
-/// stream, [`LeaderElector::lead`] alone is simpler.
+/// For each stream it waits until this process leads, runs the work, releases the lock, and starts over.
 ///
 /// When you stop a stream, its work is asked to end ([`Leadership::stop_requested`]) and is dropped after the
 /// [drain timeout](Self::drain_timeout). When leadership is lost, the work is dropped at once. If you drop the coordinator, it stops all
@@ -47,9 +46,10 @@ use crate::{
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(InMemoryLockService::new()));
-/// coordinator.register("orders", DeploymentMode::SingleLeader, |leadership| async move {
+/// coordinator.register_fallible("orders", DeploymentMode::SingleLeader, |leadership| async move {
 ///     println!("leading {}", leadership.stream());
 ///     leadership.stop_requested().await;
+///     std::io::Result::Ok(())
 /// })?;
 /// coordinator.start_all()?;
 /// // … wait for SIGTERM …

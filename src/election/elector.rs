@@ -13,6 +13,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    contact::Contact,
     events::{ElectionEvent, Listener},
     instance::{Answer, Instance},
     leader::Leader,
@@ -31,20 +32,13 @@ const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 /// How long a call that gives up waits at least for the release of a lock that it may have acquired.
 const CLEAN_UP: Duration = Duration::from_secs(2);
 
-/// Waits until this process leads a stream, and keeps its lock renewed. Cheap to clone.
+/// Has the store and the settings for each kind of lock. Cheap to clone. [Choose an API](crate#choose-an-api) says how to go on.
 ///
 /// ```no_run
-/// # struct Event; async fn next_event() -> Option<Event> { None }
-/// # async fn process(_: Event, _: Option<leasewarden::FencingToken>) {}
-/// use leasewarden::{LeaderElector, LeaseLockService};
+/// use leasewarden::{LeaderElector, LeaseLockService, Ttl};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let elector = LeaderElector::new(LeaseLockService::connect().await?);
-/// let leadership = elector.lead("orders").await?; // waits until this process leads
-/// while let Some(event) = next_event().await {
-///     leadership.run(process(event, leadership.token())).await?; // ends when leadership is lost
-/// }
-/// leadership.release().await; // before your program exits
+/// let elector = LeaderElector::new(LeaseLockService::connect().await?).ttl(Ttl::from_secs(30)?);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
@@ -71,6 +65,8 @@ pub struct LeaderElector {
     pub(super) listener: Listener,
     /// Where a standby shows who leads.
     pub(super) leader: Option<watch::Sender<Leader>>,
+    /// Only an `Election` has one.
+    pub(super) contact: Option<Arc<Contact>>,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
     /// The releases that are under way.
@@ -98,6 +94,7 @@ impl LeaderElector {
             stalls: Arc::default(),
             listener: Listener::default(),
             leader: None,
+            contact: None,
             replica: None,
             releases: TaskTracker::new(),
             missed_hold: Arc::default(),
@@ -204,7 +201,7 @@ impl LeaderElector {
 
     /// Waits until this process leads `stream`, then renews its lock in the background until you drop the [`Leadership`].
     ///
-    /// Each call competes with all others, even with those of the same process.
+    /// This is the plain lock: pass your work to [`Leadership::run_and_release`]. Each call competes with all others, even with those of the same process.
     ///
     /// # Errors
     /// [`LockError::ActionRequired`] if `stream` cannot be a [`StreamName`], or if a person must solve a problem, such as a missing

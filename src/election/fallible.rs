@@ -46,8 +46,8 @@ impl LeaderElectionCoordinator {
 
 impl Leadership {
     /// [Runs](Self::run) `work`, and then [releases](Self::release) the lock, however the work has ended. If it returns an error, the
-    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job, which would otherwise count as finished if you
-    /// leave it with `?`.
+    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job or a plain lock. If you leave those
+    /// with `?` instead, a job counts as finished, and your program may exit before the release.
     ///
     /// The error may have secrets in it, so the lock says only `returned an error`. To show a cause there, call [`fail`](Self::fail) first.
     ///
@@ -82,7 +82,7 @@ impl Leadership {
     where
         F: Future<Output = Result<T, E>>,
     {
-        let result = self.run(work(self.clone())).await;
+        let result = self.run(async { work(self.clone()).await }).await;
         if matches!(result, Ok(Err(_))) {
             self.returned_error();
         }
@@ -129,6 +129,18 @@ mod tests {
         ("fails", Failed, Some("returned an error")),
         ("names a cause", Failed, Some("the disk is full")),
     ];
+
+    #[tokio::test(start_paused = true)]
+    async fn work_is_not_called_after_a_loss() {
+        let store = Store::new();
+        let leadership = store.elector(15).lead("export").await.unwrap();
+        store
+            .locks(leadership.stream())
+            .take_over(leadership.stream(), "other");
+        leadership.lost().await;
+        let eager = |_| -> std::future::Ready<Result<(), ()>> { panic!("the work has started") };
+        assert!(leadership.run_and_release(eager).await.is_err());
+    }
 
     #[test]
     fn the_job_of_the_guide_is_the_example_above() {

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join;
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep},
@@ -161,7 +162,7 @@ impl Instance {
             biased;
             () = elected.closed() => {}
             // Boxed, so that other standbys keep no room for it.
-            () = async { Box::pin(self.show_leader()).await }, if self.elector.leader.is_some() => {}
+            () = async { Box::pin(join(self.show_leader(), self.follow_outages())).await; }, if self.elector.leader.is_some() => {}
             answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);
@@ -224,6 +225,9 @@ impl Instance {
     }
 
     pub(super) fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
+        if let Some(contact) = &self.elector.contact {
+            contact.record(operation, began, error);
+        }
         self.elector.listener.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),
             operation,

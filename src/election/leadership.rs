@@ -165,8 +165,7 @@ impl Leadership {
 
     /// Says that the work has failed, and asks all clones to [stop](Self::stop_requested). Then [`release`](Self::release) the lock, or
     /// return from the work of a coordinator. The stream shows as `Failing` until the work runs again, and longer if it keeps failing.
-    /// A panic counts as a
-    /// failure without this call.
+    /// A panic counts as a failure without this call.
     ///
     /// **Everybody who may read the lock can read `message`**, so keep secrets and your users' data out of it. It is cut after 256 bytes.
     /// Only the first call counts.
@@ -239,6 +238,9 @@ impl Leadership {
     /// Runs `work` while this process leads, and returns its result. If leadership is lost first, `work` is dropped. A request that it
     /// has already sent may still take effect. The [`token`](Self::token) protects against that.
     ///
+    /// Some futures start their work when they are created, such as that of Tokio's `Command::status`. Create those inside an `async` block,
+    /// so that they do not start after a loss.
+    ///
     /// # Errors
     /// [`LeadershipLost`] if leadership was lost before `work` was done.
     ///
@@ -268,8 +270,7 @@ impl Leadership {
         outer.into_iter().chain([self.clone()]).collect()
     }
 
-    /// Like [`run`](Self::run), for a future that a library spawns and aborts for you, such as a reconciler of a kube-rs `Controller` that
-    /// runs only on the leader. With [`Election::run`](super::Election::run), standbys keep their caches filled, and take over sooner.
+    /// Like [`run`](Self::run), for a task that you spawn. For a kube-rs `Controller`, use [`Election::gate`](super::Election::gate).
     ///
     /// The future owns a clone of this leadership, and has the output of `work`. If leadership is lost, it drops both and **never
     /// completes**. So wait for it only inside `run`, or inside the work of a coordinator.

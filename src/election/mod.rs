@@ -1,15 +1,16 @@
 //! Leader election: one leader for each stream, on any [`LockService`](crate::LockService).
 //!
-//! * [`LeaderElector::lead`] waits until this process leads a stream, and renews the lock in the background.
-//! * [`Leadership`] tells you whether it still leads, and stops your work if it does not.
-//! * [`LeaderElectionCoordinator`] starts and stops the work of many streams for you.
-//! * [`Election`] tells a program that runs on every replica whether it leads.
+//! * [`LeaderElectionCoordinator`] runs a service while this process leads.
+//! * [`Election`] runs a controller, or tells a program on every replica whether it leads.
+//! * [`LeaderElector::try_lead`] is for a job, and [`LeaderElector::lead`] is the plain lock.
+//! * [`Leadership`] tells your work whether it still leads.
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
 // Each call of `lead` is one task, in `instance`, `standby` and `renewal`: it acquires, renews and releases the lock.
 
 mod campaign;
+mod contact;
 mod control;
 mod coordinator;
 mod elector;
@@ -32,7 +33,7 @@ mod stream;
 mod validity;
 mod work;
 
-pub use campaign::Election;
+pub use campaign::{ControllerError, Election};
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
 pub use elector::LeaderElector;
 pub(crate) use elector::check_watchdog;

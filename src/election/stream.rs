@@ -1,6 +1,7 @@
 //! One stream of a coordinator: a loop that waits to lead, runs the work, and releases the lock.
 
 use std::{
+    any::Any,
     future::{Future, pending},
     pin::{Pin, pin},
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -245,13 +246,28 @@ impl RegisteredStream {
                 Ok(Err(lost)) => WorkEnd::Lost(lost),
                 Err(error) => self.panicked(error),
             },
-            () = stopped => {}
+            () = stopped => self.warn_of_dropped_work(),
             // Boxed, so that streams without a watchdog keep no room for it.
             () = async { Box::pin(self.show_stall(leadership)).await }, if self.elector.watchdog.is_some() => {}
         }
         work.abort();
         let _ = work.await;
         ended()
+    }
+
+    fn warn_of_dropped_work(&self) {
+        let (stream, drain) = (self.name.clone(), self.drain_timeout());
+        let advice = if self.shutdown.cut_off.is_cancelled() {
+            "the limit of the shutdown. To give it more time, raise that limit and drain_timeout".to_owned()
+        } else if drain.is_zero() {
+            // The program wants its work dropped.
+            return;
+        } else {
+            format!("{drain:?} of the request to stop. To give it more time, raise drain_timeout")
+        };
+        emit(
+            move || tracing::warn!(target: ELECTION, %stream, "the work for {stream} was cancelled, because it did not end within {advice}"),
+        );
     }
 
     /// Work that blocks its thread does not end when it stalls, but the status must not go on saying that it leads. Never completes.
@@ -271,11 +287,7 @@ impl RegisteredStream {
         let payload = error
             .try_into_panic()
             .unwrap_or_else(|error| Box::new(error.to_string()));
-        let text = payload.downcast_ref::<&str>().map(ToString::to_string);
-        let text = text.or_else(|| payload.downcast_ref::<String>().cloned());
-        let text = text.unwrap_or_else(|| "no message".to_owned());
-        // Dropping the panic's payload may panic again.
-        std::mem::forget(payload);
+        let text = panic_message(payload);
         let (stream, panic) = (self.name.clone(), text.clone());
         emit(
             move || tracing::error!(target: ELECTION, %stream, error = panic, "the work for {stream} panicked"),
@@ -293,6 +305,14 @@ impl RegisteredStream {
             changed
         });
     }
+}
+
+pub(super) fn panic_message(payload: Box<dyn Any + Send>) -> String {
+    let text = payload.downcast_ref::<&str>().map(ToString::to_string);
+    let text = text.or_else(|| payload.downcast_ref::<String>().cloned());
+    // Dropping the panic's payload may panic again.
+    std::mem::forget(payload);
+    text.unwrap_or_else(|| "no message".to_owned())
 }
 
 #[cfg(test)]

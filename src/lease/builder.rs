@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch::Sender};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -52,17 +52,21 @@ impl LeaseLockService {
     /// Starts to watch the Leases in the namespace of the clients.
     pub(super) fn start(
         [client, for_named_watches]: [kube::Client; 2],
+        server: &str,
         naming: Naming,
         clock: Arc<dyn Clock>,
     ) -> Self {
         let namespace = client.default_namespace().to_owned();
+        let is_down = Sender::new(false);
         let mut service = Self {
+            server: server.into(),
+            watch_is_down: is_down.clone(),
             api: Api::new(client.clone(), &namespace).into(),
             notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
             naming,
             announced: Arc::default(),
             admission: Admission::new().into(),
-            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock)).into(),
+            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock), is_down.clone()).into(),
             clock,
             streams: Arc::default(),
             acquisitions: Arc::new(Semaphore::new(ACQUISITIONS)),
@@ -70,7 +74,9 @@ impl LeaseLockService {
             watch: None,
         };
         let watcher = service.clone();
-        let watching = watch(client, namespace, None, move |update| watcher.apply(update));
+        let watching = watch(client, namespace, None, is_down, move |update| {
+            watcher.apply(update);
+        });
         let watching = service.clock.runtime().spawn(watching);
         service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));
         service
@@ -154,6 +160,7 @@ impl LeaseLockServiceBuilder {
         }
         let naming = Naming::new(self.prefix.as_deref(), self.is_exact)?;
         let clients = clients(&self.config, &self.clock.runtime())?;
-        Ok(LeaseLockService::start(clients, naming, self.clock))
+        let server = self.config.cluster_url.host().unwrap_or_default();
+        Ok(LeaseLockService::start(clients, server, naming, self.clock))
     }
 }

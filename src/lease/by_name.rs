@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch::Sender};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -28,14 +28,16 @@ pub(super) struct NamedWatches {
     client: kube::Client,
     clock: Arc<dyn Clock>,
     places: Arc<Semaphore>,
+    is_down: Sender<bool>,
     warned: Mutex<LastLogged>,
 }
 
 impl NamedWatches {
-    pub(super) fn new(client: kube::Client, clock: Arc<dyn Clock>) -> Self {
+    pub(super) fn new(client: kube::Client, clock: Arc<dyn Clock>, is_down: Sender<bool>) -> Self {
         Self {
             client,
             clock,
+            is_down,
             places: Arc::new(Semaphore::new(WATCHES)),
             warned: Mutex::default(),
         }
@@ -74,7 +76,13 @@ impl NamedWatches {
                 }
             };
             tokio::join!(
-                watch(this.client.clone(), namespace, Some(&name), apply),
+                watch(
+                    this.client.clone(),
+                    namespace,
+                    Some(&name),
+                    this.is_down.clone(),
+                    apply
+                ),
                 end_when_unused
             );
         });

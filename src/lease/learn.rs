@@ -42,16 +42,18 @@ impl LeaseLockService {
         stream
     }
 
-    /// Logs once which Lease a stream has, if its name differs. Its user may expect to share a Lease with another library.
+    /// Logs where the first lock is, because a laptop may have another namespace or cluster than the Pods. Also logs each Lease whose name
+    /// differs from its stream's, because its user may expect to share it with another library.
     pub(super) fn announce(&self, state: &StreamState) {
         let (stream, lease) = (state.known().stream().clone(), Arc::clone(&state.lease));
-        if stream.as_str() == &*lease {
+        let mut announced = lock(&self.announced);
+        if stream.as_str() == &*lease && !announced.is_empty() {
             return;
         }
-        let mut announced = lock(&self.announced);
         if announced.len() < ANNOUNCED_MAX && announced.insert(Arc::clone(&lease)) {
+            let (namespace, server) = (self.namespace().to_owned(), Arc::clone(&self.server));
             emit(
-                move || tracing::info!(target: LEASE, %stream, %lease, "the lock of {stream} is the Lease {lease}"),
+                move || tracing::info!(target: LEASE, %stream, %lease, "the lock of {stream} is the Lease {lease} in the namespace {namespace} at {server}"),
             );
         }
     }

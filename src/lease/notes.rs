@@ -183,6 +183,10 @@ impl Backend for LeaseLockService {
         self.notes.changes.subscribe()
     }
 
+    fn watch_is_down(&self) -> watch::Receiver<bool> {
+        self.watch_is_down.subscribe()
+    }
+
     /// Sends no request, because all standbys ask this at the moment of a hand-over.
     async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
         let stream = self.stream(stream);

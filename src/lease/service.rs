@@ -78,12 +78,14 @@ struct Request {
 /// use leasewarden::{LeaderElector, LeaseLockService};
 ///
 /// let locks = LeaseLockService::connect().await?;
-/// let leadership = LeaderElector::new(locks).lead("orders").await?;
+/// let elector = LeaderElector::new(locks);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
 pub struct LeaseLockService {
     pub(super) api: Arc<Api>,
+    /// The host of the API server, for the log.
+    pub(super) server: Arc<str>,
     pub(super) naming: Naming,
     /// The Leases whose names the log has shown.
     pub(super) announced: Arc<Mutex<HashSet<Arc<str>>>>,
@@ -94,6 +96,7 @@ pub struct LeaseLockService {
     pub(super) admission: Arc<Admission>,
     /// True while this process has no permission to watch all Leases.
     pub(super) is_watch_forbidden: Arc<AtomicBool>,
+    pub(super) watch_is_down: tokio::sync::watch::Sender<bool>,
     pub(super) named_watches: Arc<NamedWatches>,
     pub(super) notes: Arc<NoteLeases>,
     /// The task that watches. It ends when the last clone is dropped. Its own clone has `None`, because otherwise it would keep itself

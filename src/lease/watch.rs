@@ -11,7 +11,10 @@ use kube::{
     api::{ListParams, WatchParams},
     core::{ObjectList, Request, WatchEvent},
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::watch::Sender,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
     api,
@@ -51,13 +54,18 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const STABLE: Duration = Duration::from_secs(40);
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(60);
 
-/// Watches until it is dropped: all Leases, or only the one with this `name`.
+/// Watches until it is dropped: all Leases, or only the one with this `name`. `is_down` says whether not even a list gets through.
 pub(super) async fn watch(
     client: Client,
     namespace: String,
     name: Option<&str>,
+    is_down: Sender<bool>,
     tell: impl Fn(Update) + Send + Sync,
 ) {
+    let tell = |update| {
+        is_down.send_if_modified(std::mem::take);
+        tell(update);
+    };
     let client = obeying_retry_after(client);
     let fields = name.map(|name| format!("metadata.name={name}"));
     let mut version = None;
@@ -71,6 +79,9 @@ pub(super) async fn watch(
             kube::Error::Api(status) => Some(status.code),
             _ => None,
         };
+        if version.is_none() && !matches!(code, Some(403 | 429)) {
+            is_down.send_replace(true);
+        }
         // A list is expensive, so spare a busy server. After any other error, the version may be the cause.
         if code != Some(429) {
             version = None;

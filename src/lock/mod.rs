@@ -4,7 +4,8 @@
 //! * [`NoopLockService`] is for a program that runs as a single instance.
 //! * [`LeaseLockService`](crate::LeaseLockService) keeps locks in Kubernetes.
 //!
-//! [`LeaderElector`](crate::LeaderElector) works with all of them.
+//! [`LeaderElector`](crate::LeaderElector) works with all of them, and renews their locks. You need the rest of this module only to write a
+//! store of your own.
 //!
 //! The trait has the methods of `LockService` in FlowWarden, a Java library for change streams. [`flamingock`] adapts it to
 //! `CommunityLockService` in Flamingock, another Java tool.

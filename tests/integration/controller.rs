@@ -6,8 +6,9 @@ mod example;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use leasewarden::{LeaderElector, lock::InMemoryLockService};
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::{command, is_stopped};
+use leasewarden_harness::{command, is_stopped, log};
 use serde_json::json;
 
 use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, release, secs};
@@ -92,6 +93,52 @@ async fn r5_a_standby_lists_its_objects_and_a_leader_without_them_releases_at_on
     let (began, drain_timeout) = (Instant::now(), Duration::from_secs(15));
     assert!(replica.ends_after(Signal::TERM).await.success());
     assert!(began.elapsed() < drain_timeout && ns.is_free("controller").await);
+}
+
+#[tokio::test]
+async fn a_standby_that_was_cut_off_gets_a_new_controller_and_resigns_on_ctrl_c() {
+    let mut ns = Namespace::new("outage").await;
+    let (proxy, locks) = (ns.behind_proxy(), ns.locks());
+    ns.put_into_kubeconfig();
+    // The lock outlasts the outage, so the standby has no reason to ask for it.
+    granted(&locks, "controller", "other", secs(3600)).await;
+    let mut replica = replica(&ns);
+    prints(&replica, "standing by", 1).await;
+    let outage = proxy.rule(Match::get("leases"), Fault::Cut);
+    proxy.cut_connections();
+    outage.wait_fired(3, LIMIT).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    outage.remove();
+    prints(&replica, "Restarting the controller", 1).await;
+
+    create(&ns, "new").await;
+    release(&locks, "controller", "other").await;
+    prints(&replica, "new: step 1", 1).await;
+    assert!(replica.ends_after(Signal::INT).await.success() && ns.is_free("controller").await);
+    prints(&replica, "new: step 3", 1).await;
+    let place = format!(
+        "is the Lease controller in the namespace {} at 127.0.0.1",
+        ns.name()
+    );
+    assert_eq!((count(&replica, &place), count(&replica, "Restarting")), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_a_shutdown_cancels_is_logged() {
+    log::begin();
+    for (stream, limit, warnings) in [
+        ("drained-too-slowly", 25, "15s of the request"),
+        ("cut-off-by-limit", 5, "the limit"),
+    ] {
+        let election = LeaderElector::new(InMemoryLockService::new())
+            .campaign(stream)
+            .unwrap();
+        let work = tokio::spawn(election.if_leader(|| tokio::time::sleep(Duration::from_secs(20))));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        election.resign(Duration::from_secs(limit)).await.unwrap();
+        assert_eq!(work.await.unwrap(), None);
+        assert_eq!(log::lines(&["WARN", stream, warnings, "drain_timeout"]).len(), 1);
+    }
 }
 
 #[test]

@@ -23,23 +23,21 @@ async fn set_up() -> Result<Election, Box<dyn Error>> {
 
 async fn from_kube_leader_election(election: Election) -> Result<(), Box<dyn Error>> {
     // After
-    if election.is_leader() {
-        send_reminder().await;
-    }
+    election.if_leader(send_reminder).await;
     election.resign(Duration::from_secs(25)).await?;
     Ok(())
 }
 
 async fn from_kube_lease_manager(election: Election) -> Result<(), Box<dyn Error>> {
     // After
-    election.run(clean_up()).await;
+    election.if_leader(clean_up).await;
     election.resign(Duration::from_secs(25)).await?;
     Ok(())
 }
 
 async fn from_kubert(election: Election) -> Result<(), Box<dyn Error>> {
     // After
-    election.run(patch_status()).await;
+    election.if_leader(patch_status).await;
     println!("the leader is {:?}", *election.leader().borrow());
     election.resign(Duration::from_secs(25)).await?;
     Ok(())

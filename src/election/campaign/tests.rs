@@ -301,3 +301,35 @@ async fn a_borrowed_leader_does_not_block_the_thread_that_renews() {
     let shown = timeout(LIMIT, leader.wait_for(|leader| *leader == Leader::ThisProcess));
     assert!(shown.await.unwrap().is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn if_leader_waits_for_the_first_answer_and_a_standby_never_calls_its_closure() {
+    let store = Store::new();
+    store.state().latency = secs(0.5);
+    let a = store.elector(15).campaign("orders").unwrap();
+    assert_eq!(a.if_leader(|| async { 1 }).await, Some(1));
+    let b = store.elector(15).campaign("orders").unwrap();
+    for wait in [0.5, 0.0] {
+        let began = Instant::now();
+        let eager = || -> std::future::Ready<()> { panic!("a standby has started the work") };
+        assert_eq!(tokio::spawn(b.if_leader(eager)).await.unwrap(), None);
+        assert_took(began, wait);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn if_leader_waits_no_longer_than_the_first_failure_or_a_ttl() {
+    for (outage, wait) in [
+        (Outage::Fails, 0.0),
+        (Outage::Refuses, 0.0),
+        (Outage::Vanishes, 15.0),
+    ] {
+        let (store, began) = (Store::new(), Instant::now());
+        store.fail(outage, 600.0);
+        let election = store.elector(15).campaign("orders").unwrap();
+        for _ in 0..2 {
+            assert_eq!(election.if_leader(|| async {}).await, None);
+            assert_took(began, wait);
+        }
+    }
+}

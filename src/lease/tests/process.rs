@@ -80,7 +80,7 @@ impl Process {
             kube::Client::new(tower::service_fn(send), "ns")
         });
         let clock = Arc::new(JumpingClock(server.clock.clone(), Mutex::default()));
-        let locks = LeaseLockService::start(clients, naming, clock.clone());
+        let locks = LeaseLockService::start(clients, "mock", naming, clock.clone());
         Self {
             locks,
             clock,

@@ -1,0 +1,275 @@
+//! Runs a controller under an [`Election`]. No type of kube appears here, so this fits each version of it.
+
+use std::{
+    convert::Infallible,
+    future::pending,
+    io,
+    panic::AssertUnwindSafe,
+    pin::{Pin, pin},
+    time::Duration,
+};
+
+use futures_util::FutureExt;
+use tokio::{
+    select,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::Election;
+use crate::{
+    election::{Unfinished, stream::panic_message},
+    support::{log::emit, telemetry::ELECTION},
+};
+
+/// Suits a Pod's default grace period of 30 s.
+const SHUTDOWN: Duration = Duration::from_secs(25);
+/// Tokio tells the listeners of a signal one by one, so a controller with `shutdown_on_signal` can end before we are told.
+const SIGNAL_DELAY: Duration = Duration::from_millis(500);
+
+tokio::task_local! {
+    /// Cancelled when the calling controller is about to be replaced.
+    static REPLACED: CancellationToken;
+}
+
+/// Why [`Election::run_until_shutdown`] failed. The election has ended, so exit, and let Kubernetes restart your container.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ControllerError {
+    /// The controller's future completed before a shutdown.
+    #[error("the controller has ended before a shutdown. Its future must run until SIGTERM")]
+    ControllerEnded,
+    /// The controller or a reconcile panicked, with this message.
+    #[error("the controller panicked: {0}")]
+    Panicked(String),
+    /// The operating system refused a signal handler.
+    #[error("cannot listen for SIGTERM and Ctrl-C")]
+    Signals(#[source] io::Error),
+    /// The lock was not released in time.
+    #[error(transparent)]
+    Unfinished(#[from] Unfinished),
+}
+
+impl Election {
+    /// Wraps the reconciler of a kube-rs `Controller`, so that only the leader calls it. A standby returns `Ok(skipped)` at once. So does a
+    /// reconcile that is dropped because leadership was lost. [`run_until_shutdown`](Self::run_until_shutdown) has an example.
+    ///
+    /// Errors go to your error policy, and do not show the stream as `Failing`: one bad object must not replace the leader.
+    ///
+    /// If `reconcile` is a closure, write the types of its parameters: `|object: Arc<Pod>, context: Arc<Context>|`.
+    #[allow(
+        clippy::type_complexity,
+        reason = "an alias would hide it in the documentation"
+    )]
+    pub fn gate<R, A, B, F, T, E>(
+        &self,
+        mut reconcile: R,
+        skipped: T,
+    ) -> impl FnMut(A, B) -> Pin<Box<dyn Future<Output = Result<T, E>> + Send>> + use<R, A, B, F, T, E>
+    where
+        R: FnMut(A, B) -> F,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Clone + Send + 'static,
+        E: Send + 'static,
+    {
+        let (election, replaced) = (self.clone(), REPLACED.try_with(Clone::clone).unwrap_or_default());
+        move |object, context| {
+            let skipped = skipped.clone();
+            let entered = election.0.state.borrow().enter();
+            // An outage may end, and a term begin, in the middle of one poll of the old controller. A spawned one is never dropped.
+            let Some((term, running)) = entered.filter(|_| !replaced.is_cancelled()) else {
+                return Box::pin(async { Ok(skipped) });
+            };
+            term.progress_if_idle();
+            let counted = (running, term.reconciles.token());
+            let work = reconcile(object, context);
+            Box::pin(async move {
+                let _counted = counted;
+                let done = term.run(work).await;
+                term.leadership.progress();
+                done.unwrap_or(Ok(skipped))
+            })
+        }
+    }
+
+    /// Runs a controller **on every replica** until SIGTERM, Ctrl-C or a call of [`resign`](Self::resign). Then it lets the running
+    /// reconciles finish, and releases the lock. Wrap the reconciler in [`gate`](Self::gate), so that only the leader reconciles.
+    ///
+    /// ```no_run
+    /// # use std::sync::Arc;
+    /// # use futures_util::StreamExt;
+    /// # use k8s_openapi::api::core::v1::Pod;
+    /// # use kube::runtime::{Config, Controller, controller::Action, watcher};
+    /// # use leasewarden::{LeaderElector, LeaseLockService};
+    /// # async fn reconcile(_: Arc<Pod>, _: Arc<()>) -> kube::Result<Action> { Ok(Action::await_change()) }
+    /// # fn error_policy(_: Arc<Pod>, _: &kube::Error, _: Arc<()>) -> Action { Action::await_change() }
+    /// # async fn example(api: kube::Api<Pod>, context: Arc<()>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("controller")?;
+    /// election.run_until_shutdown(|| {
+    ///     Controller::new(api.clone(), watcher::Config::default())
+    ///         .with_config(Config::default().concurrency(16))
+    ///         .reconcile_all_on(election.elected())
+    ///         .run(election.gate(reconcile, Action::await_change()), error_policy, context.clone())
+    ///         .for_each(|_| async {})
+    /// }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// * **After an outage of the store**, a standby or a former leader drops its controller, and calls `controller` again. The old one
+    ///   has a stale cache, and would wait out its backoff. So create your reflectors inside the closure. Join several controllers
+    ///   there instead of spawning them, so that they are dropped too.
+    /// * **With a [watchdog](crate::LeaderElector::watchdog)**, each completed reconcile is progress, and so is having none to run.
+    /// * **A shutdown** takes at most 25 s, or a little more than a longer [drain timeout](crate::LeaderElector::drain_timeout) that you
+    ///   have set. SIGTERM and Ctrl-C no longer end the process by themselves, so exit when this returns.
+    ///
+    /// # Errors
+    /// [`ControllerError`] if the controller ends or panics, or if the lock was not released in time.
+    ///
+    /// # Panics
+    /// If the Tokio runtime lacks timers or I/O. `#[tokio::main]` has both.
+    ///
+    /// # Cancellation
+    /// If you drop the future, the controller is dropped and the election ends. Await `resign` then, so that the lock is released before
+    /// your program exits.
+    pub fn run_until_shutdown<C, F>(
+        &self,
+        controller: C,
+    ) -> impl Future<Output = Result<(), ControllerError>> + use<C, F>
+    where
+        C: FnMut() -> F,
+        F: Future<Output = ()>,
+    {
+        let election = ResignOnDrop(self.clone());
+        async move {
+            let election = election;
+            election.0.clone().run_until(stop_signal(), controller).await
+        }
+    }
+
+    async fn run_until<F: Future<Output = ()>>(
+        self,
+        signal: impl Future<Output = io::Result<()>>,
+        controller: impl FnMut() -> F,
+    ) -> Result<(), ControllerError> {
+        let mut stop = pin!(async {
+            let mut state = self.0.state.subscribe();
+            select! {
+                signal = signal => signal.map_err(ControllerError::Signals),
+                _ = state.wait_for(|state| state.has_resigned) => Ok(()),
+            }
+        });
+        let mut running = Box::pin(self.supervise(controller).fuse());
+        let mut result = select! {
+            biased;
+            stopped = &mut stop => stopped,
+            ended = &mut running => match ended {
+                Ok(()) => timeout(SIGNAL_DELAY, stop).await.unwrap_or(Err(ControllerError::ControllerEnded)),
+                panicked => panicked,
+            },
+        };
+        if let Err(error) = &result {
+            self.report_failure(error);
+        }
+        let mut resign = pin!(self.resign(self.shutdown_limit()));
+        loop {
+            select! {
+                biased;
+                resigned = &mut resign => return result.and(resigned.map_err(Into::into)),
+                ended = &mut running => result = result.and(ended),
+            }
+        }
+    }
+
+    /// Completes when the controller has ended by itself.
+    async fn supervise<F: Future<Output = ()>>(
+        &self,
+        mut controller: impl FnMut() -> F,
+    ) -> Result<(), ControllerError> {
+        loop {
+            let recovery = self.0.contact.next_recovery();
+            let running = REPLACED.scope(recovery.clone(), async { controller().await });
+            select! {
+                biased;
+                () = recovery.cancelled() => {}
+                never = self.feed_watchdog() => match never {},
+                ended = AssertUnwindSafe(running).catch_unwind() => {
+                    return ended.map_err(|panic| ControllerError::Panicked(panic_message(panic)));
+                }
+            }
+            let stream = self.0.stream.clone();
+            emit(
+                move || tracing::info!(target: ELECTION, %stream, "the outage is over. Restarting the controller, so that its cache is current"),
+            );
+        }
+    }
+
+    /// This shares the controller's task, so it stops if that is blocked.
+    async fn feed_watchdog(&self) -> Infallible {
+        let Some(watchdog) = self.0.elector.watchdog else {
+            return pending().await;
+        };
+        loop {
+            if let Some(term) = &self.0.state.borrow().term {
+                term.progress_if_idle();
+            }
+            sleep((watchdog / 4).min(Duration::from_secs(1))).await;
+        }
+    }
+
+    fn report_failure(&self, error: &ControllerError) {
+        if let Some(leadership) = self.leadership() {
+            // The text of a panic may have users' data, so only the log has that.
+            leadership.fail(match error {
+                ControllerError::Panicked(_) => "panicked",
+                _ => "the controller has ended",
+            });
+        }
+        let (stream, error) = (self.0.stream.clone(), error.to_string());
+        emit(
+            move || tracing::error!(target: ELECTION, %stream, error, "resigning, because the controller does not run"),
+        );
+    }
+
+    /// A shutdown gives the work nine tenths of this.
+    fn shutdown_limit(&self) -> Duration {
+        let drain = self.0.elector.drain_timeout.unwrap_or_default();
+        let own = drain.saturating_add(drain / 8).max(SHUTDOWN);
+        self.0.resign_limit.get().copied().unwrap_or(own)
+    }
+}
+
+/// A replica without a controller must not go on leading.
+struct ResignOnDrop(Election);
+
+impl Drop for ResignOnDrop {
+    fn drop(&mut self) {
+        let election = &self.0;
+        let runtime = election.0.elector.locks.clock().runtime();
+        let _entered = runtime.enter();
+        let _ = election.resign(election.shutdown_limit()).now_or_never();
+    }
+}
+
+async fn stop_signal() -> io::Result<()> {
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        let mut terminate = signal(SignalKind::terminate())?;
+        select! {
+            _ = terminate.recv() => Ok(()),
+            pressed = tokio::signal::ctrl_c() => pressed,
+        }
+    }
+    #[cfg(windows)]
+    {
+        // This is how a Windows container is stopped.
+        let mut shutdown = tokio::signal::windows::ctrl_shutdown()?;
+        select! {
+            _ = shutdown.recv() => Ok(()),
+            pressed = tokio::signal::ctrl_c() => pressed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
