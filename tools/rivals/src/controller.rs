@@ -5,7 +5,7 @@ mod reconciler;
 
 use std::{process::exit, sync::Arc};
 
-use futures_util::{future::BoxFuture, stream};
+use futures_util::stream;
 use kube::{Client, Config, config::Kubeconfig, runtime::controller::Action};
 
 use crate::{Error, Options, Work, print};
@@ -18,11 +18,15 @@ pub(crate) fn start(options: &Options, objects: usize, work: &Work) -> Result<()
         begun.notified().await;
         Some(((), begun))
     });
-    let gate = move |reconcile: BoxFuture<'static, Action>| {
+    let gate = move |object, print| {
         let is_running = Arc::clone(&is_running);
         async move {
             let is_running = is_running.read().await;
-            if *is_running { Some(reconcile.await) } else { None }
+            if *is_running {
+                reconciler::reconcile(object, print).await
+            } else {
+                Ok(Action::await_change())
+            }
         }
     };
     let control = async move {

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt as _, Stream, StreamExt as _, future::BoxFuture};
+use futures_util::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
     Api, Client, ResourceExt as _,
@@ -24,26 +24,25 @@ use kube::{
 /// Prints a line with this event.
 pub(crate) type Print = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// Reconciles the `objects` of the namespace `objects-N`. `gate` runs a reconcile if this process leads.
+/// Reconciles the `objects` of the namespace `objects-N`. `gate` calls [`reconcile`] if this process leads.
 ///
 /// Prints `ready` when each object has reached the gate. Prints `effect` when the first reconcile begins, and whenever one of the busy
-/// object ends.
+/// object ends. Prints `noticed` when it reconciles the object `new`.
 pub(crate) async fn control<F>(
     client: Client,
     objects: usize,
     elected: impl Stream<Item = ()> + Send + 'static,
-    gate: impl Fn(BoxFuture<'static, Action>) -> F,
+    mut gate: impl FnMut(Arc<ConfigMap>, Arc<Print>) -> F,
     print: Print,
 ) where
-    F: Future<Output = Option<Action>> + Send + 'static,
+    F: Future<Output = Result<Action, Infallible>> + Send + 'static,
 {
     let mut seen = HashSet::new();
     let gated = move |object: Arc<ConfigMap>, print: Arc<Print>| {
         if seen.len() < objects && seen.insert(object.name_any()) && seen.len() == objects {
             print("ready");
         }
-        gate(reconcile(object, print).boxed())
-            .map(|done| Ok::<_, Infallible>(done.unwrap_or(Action::await_change())))
+        gate(object, print)
     };
     let api = Api::namespaced(client, &format!("objects-{objects}"));
     Controller::new(api, watcher::Config::default())
@@ -54,13 +53,16 @@ pub(crate) async fn control<F>(
         .await;
 }
 
-async fn reconcile(object: Arc<ConfigMap>, print: Arc<Print>) -> Action {
+pub(crate) async fn reconcile(object: Arc<ConfigMap>, print: Arc<Print>) -> Result<Action, Infallible> {
     static FIRST: Once = Once::new();
     FIRST.call_once(|| print("effect"));
+    if object.name_any() == "new" {
+        print("noticed");
+    }
     if object.name_any() != "object-0" {
-        return Action::await_change();
+        return Ok(Action::await_change());
     }
     tokio::time::sleep(Duration::from_millis(20)).await;
     print("effect");
-    Action::requeue(Duration::ZERO)
+    Ok(Action::requeue(Duration::ZERO))
 }

@@ -1,17 +1,19 @@
 //! Runs the controller under an `Election` with the default settings, as in `examples/controller.rs`. It prints what happens in the
 //! format of `leasewarden_harness::electors`.
 
-use std::{io::Read as _, path::PathBuf, sync::Arc, time::Duration};
+use std::{io::Read as _, path::PathBuf, sync::Arc};
 
 use clap::Args;
 use futures_util::StreamExt as _;
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::{
+    config::{KubeConfigOptions, Kubeconfig},
+    runtime::controller::Action,
+};
 use leasewarden::{LeaderElector, LeaseLockService};
 use leasewarden_harness::now;
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
-use super::reconciler::{Print, control};
+use super::reconciler::{Print, control, reconcile};
 use crate::Error;
 
 #[derive(Debug, Args)]
@@ -40,7 +42,6 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
         std::process::exit(3);
     });
-    let mut terminate = signal(SignalKind::terminate())?;
     let kubeconfig = Kubeconfig::read_from(&options.kubeconfig)?;
     let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     let client = kube::Client::try_from(config.clone())?;
@@ -53,17 +54,14 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
 
     let print: Print =
         Arc::new(move |event| println!("{}", json!({"at": now(), "event": event, "id": options.id})));
-    let (gate, announce) = (election.clone(), Arc::clone(&print));
-    let elected = election.elected().inspect(move |()| announce("elected"));
-    let controller = control(
-        client,
-        options.objects,
-        elected,
-        move |work| gate.run(work),
-        print,
-    );
-    tokio::select! {
-        _ = terminate.recv() => Ok(election.resign(Duration::from_secs(25)).await?),
-        ended = tokio::spawn(controller) => Err(format!("the controller has ended: {ended:?}").into()),
-    }
+    // Not inside the controller, whose backoff would delay this too.
+    let announce = Arc::clone(&print);
+    tokio::spawn(election.elected().map(move |()| announce("elected")).count());
+    let running = election.clone().run_until_shutdown(move || {
+        let elected = election.elected();
+        let gate = election.gate(reconcile, Action::await_change());
+        control(client.clone(), options.objects, elected, gate, Arc::clone(&print))
+    });
+    // As for the rivals, the controller is a task.
+    Ok(tokio::spawn(running).await??)
 }

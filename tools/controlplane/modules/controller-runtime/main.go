@@ -76,6 +76,9 @@ var first sync.Once
 
 func work(_ context.Context, request reconcile.Request) (reconcile.Result, error) {
 	first.Do(func() { report("effect") })
+	if request.Name == "new" {
+		report("noticed")
+	}
 	if request.Name != "object-0" {
 		return reconcile.Result{}, nil
 	}

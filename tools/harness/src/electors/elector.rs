@@ -23,6 +23,8 @@ pub enum What {
     Renewed,
     /// The work did something.
     Effect,
+    /// A controller has reconciled the object that was created after an outage.
+    Noticed,
     /// The work has ended.
     Ended,
     /// It has stopped leading, and released the lock. Only client-go says this.

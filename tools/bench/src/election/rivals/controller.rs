@@ -16,7 +16,10 @@ use leasewarden_harness::{
     now,
 };
 
-use super::pairs::{Pair, at_once, trials};
+use super::{
+    pairs::{Pair, at_once, trials},
+    recovery,
+};
 use crate::{
     Error,
     election::{
@@ -29,7 +32,7 @@ use crate::{
 };
 
 /// Ours comes first.
-const SIDES: [Side; 4] = [
+pub(super) const SIDES: [Side; 4] = [
     Side::OursController,
     Side::ControllerRuntime,
     Side::KubeLeaderElection,
@@ -50,6 +53,9 @@ pub(crate) struct Options {
     /// The number of hand-overs of each library, for each number of objects
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
+    /// The number of outages of the API server, with the first number of objects
+    #[arg(long, default_value_t = 5)]
+    outages: u32,
 }
 
 /// The times of one hand-over, in seconds.
@@ -87,6 +93,9 @@ pub(crate) fn run(options: &Options) -> Result<(), Error> {
         "\n| objects | library | first reconcile, median | range | ratio to the best rival | longest overlap |"
     );
     println!("|---|---|---|---|---|---|\n{}", lines.join("\n"));
+    if let Some(&objects) = options.objects.first().filter(|_| options.outages > 0) {
+        println!("\n{}", recovery::measure(&stage, objects, options.outages)?);
+    }
     stage.plane.stop()?;
     result
 }

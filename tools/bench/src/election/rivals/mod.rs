@@ -1,7 +1,7 @@
 //! Leasewarden beside the other libraries: all get the same faults and the same load.
 //!
 //! A measurement that does not work for one library fails only the cells of that library. `compare` chooses the rows, `table` holds
-//! the figures, and `plot` draws them. `trade_off` does both for two of the rows, at several TTLs. `controller` is a benchmark of its own.
+//! the figures, and `plot` draws them. `trade_off` does both for two of the rows, at several TTLs. `controller` is a benchmark of its own, with `recovery`.
 
 mod compare;
 pub(crate) mod controller;
@@ -12,6 +12,7 @@ mod hang;
 mod outage;
 mod pairs;
 mod plot;
+mod recovery;
 mod table;
 mod trade_off;
 
