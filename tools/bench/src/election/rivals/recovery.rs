@@ -47,17 +47,20 @@ pub(super) fn measure(stage: &Stage, objects: u32, outages: u32) -> Result<Strin
         "|---|---|---|---|---|".to_owned(),
     ];
     for (nth, side) in SIDES.iter().enumerate() {
+        let samples: Result<Vec<_>, _> = rounds.iter().map(|round| round[nth].as_ref()).collect();
+        let samples = match samples {
+            Ok(samples) => samples,
+            Err(why) => {
+                lines.push(format!("| {} | **failed**: {why} | | | |", side.name()));
+                continue;
+            }
+        };
         let cells = |times: Vec<f64>| match Summary::of(times) {
             Some(times) => format!("{} | {}", time(times.median), time(times.worst)),
             None => "it never stopped leading |".to_owned(),
         };
-        let whole = cells(rounds.iter().map(|round| round[nth].from_end).collect());
-        let leading = cells(
-            rounds
-                .iter()
-                .filter_map(|round| round[nth].from_leading)
-                .collect(),
-        );
+        let whole = cells(samples.iter().map(|sample| sample.from_end).collect());
+        let leading = cells(samples.iter().filter_map(|sample| sample.from_leading).collect());
         lines.push(format!("| {} | {whole} | {leading} |", side.name()));
     }
     Ok(lines.join("\n"))
@@ -70,7 +73,7 @@ struct Sample {
 }
 
 /// A sample for each of [`SIDES`].
-fn outage(stage: &Stage, objects: u32, round: u32) -> Result<Vec<Sample>, Error> {
+fn outage(stage: &Stage, objects: u32, round: u32) -> Result<Vec<Result<Sample, Error>>, Error> {
     let namespace = format!("recovery-{round}");
     stage.namespaces(std::slice::from_ref(&namespace))?;
     let start = |side: Side, nth: usize| {
@@ -111,7 +114,7 @@ fn outage(stage: &Stage, objects: u32, round: u32) -> Result<Vec<Sample>, Error>
         from_end: seconds(ended, noticed),
         from_leading: (elected > began).then(|| seconds(elected.max(ended), noticed)),
     };
-    events.into_iter().map(|times| times.map(sample)).collect()
+    Ok(events.into_iter().map(|times| times.map(sample)).collect())
 }
 
 /// Returns when the outage ended.
@@ -144,5 +147,6 @@ fn until_noticed(
         }
         sleep(RESTART);
     }
-    Err("a controller did not reconcile after the outage".into())
+    let last = pair.map(|replica| replica.events().pop().map(|event| event.event));
+    Err(format!("it did not reconcile after the outage. Its last events: {last:?}").into())
 }
