@@ -58,10 +58,10 @@ impl Instance {
     /// A standby on Leases sends nothing until the lock expires, so only its watch notices a shorter outage. Never completes.
     pub(super) async fn follow_outages(&self) {
         if let Some((contact, Notes(store))) = self.elector.contact.as_ref().zip(self.elector.locks.notes()) {
-            let mut is_down = store.watch_is_down();
-            while is_down.wait_for(|is_down| *is_down).await.is_ok() {
-                contact.failed(Instant::now());
-                if is_down.wait_for(|is_down| !is_down).await.is_err() {
+            let mut down_since = store.watch_down_since();
+            while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {
+                contact.failed(since);
+                if down_since.wait_for(Option::is_none).await.is_err() {
                     break;
                 }
                 contact.reached();

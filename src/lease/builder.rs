@@ -57,16 +57,17 @@ impl LeaseLockService {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let namespace = client.default_namespace().to_owned();
-        let is_down = Sender::new(false);
+        let down_since = Sender::new(None);
         let mut service = Self {
             server: server.into(),
-            watch_is_down: is_down.clone(),
+            watch_down_since: down_since.clone(),
             api: Api::new(client.clone(), &namespace).into(),
             notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
             naming,
             announced: Arc::default(),
             admission: Admission::new().into(),
-            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock), is_down.clone()).into(),
+            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock), down_since.clone())
+                .into(),
             clock,
             streams: Arc::default(),
             acquisitions: Arc::new(Semaphore::new(ACQUISITIONS)),
@@ -74,7 +75,7 @@ impl LeaseLockService {
             watch: None,
         };
         let watcher = service.clone();
-        let watching = watch(client, namespace, None, is_down, move |update| {
+        let watching = watch(client, namespace, None, down_since, move |update| {
             watcher.apply(update);
         });
         let watching = service.clock.runtime().spawn(watching);

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::{Semaphore, watch::Sender};
+use tokio::{
+    sync::{Semaphore, watch::Sender},
+    time::Instant,
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -28,16 +31,20 @@ pub(super) struct NamedWatches {
     client: kube::Client,
     clock: Arc<dyn Clock>,
     places: Arc<Semaphore>,
-    is_down: Sender<bool>,
+    down_since: Sender<Option<Instant>>,
     warned: Mutex<LastLogged>,
 }
 
 impl NamedWatches {
-    pub(super) fn new(client: kube::Client, clock: Arc<dyn Clock>, is_down: Sender<bool>) -> Self {
+    pub(super) fn new(
+        client: kube::Client,
+        clock: Arc<dyn Clock>,
+        down_since: Sender<Option<Instant>>,
+    ) -> Self {
         Self {
             client,
             clock,
-            is_down,
+            down_since,
             places: Arc::new(Semaphore::new(WATCHES)),
             warned: Mutex::default(),
         }
@@ -80,7 +87,7 @@ impl NamedWatches {
                     this.client.clone(),
                     namespace,
                     Some(&name),
-                    this.is_down.clone(),
+                    this.down_since.clone(),
                     apply
                 ),
                 end_when_unused

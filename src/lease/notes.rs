@@ -183,8 +183,8 @@ impl Backend for LeaseLockService {
         self.notes.changes.subscribe()
     }
 
-    fn watch_is_down(&self) -> watch::Receiver<bool> {
-        self.watch_is_down.subscribe()
+    fn watch_down_since(&self) -> watch::Receiver<Option<tokio::time::Instant>> {
+        self.watch_down_since.subscribe()
     }
 
     /// Sends no request, because all standbys ask this at the moment of a hand-over.

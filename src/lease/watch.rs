@@ -21,6 +21,7 @@ use super::{
     wire::{LOCK_AND_NOTE_SELECTOR, Lease},
 };
 use crate::{
+    cluster::silence_before,
     lock::chain,
     support::{
         backoff::backoff,
@@ -54,16 +55,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const STABLE: Duration = Duration::from_secs(40);
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(60);
 
-/// Watches until it is dropped: all Leases, or only the one with this `name`. `is_down` says whether not even a list gets through.
+/// Watches until it is dropped: all Leases, or only the one with this `name`. `down_since` has the start of a present outage.
 pub(super) async fn watch(
     client: Client,
     namespace: String,
     name: Option<&str>,
-    is_down: Sender<bool>,
+    down_since: Sender<Option<Instant>>,
     tell: impl Fn(Update) + Send + Sync,
 ) {
     let tell = |update| {
-        is_down.send_if_modified(std::mem::take);
+        down_since.send_if_modified(|since| since.take().is_some());
         tell(update);
     };
     let client = obeying_retry_after(client);
@@ -79,8 +80,10 @@ pub(super) async fn watch(
             kube::Error::Api(status) => Some(status.code),
             _ => None,
         };
-        if version.is_none() && !matches!(code, Some(403 | 429)) {
-            is_down.send_replace(true);
+        // A watch that was only closed shows no outage: some proxies close each one.
+        let silence = silence_before(&error);
+        if !silence.is_zero() || (version.is_none() && !matches!(code, Some(403 | 429))) {
+            down_since.send_modify(|since| *since = since.or(Instant::now().checked_sub(silence)));
         }
         // A list is expensive, so spare a busy server. After any other error, the version may be the cause.
         if code != Some(429) {

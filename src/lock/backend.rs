@@ -70,9 +70,9 @@ pub(crate) trait Backend: LockService {
         watch::channel(()).1
     }
 
-    /// Whether the watch of the standbys cannot reach the store. Without such a watch, the channel is closed.
-    fn watch_is_down(&self) -> watch::Receiver<bool> {
-        watch::channel(false).1
+    /// Since when the watch of the standbys cannot reach the store. Without such a watch, the channel is closed.
+    fn watch_down_since(&self) -> watch::Receiver<Option<tokio::time::Instant>> {
+        watch::channel(None).1
     }
 
     /// Whether it is worth it for `instance` to ask for the lock. It is if the store fails, so that the caller learns why.

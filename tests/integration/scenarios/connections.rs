@@ -7,7 +7,7 @@ use std::{
 };
 
 use kube::Config;
-use leasewarden::LeaseLockService;
+use leasewarden::{LeaderElector, LeaseLockService, election::Leader};
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::log;
@@ -136,6 +136,28 @@ async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_ne
     assert!(renewed.is_valid());
     released.release().await;
     drop(standby.leads().await);
+}
+
+/// linkerd/linkerd2#12469: the controller's watches die in silence too, and kube needs minutes to notice that.
+#[tokio::test]
+async fn a_standby_whose_connections_froze_gets_a_new_controller() {
+    let ns = Namespace::new("frozen-standby").await;
+    let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
+    let _held = Replica::new(ns.locks(), "a", 3600).leads().await;
+    let locks = ns.locks_with(wire.config(ns.config.clone()));
+    let election = LeaderElector::new(locks).campaign("orders").unwrap();
+    let (count, starts) = watch::channel(0);
+    tokio::spawn(election.run_until_shutdown(move || {
+        count.send_modify(|count| *count += 1);
+        std::future::pending()
+    }));
+    eventually("it stands by", async || {
+        matches!(*election.leader().borrow(), Leader::Other(_))
+    })
+    .await;
+    let before = *starts.borrow();
+    wire.freeze.send_replace(());
+    eventually("a new controller", async || *starts.borrow() > before).await;
 }
 
 /// Two API servers with the same Leases. `broken` reaches their etcd through a wire.
