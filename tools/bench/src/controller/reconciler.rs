@@ -27,7 +27,7 @@ pub(crate) type Print = Arc<dyn Fn(&str) + Send + Sync>;
 /// Reconciles the `objects` of the namespace `objects-N`. `gate` calls [`reconcile`] if this process leads.
 ///
 /// Prints `ready` when each object has reached the gate. Prints `effect` when the first reconcile begins, and whenever one of the busy
-/// object ends. Prints `noticed` when it reconciles the object `new`.
+/// object ends. Prints `noticed` when it reconciles `object-new`.
 pub(crate) async fn control<F>(
     client: Client,
     objects: usize,
@@ -56,7 +56,7 @@ pub(crate) async fn control<F>(
 pub(crate) async fn reconcile(object: Arc<ConfigMap>, print: Arc<Print>) -> Result<Action, Infallible> {
     static FIRST: Once = Once::new();
     FIRST.call_once(|| print("effect"));
-    if object.name_any() == "new" {
+    if object.name_any() == "object-new" {
         print("noticed");
     }
     if object.name_any() != "object-0" {

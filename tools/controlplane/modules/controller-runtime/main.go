@@ -76,7 +76,7 @@ var first sync.Once
 
 func work(_ context.Context, request reconcile.Request) (reconcile.Result, error) {
 	first.Do(func() { report("effect") })
-	if request.Name == "new" {
+	if request.Name == "object-new" {
 		report("noticed")
 	}
 	if request.Name != "object-0" {

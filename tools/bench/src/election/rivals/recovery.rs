@@ -33,6 +33,9 @@ use crate::{
 const DOWN: Duration = Duration::from_secs(42);
 /// How soon a replica that has exited starts again. The kubelet's backoff would be longer.
 const RESTART: Duration = Duration::from_secs(1);
+/// It is on the last page of a list. When kube lists again, it loses the reconcile of a new object on an earlier page, because its cache
+/// lacks that object until the list ends. The Rust rivals would then never finish.
+const NEW: &str = "object-new";
 
 /// Returns the table. The objects must exist.
 pub(super) fn measure(stage: &Stage, objects: u32, outages: u32) -> Result<String, Error> {
@@ -47,14 +50,7 @@ pub(super) fn measure(stage: &Stage, objects: u32, outages: u32) -> Result<Strin
         "|---|---|---|---|---|".to_owned(),
     ];
     for (nth, side) in SIDES.iter().enumerate() {
-        let samples: Result<Vec<_>, _> = rounds.iter().map(|round| round[nth].as_ref()).collect();
-        let samples = match samples {
-            Ok(samples) => samples,
-            Err(why) => {
-                lines.push(format!("| {} | **failed**: {why} | | | |", side.name()));
-                continue;
-            }
-        };
+        let samples: Vec<_> = rounds.iter().map(|round| &round[nth]).collect();
         let cells = |times: Vec<f64>| match Summary::of(times) {
             Some(times) => format!("{} | {}", time(times.median), time(times.worst)),
             None => "it never stopped leading |".to_owned(),
@@ -73,7 +69,7 @@ struct Sample {
 }
 
 /// A sample for each of [`SIDES`].
-fn outage(stage: &Stage, objects: u32, round: u32) -> Result<Vec<Result<Sample, Error>>, Error> {
+fn outage(stage: &Stage, objects: u32, round: u32) -> Result<Vec<Sample>, Error> {
     let namespace = format!("recovery-{round}");
     stage.namespaces(std::slice::from_ref(&namespace))?;
     let start = |side: Side, nth: usize| {
@@ -109,12 +105,17 @@ fn outage(stage: &Stage, objects: u32, round: u32) -> Result<Vec<Result<Sample, 
         (runtime.block_on(interrupt(stage, &api)), watching.join())
     });
     let (ended, events) = (ended?, events.map_err(|_| "a measurement panicked")?);
-    runtime.block_on(timeout(LIMIT, api.delete("new", &DeleteParams::default())))??;
+    runtime.block_on(timeout(LIMIT, api.delete(NEW, &DeleteParams::default())))??;
     let sample = |(elected, noticed): (u64, u64)| Sample {
         from_end: seconds(ended, noticed),
         from_leading: (elected > began).then(|| seconds(elected.max(ended), noticed)),
     };
-    Ok(events.into_iter().map(|times| times.map(sample)).collect())
+    progress(&format!("it lasted {}", time(seconds(began, ended))));
+    let mut samples = Vec::new();
+    for (side, times) in SIDES.iter().zip(events) {
+        samples.push(sample(times.map_err(|why| format!("{}: {why}", side.name()))?));
+    }
+    Ok(samples)
 }
 
 /// Returns when the outage ended.
@@ -123,7 +124,7 @@ async fn interrupt(stage: &Stage, api: &Api<ConfigMap>) -> Result<u64, Error> {
     tokio::time::sleep(DOWN).await;
     stage.plane.start_apiserver_for_leases().await?;
     let (ended, mut object) = (now(), ConfigMap::default());
-    object.metadata.name = Some("new".to_owned());
+    object.metadata.name = Some(NEW.to_owned());
     timeout(LIMIT, api.create(&PostParams::default(), &object)).await??;
     Ok(ended)
 }
@@ -139,6 +140,7 @@ fn until_noticed(
             let events = replica.events();
             if let Some(noticed) = events.iter().find(|event| event.event == What::Noticed) {
                 let is_election = |event: &&Event| event.event == What::Elected && event.at <= noticed.at;
+                // The Go program prints its election beside its first reconciles, so that line may come a moment later.
                 return Ok((events.iter().rfind(is_election).unwrap_or(noticed).at, noticed.at));
             }
             if replica.has_ended() {
