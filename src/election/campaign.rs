@@ -5,7 +5,10 @@ mod controller;
 use std::{
     fmt,
     future::Future,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -59,6 +62,8 @@ struct Campaign {
     contact: Arc<Contact>,
     /// That of the first call of `resign`.
     resign_limit: OnceLock<Duration>,
+    /// Set by `run_until_shutdown`, when only a restart of the process helps.
+    has_failed: AtomicBool,
     coordinator: LeaderElectionCoordinator,
     state: watch::Sender<State>,
     leader: watch::Receiver<Leader>,
@@ -149,6 +154,7 @@ impl LeaderElector {
             elector: self.clone(),
             contact,
             resign_limit: OnceLock::new(),
+            has_failed: AtomicBool::new(false),
             coordinator,
             state,
             leader,
@@ -312,9 +318,10 @@ impl Election {
         shutdown.await
     }
 
-    /// For a liveness probe: whether the thread that renews the locks of this process runs.
+    /// For a liveness probe: whether the thread that renews the locks of this process runs, and no
+    /// [controller](Self::run_until_shutdown) has failed.
     pub fn is_alive(&self) -> bool {
-        self.0.coordinator.is_alive()
+        self.0.coordinator.is_alive() && !self.0.has_failed.load(Relaxed)
     }
 
     /// For a readiness probe: true until you [`resign`](Self::resign). A standby is ready too. Otherwise a rolling update would wait

@@ -113,7 +113,7 @@ pub enum CoordinatorError {
 /// Some streams did not stop within the limit of [`shutdown`](LeaderElectionCoordinator::shutdown). Exit anyway: their locks then
 /// expire.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("these streams did not stop in time, and their locks will expire: {}", list(.streams))]
+#[error("these streams did not stop in time, and their locks will expire once this process has exited: {}", list(.streams))]
 #[non_exhaustive]
 pub struct Unfinished {
     /// Their names.

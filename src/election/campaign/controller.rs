@@ -6,15 +6,16 @@ use std::{
     io,
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
+    sync::atomic::Ordering::Relaxed,
     time::Duration,
 };
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::Fuse};
 use tokio::{
     select,
     time::{sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::Election;
 use crate::{
@@ -42,6 +43,11 @@ pub enum ControllerError {
     /// The controller or a reconcile panicked, with this message.
     #[error("the controller panicked: {0}")]
     Panicked(String),
+    /// A reconcile blocks its thread, so it cannot be cancelled. Only an election with a watchdog reports this.
+    #[error(
+        "a reconcile blocks its thread, so this replica cannot lead again. Restart it, and look for a deadlock"
+    )]
+    Blocked,
     /// The operating system refused a signal handler.
     #[error("cannot listen for SIGTERM and Ctrl-C")]
     Signals(#[source] io::Error),
@@ -117,13 +123,18 @@ impl Election {
     ///
     /// * **After an outage of the store**, a standby or a former leader drops its controller, and calls `controller` again. The old one
     ///   has a stale cache, and would wait out its backoff. So create your reflectors inside the closure. Join several controllers
-    ///   there instead of spawning them, so that they are dropped too.
+    ///   there instead of spawning them, so that they are dropped too. If you create your `Client` there as well, it has no
+    ///   connection that died silently.
     /// * **With a [watchdog](crate::LeaderElector::watchdog)**, each completed reconcile is progress, and so is having none to run.
-    /// * **A shutdown** takes at most 25 s, or a little more than a longer [drain timeout](crate::LeaderElector::drain_timeout) that you
-    ///   have set. SIGTERM and Ctrl-C no longer end the process by themselves, so exit when this returns.
+    /// * **A shutdown** cancels the reconciles after the [drain timeout](crate::LeaderElector::drain_timeout), or on a second Ctrl-C. Unless
+    ///   you have set that timeout, it ends within 25 s. Signals no longer end the process by themselves, so exit when this returns.
     ///
     /// # Errors
-    /// [`ControllerError`] if the controller ends or panics, or if the lock was not released in time.
+    /// [`ControllerError`] if the controller ends, panics or is blocked, or if the lock was not released in time. To stop for a reason of
+    /// your own, call `resign` instead of kube's `graceful_shutdown_on`.
+    ///
+    /// Answer your liveness probe with [`is_alive`](Self::is_alive), which is false once the controller has failed. Tokio waits for a blocked
+    /// thread, so your process may be unable to exit.
     ///
     /// # Panics
     /// If the Tokio runtime lacks timers or I/O. `#[tokio::main]` has both.
@@ -142,13 +153,18 @@ impl Election {
         let election = ResignOnDrop(self.clone());
         async move {
             let election = election;
-            election.0.clone().run_until(stop_signal(), controller).await
+            election
+                .0
+                .clone()
+                .run_until(stop_signal(), tokio::signal::ctrl_c(), controller)
+                .await
         }
     }
 
     async fn run_until<F: Future<Output = ()>>(
         self,
         signal: impl Future<Output = io::Result<()>>,
+        second_signal: impl Future<Output = io::Result<()>>,
         controller: impl FnMut() -> F,
     ) -> Result<(), ControllerError> {
         let mut stop = pin!(async {
@@ -159,9 +175,14 @@ impl Election {
             }
         });
         let mut running = Box::pin(self.supervise(controller).fuse());
+        // Not on the caller's runtime, whose timers stop if all its threads are blocked.
+        let runtime = self.0.elector.locks.clock().runtime();
+        let blocked = AbortOnDropHandle::new(runtime.spawn(self.clone().fail_if_blocked()));
         let mut result = select! {
             biased;
             stopped = &mut stop => stopped,
+            // The release would wait for the blocked reconcile.
+            Ok(Some(error)) = blocked => return Err(error),
             ended = &mut running => match ended {
                 Ok(()) => timeout(SIGNAL_DELAY, stop).await.unwrap_or(Err(ControllerError::ControllerEnded)),
                 panicked => panicked,
@@ -171,11 +192,17 @@ impl Election {
             self.report_failure(error);
         }
         let mut resign = pin!(self.resign(self.shutdown_limit()));
+        let mut second_signal = pin!(second_signal.fuse());
+        let stream = self.0.stream.clone();
+        emit(
+            move || tracing::info!(target: ELECTION, %stream, "shutting down, once the running reconciles have finished"),
+        );
         loop {
             select! {
                 biased;
                 resigned = &mut resign => return result.and(resigned.map_err(Into::into)),
                 ended = &mut running => result = result.and(ended),
+                Ok(()) = &mut second_signal => running.set(Fuse::terminated()),
             }
         }
     }
@@ -216,7 +243,27 @@ impl Election {
         }
     }
 
+    /// Waits for a reconcile that does not end although it was cancelled. Only a watchdog says how long is too long.
+    async fn fail_if_blocked(self) -> Option<ControllerError> {
+        let limit = self.0.elector.watchdog?.max(self.0.elector.ttl.as_duration());
+        let mut state = self.0.state.subscribe();
+        loop {
+            let (over, reconciles) = {
+                let state = state.wait_for(|state| state.term.is_some()).await.ok()?;
+                let term = state.term.as_ref()?;
+                (term.over.clone(), term.reconciles.clone())
+            };
+            over.cancelled().await;
+            reconciles.close();
+            if timeout(limit, reconciles.wait()).await.is_err() {
+                self.report_failure(&ControllerError::Blocked);
+                return Some(ControllerError::Blocked);
+            }
+        }
+    }
+
     fn report_failure(&self, error: &ControllerError) {
+        self.0.has_failed.store(true, Relaxed);
         if let Some(leadership) = self.leadership() {
             // The text of a panic may have users' data, so only the log has that.
             leadership.fail(match error {

@@ -40,11 +40,11 @@ impl Replica {
                 .elected()
                 .for_each(move |()| gate(number, done.clone()).map(drop))
         };
-        let task = tokio::spawn(
-            election
-                .clone()
-                .run_until(signal.clone().cancelled_owned().map(Ok), controller),
-        );
+        let task = tokio::spawn(election.clone().run_until(
+            signal.clone().cancelled_owned().map(Ok),
+            pending(),
+            controller,
+        ));
         sleep(secs(1.0)).await;
         Self {
             election,
@@ -145,6 +145,20 @@ async fn the_watchdog_spares_an_idle_or_busy_controller_and_deposes_one_that_han
     assert_took(began, 5.0);
     sleep(secs(1.0)).await;
     assert_eq!(store.end().0, Some(Outcome::Stalled));
+    sleep(secs(60.0)).await;
+    assert!(a.election.is_leader() && a.election.is_alive());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reconcile_that_cannot_be_cancelled_fails_its_replica_and_a_standby_takes_over() {
+    let store = Store::new();
+    let a = Replica::start(store.elector(15).watchdog(secs(5.0)).unwrap(), 0.0).await;
+    let b = Replica::start(store.elector(15), 0.0).await;
+    // As on a blocked thread, this is neither polled nor dropped.
+    let _blocked = a.election.gate(|(), ()| pending::<Result<(), ()>>(), ())((), ());
+    sleep(secs(25.0)).await;
+    assert!(b.election.is_leader() && !a.election.is_alive());
+    assert!(matches!(a.task.await.unwrap(), Err(ControllerError::Blocked)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,8 +173,23 @@ async fn a_controller_that_ends_or_panics_is_an_error_and_frees_the_lock() {
         let ended = election.run_until_shutdown(controller).await;
         assert!(ended.unwrap_err().to_string().contains(error));
         assert_eq!(store.end(), (Some(Outcome::Failed), Some(cause.to_owned())));
-        assert!(!election.is_ready());
+        assert!(!election.is_ready() && !election.is_alive());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_ctrl_c_cancels_the_reconciles() {
+    let (store, began) = (Store::new(), Instant::now());
+    let election = store.elector(15).campaign("orders").unwrap();
+    let [first, second] = [1.0, 3.0].map(|at| sleep(secs(at)).map(Ok));
+    let controller = || election.if_leader(pending::<()>).map(drop);
+    election
+        .clone()
+        .run_until(first, second, controller)
+        .await
+        .unwrap();
+    assert_took(began, 3.0);
+    assert_eq!(store.end().0, Some(Outcome::Stopped));
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,7 +197,7 @@ async fn a_controller_may_see_the_signal_first() {
     let election = Store::new().elector(15).campaign("orders").unwrap();
     let signal = CancellationToken::new();
     let late = signal.cancelled().then(|()| sleep(secs(0.1)));
-    let running = election.run_until(late.map(Ok), || async { signal.cancel() });
+    let running = election.run_until(late.map(Ok), pending(), || async { signal.cancel() });
     running.await.unwrap();
 }
 
