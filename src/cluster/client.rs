@@ -46,13 +46,6 @@ const PING: Duration = Duration::from_secs(3);
 /// How long a handshake may take before one more request begins another.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
-/// For how long the connection had been silent at least, when a request failed with `error`.
-pub(crate) fn silence_before(error: &(dyn std::error::Error + 'static)) -> Duration {
-    let missed_ping = std::iter::successors(Some(error), |error| error.source())
-        .any(|error| error.downcast_ref().is_some_and(hyper::Error::is_timeout));
-    if missed_ping { PING } else { Duration::ZERO }
-}
-
 /// A client for `config`. Call it inside the runtime that drives the connections.
 ///
 /// It never repeats a request, whatever `config` says. If the credentials come from a plugin that has not run yet, this blocks until

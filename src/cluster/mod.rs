@@ -25,7 +25,7 @@ mod pool;
 mod route;
 mod tcp;
 
-pub(crate) use client::{client, clients, silence_before};
+pub(crate) use client::{client, clients};
 pub use error::ClusterError;
 pub use kubeconfig::{config, config_from};
 pub(crate) use kubeconfig::{find, log_in};

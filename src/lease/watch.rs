@@ -3,7 +3,7 @@
 //! The watch only makes standbys quicker. While it fails, they notice a release only when the lock would have expired. The watch selects
 //! Leases by label, because other programs may keep Leases in the same namespace.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Mutex, time::Duration};
 
 use futures_util::TryStreamExt;
 use kube::{
@@ -21,12 +21,12 @@ use super::{
     wire::{LOCK_AND_NOTE_SELECTOR, Lease},
 };
 use crate::{
-    cluster::silence_before,
     lock::chain,
     support::{
         backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
         log::emit,
+        mutex::lock,
         retry_after::obeying_retry_after,
         telemetry::LEASE,
     },
@@ -46,6 +46,9 @@ pub(super) enum Update {
 const WATCH_SECONDS: u32 = 40;
 /// After this long without an event or an end, the watch is dead. Standbys may miss a release for so long, whatever the TTL is.
 const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+/// hyper does not say that it closed a connection for an unanswered ping. But that takes 6 s of silence, and a leader renews every 5 s by
+/// default.
+const UNANSWERED_PING: Duration = Duration::from_millis(5500);
 /// The time limit of a list, and of the beginning of a watch.
 const ANSWER: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -63,7 +66,9 @@ pub(super) async fn watch(
     down_since: Sender<Option<Instant>>,
     tell: impl Fn(Update) + Send + Sync,
 ) {
+    let heard = Mutex::new(Instant::now());
     let tell = |update| {
+        *lock(&heard) = Instant::now();
         down_since.send_if_modified(|since| since.take().is_some());
         tell(update);
     };
@@ -81,9 +86,10 @@ pub(super) async fn watch(
             _ => None,
         };
         // A watch that was only closed shows no outage: some proxies close each one.
-        let silence = silence_before(&error);
-        if !silence.is_zero() || (version.is_none() && !matches!(code, Some(403 | 429))) {
-            down_since.send_modify(|since| *since = since.or(Instant::now().checked_sub(silence)));
+        let silent_since =
+            Some(*lock(&heard)).filter(|heard| code.is_none() && heard.elapsed() > UNANSWERED_PING);
+        if silent_since.is_some() || (version.is_none() && !matches!(code, Some(403 | 429))) {
+            down_since.send_modify(|since| *since = since.or(silent_since).or(Some(Instant::now())));
         }
         // A list is expensive, so spare a busy server. After any other error, the version may be the cause.
         if code != Some(429) {

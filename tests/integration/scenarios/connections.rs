@@ -143,7 +143,8 @@ async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_ne
 async fn a_standby_whose_connections_froze_gets_a_new_controller() {
     let ns = Namespace::new("frozen-standby").await;
     let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
-    let _held = Replica::new(ns.locks(), "a", 3600).leads().await;
+    let leader = Replica::new(ns.locks(), "a", 15);
+    let _held = leader.leads().await;
     let locks = ns.locks_with(wire.config(ns.config.clone()));
     let election = LeaderElector::new(locks).campaign("orders").unwrap();
     let (count, starts) = watch::channel(0);
@@ -155,6 +156,8 @@ async fn a_standby_whose_connections_froze_gets_a_new_controller() {
         matches!(*election.leader().borrow(), Leader::Other(_))
     })
     .await;
+    // By then, the watch is open.
+    leader.renews(1).await;
     let before = *starts.borrow();
     wire.freeze.send_replace(());
     eventually("a new controller", async || *starts.borrow() > before).await;
