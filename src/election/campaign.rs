@@ -13,7 +13,10 @@ use std::{
 };
 
 use futures_util::{FutureExt, Stream, StreamExt, stream::unfold};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerToken},
@@ -64,6 +67,8 @@ struct Campaign {
     resign_limit: OnceLock<Duration>,
     /// Set by `run_until_shutdown`, when only a restart of the process helps.
     has_failed: AtomicBool,
+    /// Notified from the controller's task, if there is a watchdog.
+    heartbeat: Notify,
     coordinator: LeaderElectionCoordinator,
     state: watch::Sender<State>,
     leader: watch::Receiver<Leader>,
@@ -155,6 +160,7 @@ impl LeaderElector {
             contact,
             resign_limit: OnceLock::new(),
             has_failed: AtomicBool::new(false),
+            heartbeat: Notify::new(),
             coordinator,
             state,
             leader,

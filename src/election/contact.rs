@@ -20,6 +20,7 @@ pub(super) struct Contact {
     /// Cancelled once it is known whether this process begins as the leader.
     pub(super) settled: CancellationToken,
     failing_since: Mutex<Option<Instant>>,
+    last_reached: Mutex<Option<Instant>>,
     recovery: Mutex<CancellationToken>,
 }
 
@@ -43,10 +44,13 @@ impl Contact {
     }
 
     fn failed(&self, since: Instant) {
+        // A request that was sent during an outage may fail after its end.
+        let since = lock(&self.last_reached).map_or(since, |reached| reached.max(since));
         lock(&self.failing_since).get_or_insert(since);
     }
 
     fn reached(&self) {
+        *lock(&self.last_reached) = Some(Instant::now());
         let since = lock(&self.failing_since).take();
         if since.is_some_and(|since| since.elapsed() >= OUTAGE_MIN) {
             std::mem::take(&mut *lock(&self.recovery)).cancel();

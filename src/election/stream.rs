@@ -258,7 +258,7 @@ impl RegisteredStream {
     fn warn_of_dropped_work(&self) {
         let (stream, drain) = (self.name.clone(), self.drain_timeout());
         let advice = if self.shutdown.cut_off.is_cancelled() {
-            "the limit of the shutdown. To give it more time, raise that limit and drain_timeout".to_owned()
+            "the limit of the shutdown. To give it more time, raise drain_timeout, and the limit if you pass one".to_owned()
         } else if drain.is_zero() {
             // The program wants its work dropped.
             return;

@@ -46,8 +46,8 @@ pub(super) enum Update {
 const WATCH_SECONDS: u32 = 40;
 /// After this long without an event or an end, the watch is dead. Standbys may miss a release for so long, whatever the TTL is.
 const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
-/// hyper does not say that it closed a connection for an unanswered ping. But that takes 6 s of silence, and a leader renews every 5 s by
-/// default.
+/// hyper does not say that it closed a connection for an unanswered ping, but that takes 6 s of silence. With a long TTL, a healthy watch
+/// is as silent. If that one breaks, a standby's controller lists its objects without need.
 const UNANSWERED_PING: Duration = Duration::from_millis(5500);
 /// The time limit of a list, and of the beginning of a watch.
 const ANSWER: Duration = Duration::from_secs(30);
@@ -176,4 +176,41 @@ async fn list_and_watch(
 async fn within<T>(limit: Duration, answer: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
     let answer = timeout(limit, answer).await;
     answer.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_or_a_watch_that_is_closed_at_once_is_no_outage() {
+        for (list, is_outage) in [(200, false), (403, false), (429, false), (502, true)] {
+            let server = tower::service_fn(move |request: http::Request<Body>| async move {
+                if request.uri().to_string().contains("watch=true") {
+                    return Err("closed");
+                }
+                let body = if list == 200 {
+                    r#"{"metadata":{"resourceVersion":"1"},"items":[]}"#
+                } else {
+                    "no"
+                };
+                Ok(http::Response::builder()
+                    .status(list)
+                    .body(Body::from(Vec::from(body)))
+                    .unwrap())
+            });
+            let (down_since, seen) = tokio::sync::watch::channel(None);
+            let watching = watch(
+                Client::new(server, "ns"),
+                "ns".to_owned(),
+                None,
+                down_since.clone(),
+                drop,
+            );
+            timeout(Duration::from_secs(120), watching).await.unwrap_err();
+            assert_eq!(seen.has_changed().unwrap(), is_outage, "{list}");
+        }
+    }
 }

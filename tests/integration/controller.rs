@@ -6,7 +6,7 @@ mod example;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use leasewarden::{LeaderElector, lock::InMemoryLockService};
+use leasewarden::{LeaderElector, election::ControllerError, lock::InMemoryLockService};
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::{command, is_stopped, log};
 use serde_json::json;
@@ -121,6 +121,27 @@ async fn a_standby_that_was_cut_off_gets_a_new_controller_and_resigns_on_ctrl_c(
         ns.name()
     );
     assert_eq!((count(&replica, &place), count(&replica, "Restarting")), (1, 1));
+}
+
+#[tokio::test]
+async fn a_controller_that_blocks_the_only_thread_fails_the_liveness_probe() {
+    let ns = Namespace::new("blocked").await;
+    let elector = LeaderElector::new(ns.locks()).ttl(secs(3));
+    let election = elector
+        .watchdog(Duration::from_secs(1))
+        .unwrap()
+        .campaign("orders")
+        .unwrap();
+    let deadline = Instant::now() + LIMIT;
+    let controller = || async {
+        while election.is_alive() {
+            assert!(Instant::now() < deadline);
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        std::future::pending().await
+    };
+    let ended = election.run_until_shutdown(controller).await;
+    assert!(matches!(ended, Err(ControllerError::Blocked)), "{ended:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{FutureExt, future::Fuse};
+use futures_util::{
+    FutureExt,
+    future::{Fuse, join},
+};
 use tokio::{
     select,
     time::{sleep, timeout},
@@ -43,10 +46,8 @@ pub enum ControllerError {
     /// The controller or a reconcile panicked, with this message.
     #[error("the controller panicked: {0}")]
     Panicked(String),
-    /// A reconcile blocks its thread, so it cannot be cancelled. Only an election with a watchdog reports this.
-    #[error(
-        "a reconcile blocks its thread, so this replica cannot lead again. Restart it, and look for a deadlock"
-    )]
+    /// The controller or a reconcile blocks its thread, so it cannot be cancelled. Only an election with a watchdog reports this.
+    #[error("the controller or a reconcile blocks its thread. Restart this replica, and look for a deadlock")]
     Blocked,
     /// The operating system refused a signal handler.
     #[error("cannot listen for SIGTERM and Ctrl-C")]
@@ -239,11 +240,12 @@ impl Election {
             if let Some(term) = &self.0.state.borrow().term {
                 term.progress_if_idle();
             }
+            self.0.heartbeat.notify_waiters();
             sleep((watchdog / 4).min(Duration::from_secs(1))).await;
         }
     }
 
-    /// Waits for a reconcile that does not end although it was cancelled. Only a watchdog says how long is too long.
+    /// After each term, checks that its reconciles end, and that the controller's task runs. Only a watchdog says how long is too long.
     async fn fail_if_blocked(self) -> Option<ControllerError> {
         let limit = self.0.elector.watchdog?.max(self.0.elector.ttl.as_duration());
         let mut state = self.0.state.subscribe();
@@ -255,7 +257,10 @@ impl Election {
             };
             over.cancelled().await;
             reconciles.close();
-            if timeout(limit, reconciles.wait()).await.is_err() {
+            if timeout(limit, join(reconciles.wait(), self.0.heartbeat.notified()))
+                .await
+                .is_err()
+            {
                 self.report_failure(&ControllerError::Blocked);
                 return Some(ControllerError::Blocked);
             }
