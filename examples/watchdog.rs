@@ -1,5 +1,4 @@
-//! A leader that reports its failures, and is replaced if its work hangs. It leads once, and exits after a failure or a stall,
-//! so that Kubernetes restarts its container.
+//! A plain lock with a watchdog. If the work fails or hangs, the lock is released, and the program exits with an error.
 
 use std::{error::Error, io, time::Duration};
 

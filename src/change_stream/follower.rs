@@ -24,16 +24,16 @@ use crate::Leadership;
 /// [rebuild hook](Self::rebuild) or a starting point in the [options](Self::options), the follower begins at the current time.
 ///
 /// ```no_run
-/// # use leasewarden::{LeaderElector, change_stream::Follower, mongodb::Database};
-/// # async fn example(elector: LeaderElector, shop: Database) -> Result<(), Box<dyn std::error::Error>> {
-/// let leadership = elector.lead("orders").await?;
-/// Follower::database(&shop)
-///     .run_each(&leadership, async move |event| {
-///         println!("{:?}", event.full_document);
-///         Ok(())
-///     })
-///     .await?;
-/// # Ok(()) }
+/// # use leasewarden::{Leadership, change_stream::{FollowError, Follower}, mongodb::Database};
+/// /// Register this with your `LeaderElectionCoordinator`.
+/// async fn follow(shop: Database, leadership: Leadership) -> Result<(), FollowError> {
+///     Follower::database(&shop)
+///         .run_each(&leadership, async move |event| {
+///             println!("{:?}", event.full_document);
+///             Ok(())
+///         })
+///         .await
+/// }
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
