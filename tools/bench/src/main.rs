@@ -33,7 +33,7 @@ enum Command {
     Election(election::Options),
     /// Leader election beside other libraries. Draws the plots of the docs (9 minutes)
     Rivals(election::RivalsOptions),
-    /// From SIGTERM to a controller's next reconcile, beside other libraries (7 minutes)
+    /// From SIGTERM or an outage to a controller's next reconcile, beside other libraries (17 minutes)
     Controller(election::controller::Options),
     /// Replicas that spread their streams (8 minutes)
     Spread {

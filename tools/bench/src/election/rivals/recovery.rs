@@ -29,8 +29,8 @@ use crate::{
     stats::Summary,
 };
 
-/// The API server needs about 3 s more to start.
-const DOWN: Duration = Duration::from_secs(42);
+/// The API server needs about 1 s more to start.
+const DOWN: Duration = Duration::from_secs(44);
 /// How soon a replica that has exited starts again. The kubelet's backoff would be longer.
 const RESTART: Duration = Duration::from_secs(1);
 /// It is on the last page of a list. When kube lists again, it loses the reconcile of a new object on an earlier page, because its cache
