@@ -304,22 +304,13 @@ impl Drop for ResignOnDrop {
 
 async fn stop_signal() -> io::Result<()> {
     #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate())?;
-        select! {
-            _ = terminate.recv() => Ok(()),
-            pressed = tokio::signal::ctrl_c() => pressed,
-        }
-    }
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    // This is how a Windows container is stopped.
     #[cfg(windows)]
-    {
-        // This is how a Windows container is stopped.
-        let mut shutdown = tokio::signal::windows::ctrl_shutdown()?;
-        select! {
-            _ = shutdown.recv() => Ok(()),
-            pressed = tokio::signal::ctrl_c() => pressed,
-        }
+    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
+    select! {
+        _ = terminate.recv() => Ok(()),
+        pressed = tokio::signal::ctrl_c() => pressed,
     }
 }
 
