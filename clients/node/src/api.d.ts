@@ -77,6 +77,17 @@ export function lead(stream: string, options?: number | LeadOnceOptions): Promis
 export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOnceOptions): Promise<T>;
 
 /**
+ * Waits for the lock, awaits `work`, releases the lock, and returns the work's result. If the lock was lost or the work was asked to stop,
+ * this throws a `LockError` with the code "interrupted". With any other code, the work never began. An error of `work` comes first.
+ * The lock is not reentrant.
+ */
+export function withLock<T>(
+  name: string,
+  work: (leadership: Leadership) => Promise<T> | T,
+  options?: Omit<LeadOnceOptions, "minHoldMs">,
+): Promise<T>;
+
+/**
  * Awaits `work` unless another replica runs this job, or has begun it within `minHoldMs`. Returns whether it ran. Call this from the
  * scheduler of each replica. An error of `work` is reported as a failure, and thrown. If the server cannot tell, this throws a `LockError`.
  * If the job is stopped or loses its lock, this emits a warning, and still returns true.

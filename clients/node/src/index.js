@@ -5,6 +5,6 @@
 const { lead } = require("./lead.js");
 const { acquire, release, renew } = require("./locks.js");
 const { LockError } = require("./server.js");
-const { leadOnce, leadUntilShutdown, runJob } = require("./work.js");
+const { leadOnce, leadUntilShutdown, runJob, withLock } = require("./work.js");
 
-module.exports = { LockError, acquire, lead, leadOnce, leadUntilShutdown, release, renew, runJob };
+module.exports = { LockError, acquire, lead, leadOnce, leadUntilShutdown, release, renew, runJob, withLock };

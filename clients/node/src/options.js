@@ -17,6 +17,7 @@ const NAMES = {
   leadOnce: [...LEAD, "waitMs"],
   leadUntilShutdown: [...LEAD, "restart"],
   runJob: LEAD,
+  withLock: [...LOCK, "signal", "watchdogMs", "waitMs"],
 };
 
 /** @type {Set<string>} */
@@ -45,7 +46,7 @@ function checkOptions(call, given) {
     if (known.includes(name) || value === undefined) continue;
     const text = `${call} has no option ${JSON.stringify(name)}. Its options are ${known.join(", ")}`;
     // Programs may pass an object with more properties to the older functions.
-    if (call === "runJob") throw new TypeError(text);
+    if (call === "runJob" || call === "withLock") throw new TypeError(text);
     warnOnce(text);
   }
   /** @type {Partial<Options>} */

@@ -11,12 +11,31 @@ const { LockError, checkTarget } = require("./server.js");
 const { pause } = require("./signals.js");
 
 const LONGEST_PAUSE_MS = 60000;
+// A plain lock logs a wait that is longer.
+const QUIET_WAIT_MS = 2000;
 
 /** @type {typeof api.leadOnce} */
 async function leadOnce(stream, work, given) {
   checkWork(work);
   const options = checkOptions("leadOnce", given);
   return perform(await compete(stream, options), work, options.signal);
+}
+
+/** @type {typeof api.withLock} */
+async function withLock(name, work, given) {
+  checkWork(work);
+  const options = checkOptions("withLock", given);
+  const lock = `the lock ${JSON.stringify(name)}`;
+  const notice = setTimeout(() => process.emitWarning(`waiting for ${lock}`, "Leasewarden"), QUIET_WAIT_MS);
+  const leadership = await compete(name, options).finally(() => clearTimeout(notice));
+  try {
+    const result = await perform(leadership, work, options.signal);
+    if (leadership.ending === "returned" && !leadership.wasLost) return result;
+  } catch (error) {
+    if (!isAbort(error, options.signal, leadership)) throw error;
+  }
+  const event = leadership.wasLost ? "was lost" : `was released after ${leadership.ending ? "a failure" : "a request to stop"}`;
+  throw new LockError({ status: 409, code: "interrupted", detail: `${lock} ${event}, so its work may be unfinished. Run it again` });
 }
 
 /** @type {typeof api.runJob} */
@@ -66,7 +85,7 @@ async function leadUntilShutdown(stream, work, given) {
         await pause(0); // the warning is printed later, and the error may end the process
         throw failure.error;
       }
-      const next = signal?.aborted ? " during the shutdown" : `. Competing again in ${(pauseMs / 1000).toFixed(1)} s`;
+      const next = signal?.aborted ? " during the shutdown" : `. Competing again in ${(pauseMs / 1000).toFixed(1)} s at the earliest`;
       process.emitWarning(event + next, { type: "Leasewarden", detail: describe(failure.error) });
     } else if (leadership?.ending === "returned" && !options.minHoldMs) {
       warnOnce(
@@ -111,4 +130,4 @@ async function perform(leadership, work, signal, job) {
  */
 const isAbort = (error, signal, leadership) => isAbortOf(error, [signal, leadership?.stopping, leadership?.lost]);
 
-module.exports = { leadOnce, leadUntilShutdown, runJob };
+module.exports = { leadOnce, leadUntilShutdown, runJob, withLock };

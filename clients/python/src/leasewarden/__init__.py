@@ -9,7 +9,7 @@ Times are in seconds, or a `timedelta`.
 """
 
 from ._endings import Cancelled
-from ._leadership import Leadership, lead, lead_until_shutdown, run_job
+from ._leadership import Leadership, lead, lead_until_shutdown, lock, run_job
 from ._locks import acquire, release, renew
 from ._server import LockError
 
@@ -20,6 +20,7 @@ __all__ = [
     "acquire",
     "lead",
     "lead_until_shutdown",
+    "lock",
     "release",
     "renew",
     "run_job",

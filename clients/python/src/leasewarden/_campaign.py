@@ -21,6 +21,8 @@ from ._reports import DEADLINE, Reports
 from ._server import Json, LockError, Server
 
 RETRY_PAUSE = 1
+# A plain lock logs a wait that is longer.
+QUIET_WAIT = 2
 # The server sends a line at least every 5 s. After this time without one, a standby connects again.
 _SILENCE = 15
 # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
@@ -92,6 +94,29 @@ class Campaign:
             _log.warning("no longer leading %r: the lock was not renewed in time", self.stream)
         self.reports.settle(error, is_valid=self.is_valid(), is_lost=self.was_lost)
         self._set(self.lost, self.stopping)
+
+    def log_wait(self) -> None:
+        """A warning, because a program that is starting has often not set up its log yet."""
+        if not self.decided.is_set():
+            _log.warning("waiting for the lock %r", self.stream)
+
+    def check_complete(self) -> None:
+        """Raises unless the work was free to run to its end. Call it after `end`."""
+        if self.was_lost:
+            event = "was lost"
+        elif self.reports.failure is not None:
+            event = f"was released after a failure ({self.reports.failure})"
+        elif self.reports.is_stopped():
+            event = "was released after a request to stop"
+        else:
+            return
+        detail = f"the lock {self.stream!r} {event}, so its work may be unfinished. Run it again"
+        raise LockError({"status": 409, "code": "interrupted", "detail": detail})
+
+    def check_held(self) -> None:
+        """Short work never asks whether it still leads, and this process may have been busy since it got the lock."""
+        if not self.remaining():
+            raise LockError({"status": 409, "code": "expired", "detail": "lost the lock before the work began"})
 
     def close(self, patience: float = DEADLINE) -> None:
         """Sends the outcome, and releases the lock. After `patience`, that goes on in the background."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from threading import Event
 
-from ._campaign import Campaign
+from ._campaign import QUIET_WAIT, Campaign
 from ._endings import disguised
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._turns import Run, Turns
@@ -81,6 +81,33 @@ def lead(
     return must_enter(_lead(options, shutdown), options, "with")
 
 
+def lock(
+    name: str,
+    ttl: Seconds = 15,
+    *,
+    watchdog: Seconds | None = None,
+    wait: Seconds | None = None,
+    shutdown: Event | None = None,
+    url: str | None = None,
+) -> AbstractContextManager[Leadership]:
+    """Waits for the lock, runs the `with` block, and releases the lock. The options are those of `lead`.
+
+    If the lock was lost or the work was asked to stop, the end of the block raises a `LockError` with the code
+    "interrupted". With any other code, the block never began. An exception of the block comes first.
+    The lock is not reentrant.
+    """
+    options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url)
+    return must_enter(_lock(options, shutdown), options, "with")
+
+
+@contextmanager
+def _lock(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
+    with _lead(options, shutdown, logs_wait=True) as leadership:
+        leadership._campaign.check_held()
+        yield leadership
+    leadership._campaign.check_complete()
+
+
 def lead_until_shutdown(
     stream: str,
     work: Callable[[Leadership], None],
@@ -134,7 +161,7 @@ def run_job(
 
 
 @contextmanager
-def _lead(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
+def _lead(options: Options, shutdown: Event | None, *, logs_wait: bool = False) -> Iterator[Leadership]:
     options.is_entered = True
     with suppress(KeyError, AttributeError, RuntimeError):  # no event loop runs in this thread
         sys.modules["asyncio"].get_running_loop()
@@ -142,6 +169,9 @@ def _lead(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
     campaign = Campaign(options, shutdown)
     try:
         campaign.start()
+        if logs_wait:
+            campaign.decided.wait(QUIET_WAIT)
+            campaign.log_wait()
         campaign.decided.wait()
         yield Leadership(campaign)
     except BaseException as error:

@@ -40,9 +40,7 @@ class Run:
         return False
 
     def begin(self, campaign: Campaign) -> None:
-        # A short job never asks whether it still leads, and this process may have been busy since it got the lock.
-        if not campaign.remaining():
-            raise LockError({"status": 409, "code": "expired", "detail": "lost the lock before the job began"})
+        campaign.check_held()
         self._campaign = campaign
 
 
@@ -108,7 +106,7 @@ class Turns:
             return True
         if self.restart and not is_mistake:
             self._pause = self._back_off()
-            _log.error("%s. Competing again in %.1f s", event, self._pause, exc_info=error)
+            _log.error("%s. Competing again in %.1f s at the earliest", event, self._pause, exc_info=error)
             return True
         advice = ". To compete again after a failure, pass restart=True" if has_begun else ""
         _log.error("%s, so this process no longer competes%s", event, advice, exc_info=error)

@@ -26,7 +26,7 @@ from contextlib import (
     suppress,
 )
 
-from ._campaign import NO_CLEAR, Campaign
+from ._campaign import NO_CLEAR, QUIET_WAIT, Campaign
 from ._cancellation import insistently
 from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
@@ -35,7 +35,7 @@ from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._server import LockError
 from ._turns import Run, Turns
 
-__all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "run_job"]
+__all__ = ["Leadership", "lead", "lead_in_background", "lead_until_shutdown", "lock", "run_job"]
 
 # How long the outcome may block the event loop. An `await` could be cancelled, and would hide the work's error then.
 _PATIENCE = 0.25
@@ -79,7 +79,7 @@ def lead(
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
     If the lock is lost, the block is cancelled, and your code goes on after it, without an exception.
-    To know whether the block has finished, set a variable at its end.
+    If that code relies on the block's work, use `lock`.
     Failures, `watchdog`, `wait` and `min_hold` are as in `leasewarden.lead`.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task,
     which reaches the block at once.
@@ -94,6 +94,29 @@ async def _lead_block(options: Options, shutdown: asyncio.Event | None) -> Async
     async with _lead(options, shutdown) as leadership:
         with _until_lost(leadership):
             yield leadership
+
+
+def lock(
+    name: str,
+    ttl: Seconds = 15,
+    *,
+    watchdog: Seconds | None = None,
+    wait: Seconds | None = None,
+    shutdown: asyncio.Event | None = None,
+    url: str | None = None,
+) -> AbstractAsyncContextManager[Leadership]:
+    """Like `leasewarden.lock`. A loss cancels the block, and raises a `LockError` with the code "interrupted"."""
+    options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url)
+    return must_enter(_lock(options, shutdown), options, "async with")
+
+
+@asynccontextmanager
+async def _lock(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
+    async with _lead(options, shutdown, logs_wait=True) as leadership:
+        leadership._campaign.check_held()
+        with _until_lost(leadership):
+            yield leadership
+    leadership._campaign.check_complete()
 
 
 async def lead_until_shutdown(
@@ -173,7 +196,9 @@ async def run_job(
 
 
 @asynccontextmanager
-async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
+async def _lead(
+    options: Options, shutdown: asyncio.Event | None, *, logs_wait: bool = False
+) -> AsyncIterator[Leadership]:
     options.is_entered = True
     loop = asyncio.get_running_loop()
     decided, stopping, lost = asyncio.Event(), _Latch(), _Latch()
@@ -190,6 +215,7 @@ async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterat
     campaign = Campaign(options, shutdown, notify)
     await _wait_for_earlier_work(options, campaign)
     jobs, is_held = Jobs(loop), False
+    notice = loop.call_later(QUIET_WAIT, campaign.log_wait) if logs_wait else None
     try:
         campaign.start()
         await decided.wait()
@@ -203,6 +229,8 @@ async def _lead(options: Options, shutdown: asyncio.Event | None) -> AsyncIterat
     else:
         campaign.end(None)
     finally:
+        if notice:
+            notice.cancel()
         jobs.close(options, then=lambda: campaign.close(_PATIENCE))
         if is_held and is_left_behind(options):
             _log.warning("keeping the lock of %r until the work's threads end", options.stream)
