@@ -18,6 +18,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
@@ -73,6 +74,14 @@ final class Promises {
             hasOutcomes(stream, "finished,failed lost the lock,stopped,stopped,");
             logged("has lost its lock", 1);
             logged("was stopped", 2);
+        });
+        promise("m1 a plain lock returns only if nothing has cut its work short", Promises::plainLockReportsEachEnding);
+        promise("m6 a plain lock logs a long wait once", (client, stream) -> {
+            raises(Leasewarden.LockException.class, () -> client.runWithLock("wrong-lock", defaults(), leadership -> {}));
+            SAID.clear();
+            CompletableFuture.delayedExecutor(5, TimeUnit.SECONDS).execute(client::shutdown);
+            raises(CancellationException.class, () -> client.runWithLock("waits", defaults(), leadership -> {}));
+            assert SAID.equals(List.of("waiting for the lock \"waits\"")) : SAID;
         });
         promise("l1 each caller has its own future", Promises::eachCallerHasItsOwnFuture);
         promise("fail asks only its own work to stop and close reports it", (client, stream) -> {
@@ -133,6 +142,39 @@ final class Promises {
                 Thread.sleep(10);
             }
         });
+    }
+
+    /** This compiles only if the calls throw no broader exception than their work. */
+    private static void plainLockReportsEachEnding(Leasewarden client, String stream) throws IOException, InterruptedException {
+        assert client.withLock(stream, defaults(), Leasewarden.Leadership::token) == 7;
+        client.runWithLock(stream, defaults(), leadership -> Thread.sleep(1));
+        raises(IllegalArgumentException.class, () -> client.withLock(stream, defaults().minHold(ofSeconds(3)), leadership -> 1));
+        raises(TimeoutException.class, () -> client.withLock(stream, defaults(), leadership -> {
+            ask(stream, "lose");
+            leadership.lost().join();
+            throw new TimeoutException();
+        }));
+        for (var action : List.of("lose", "stop")) {
+            isInterrupted(client, stream, action.equals("lose") ? "was lost" : "a request to stop", leadership -> {
+                ask(stream, action);
+                leadership.stopping().join();
+            });
+        }
+        isInterrupted(client, stream, "a failure", leadership -> leadership.fail("no disk"));
+        isInterrupted(client, stream, "closed early", Leasewarden.Leadership::close);
+        isInterrupted(client, stream, "a request to stop", leadership -> Thread.currentThread().interrupt());
+        assert Thread.interrupted();
+        isInterrupted(client, stream, "a request to stop", leadership -> client.close());
+    }
+
+    private static void isInterrupted(Leasewarden client, String stream, String reason, Leasewarden.Work<IOException> work)
+            throws IOException, InterruptedException {
+        try {
+            client.runWithLock(stream, defaults(), work);
+            assert false : reason;
+        } catch (Leasewarden.LockException e) {
+            assert e.code.equals("interrupted") && e.status == 409 && e.getMessage().contains(reason) : e;
+        }
     }
 
     private static void eachCallerHasItsOwnFuture(Leasewarden client, String stream) throws Exception {

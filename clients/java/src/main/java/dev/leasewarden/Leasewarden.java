@@ -46,7 +46,7 @@ public final class Leasewarden implements AutoCloseable {
         server = new Server(url);
     }
 
-    /** Why a request failed. {@code code} is "held", "not-held", "expired", "unknown" or another one. */
+    /** Why a request failed. {@code code} is "held", "not-held", "expired", "interrupted", "unknown" or another one. */
     public static final class LockException extends IOException {
         private static final long serialVersionUID = 1;
 
@@ -77,6 +77,12 @@ public final class Leasewarden implements AutoCloseable {
         void run(Leadership leadership) throws E;
     }
 
+    /** Like {@link Work}, for {@link #withLock}. */
+    @FunctionalInterface
+    public interface WorkWithResult<T, E extends Exception> {
+        T run(Leadership leadership) throws E;
+    }
+
     /**
      * Work while {@link #isValid} is true. Only {@link #close} releases the lock, so call it after a loss too. It cannot know whether your
      * work has thrown, so call {@link #fail} then, or use {@link Leasewarden#leadOnce}.
@@ -87,12 +93,12 @@ public final class Leasewarden implements AutoCloseable {
         private final CompletableFuture<Void> closed = new CompletableFuture<>();
         private final String stream;
         private final Lines lines;
-        private final Reports reports;
+        final Reports reports;
         private String lastLine;
         /** Null during the wait. */
         private Grant grant;
         private boolean isStopping;
-        private boolean wasLost;
+        boolean wasLost;
         /** The thread in which {@link #perform} runs the work. */
         private volatile Thread worker;
         private volatile boolean isClosed;
@@ -167,7 +173,7 @@ public final class Leasewarden implements AutoCloseable {
         }
 
         /** Runs the work, and closes this with its outcome. */
-        private <E extends Exception> Turns.Ending perform(Work<E> work, boolean isJob) throws E, IOException {
+        <E extends Exception> Turns.Ending perform(Work<E> work, boolean isJob) throws E, IOException {
             worker = Thread.currentThread();
             try {
                 work.run(this);
@@ -371,6 +377,28 @@ public final class Leasewarden implements AutoCloseable {
     public <E extends Exception> void leadOnce(String stream, Duration ttl, Duration watchdog, Work<E> work)
             throws E, IOException, InterruptedException {
         leadOnce(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog), work);
+    }
+
+    /**
+     * Waits for the lock as {@link #lead(String, LeadOptions)} does, runs {@code work}, releases the lock, and returns the work's result.
+     * An exception of {@code work} comes first. The lock is not reentrant.
+     *
+     * @throws LockException with the code "interrupted" if the lock was lost, or the work was asked to stop or has called
+     *     {@link Leadership#fail}. With any other code, the work never began
+     */
+    public <T, E extends Exception> T withLock(String name, LeadOptions options, WorkWithResult<T, E> work)
+            throws E, IOException, InterruptedException {
+        return PlainLock.run(this, name, options, work);
+    }
+
+    /** Like {@link #withLock}, for work without a result. An overload would make {@code lock -> migrate()} ambiguous. */
+    public <E extends Exception> void runWithLock(String name, LeadOptions options, Work<E> work)
+            throws E, IOException, InterruptedException {
+        Objects.requireNonNull(work, "work");
+        withLock(name, options, leadership -> {
+            work.run(leadership);
+            return null;
+        });
     }
 
     /**

@@ -61,6 +61,10 @@ final class Reports {
         return failure != null;
     }
 
+    synchronized boolean isFinished() {
+        return failure == null && "finished".equals(outcome);
+    }
+
     synchronized boolean isStopped() {
         return failure == null && "stopped".equals(outcome);
     }
