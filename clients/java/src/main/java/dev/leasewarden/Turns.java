@@ -55,7 +55,7 @@ final class Turns {
         var isFatal = error instanceof VirtualMachineError && !(error instanceof StackOverflowError);
         if (options.restart && !isMistake && !isInterrupt && !isFatal) {
             pause = backOff();
-            LOG.error(event + (isShutDown ? " during the shutdown" : ". Competing again in " + pause + " ms"), error);
+            LOG.error(event + (isShutDown ? " during the shutdown" : ". Competing again in " + pause + " ms at the earliest"), error);
             return true;
         }
         var advice = begun == null || options.restart ? "" : ". To compete again after a failure, use LeadOptions.restart";
