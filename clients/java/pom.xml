@@ -54,7 +54,7 @@
             <configuration>
               <compileSourceRoots>
                 <root>${project.basedir}/src/main/java</root>
-                <!-- The signatures of FlowWarden and Flamingock, as far as the adapters use them. -->
+                <!-- The signatures of FlowWarden 1.0.0-rc.8, and of Flamingock 1.2.1 and 1.4.5, as far as the adapters use them. -->
                 <root>${project.basedir}/src/stand-ins</root>
               </compileSourceRoots>
             </configuration>

@@ -3,8 +3,10 @@ import dev.leasewarden.FlamingockLocks;
 import dev.leasewarden.FlowWardenLocks;
 import dev.leasewarden.Leasewarden;
 import dev.leasewarden.ShedLockProvider;
+import io.flamingock.internal.core.external.store.CommunityAuditStore;
 import io.flamingock.internal.core.external.store.lock.LockKey;
 import io.flamingock.internal.core.external.store.lock.LockServiceException;
+import io.flamingock.internal.core.external.store.lock.community.CommunityLockService;
 import io.flamingock.internal.util.id.RunnerId;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -142,6 +144,37 @@ public final class Contract {
             var kept = locks.getLockInfo(key) != null;
             locks.releaseLock(key, ours);
             return kept && locks.getLockInfo(key) == null;
+        });
+        rule("m3 getLock shows the holder to Flamingock 1.2.1", () -> {
+            var key = LockKey.fromString("h");
+            locks.upsert(key, theirs, 60_000);
+            return locks.getLock(key).getOwner().equals(theirs);
+        });
+        rule("m4 each app has its own lock, and one without a name uses the plain key", () -> {
+            var key = LockKey.fromString("DEFAULT_KEY");
+            var shop = new FlamingockLocks(new Leasewarden(), "shop");
+            var streams = new FlowWardenLocks(new Leasewarden());
+            locks.upsert(key, theirs, 60_000);
+            new FlamingockLocks(new Leasewarden(), "billing").upsert(key, theirs, 60_000);
+            shop.upsert(key, ours, 60_000);
+            shop.extendLock(key, ours, 60_000);
+            var isHeld = streams.getLockState("shop/DEFAULT_KEY").isPresent() && !succeeds(() -> shop.upsert(key, theirs, 60_000));
+            shop.releaseLock(key, ours);
+            return isHeld && shop.getLockInfo(key) == null && streams.getLockState("DEFAULT_KEY").isPresent();
+        });
+        rule("wrap replaces only the locks of an audit store, and passes on its exceptions", () -> {
+            var store = locks.wrap(new CommunityAuditStore() {
+                @Override
+                public CommunityLockService getLockService() {
+                    throw new IllegalStateException("this would create the store's own lock table");
+                }
+
+                @Override
+                public Runnable getCloser() {
+                    throw new LockServiceException("", "", "");
+                }
+            });
+            return store.getLockService() == locks && store.equals(store) && !succeeds(store::getCloser);
         });
     }
 

@@ -16,6 +16,7 @@ public interface LockService {
         return getLockState(streamName).map(LockState::instanceId);
     }
 
+    /** FlowWarden added this after 1.0.0-rc.8. */
     default String backendDescription() {
         return getClass().getSimpleName();
     }
