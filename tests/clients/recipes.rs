@@ -15,6 +15,7 @@ use std::{
 use leasewarden_harness::{Process, Signal, Store, command, eventually_within, free_port, http::Request};
 use rustix::process::{Pid, kill_process_group};
 use tempfile::TempDir;
+use tokio::net::unix::pipe;
 
 use crate::{client::recipe, server::Server};
 
@@ -275,18 +276,57 @@ async fn express_ends_as_the_worker_of_a_cluster() {
     }
 }
 
+fn spring(port: u16) -> Command {
+    let mut java = command("java");
+    java.args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-jar"])
+        .arg(recipe("spring").join("target/shop.jar"));
+    java.args(["--server.address=127.0.0.1", &format!("--server.port={port}")]);
+    java
+}
+
 #[tokio::test]
 async fn spring_boot_with_shedlock() {
-    let jar = recipe("spring").join("target/shop.jar");
-    let app = |port: u16| {
-        let mut java = command("java");
-        java.args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-jar"])
-            .arg(&jar);
-        java.args(["--server.address=127.0.0.1", &format!("--server.port={port}")]);
-        java
-    };
-    let shop = Shop::start(&["reports.log"], app).await;
-    shop.survives_each_fault("Is a directory", 0).await;
+    // The build must not count as time in which jobs could run.
+    recipe("spring");
+    let shop = Shop::start(BOTH, spring).await;
+    shop.survives_each_fault("Is a directory", 3).await;
+}
+
+#[tokio::test]
+async fn f1_spring_boot_gets_ready_and_stops_its_beans_only_after_the_work() {
+    let (mut java, folder) = (spring(0), tempfile::tempdir().unwrap());
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+
+    // A full pipe keeps the work in the middle of a step.
+    let log = folder.path().canonicalize().unwrap().join("orders.log");
+    assert!(command("mkfifo").arg(&log).status().unwrap().success());
+    let reader = pipe::OpenOptions::new().open_receiver(&log).unwrap();
+    let writer = pipe::OpenOptions::new().open_sender(&log).unwrap();
+    writer.writable().await.unwrap();
+    while writer.try_write(&[0; 4096]).is_ok() {}
+
+    java.arg("--logging.level.org.springframework.boot.availability=debug");
+    java.current_dir(&folder).env("LEASEWARDEN_URL", &server.url);
+    let mut app = Process::start(&mut java).with_limit(LIMIT);
+    eventually_within(LIMIT, "the app is ready while it works", async || {
+        let files = fs::read_dir(format!("/proc/{}/fd", app.id())).unwrap();
+        let mut files = files.flatten().flat_map(|file| file.path().read_link());
+        files.any(|file| file == log) && app.stdout().contains("ACCEPTING_TRAFFIC")
+    })
+    .await;
+
+    app.signal(Signal::TERM);
+    eventually_within(LIMIT, "the shutdown begins", async || {
+        app.stdout().contains("REFUSING_TRAFFIC")
+    })
+    .await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    // The web server is among the first beans that Spring stops.
+    assert!(!app.stdout().contains("graceful shutdown"));
+    while reader.try_read(&mut [0; 4096]).is_ok() {}
+    app.ends().await;
+    assert!(app.output().await.stdout.contains("graceful shutdown"));
 }
 
 #[test]
@@ -300,4 +340,7 @@ fn each_page_shows_the_program_that_is_tested() {
     ] {
         assert!(read(page).contains(&read(program)), "copy {program} into {page}");
     }
+    let orders = read("examples/spring/src/main/java/shop/Orders.java");
+    let excerpt = &orders[orders.find("@Component").unwrap()..orders.find("private void").unwrap()];
+    assert!(read("docs/spring.md").contains(excerpt), "{excerpt}");
 }
