@@ -9,7 +9,7 @@
 //! | get an empty store of any kind, with commands and lock services for it | [`Store`] |
 //! | read and edit the Leases of a test | [`Namespace`] |
 //! | compete for a stream in the process of the test | [`Replica`], and [`log`] for the library's log |
-//! | configure, stop or break a server | [`Redis`], [`Mongo`], [`SecuredMongo`], [`Chromium`] |
+//! | configure, stop or break a server | [`Redis`], [`Mongo`], [`SecuredMongo`], [`Postgres`], [`Chromium`] |
 //! | compare with a released version | [`Release`] |
 //! | send an HTTP request | [`http`] |
 //! | do these things in code that is not async | [`blocking`] |
@@ -54,7 +54,7 @@ pub use self::{
     process::Process,
     release::Release,
     replica::{Replica, Standby},
-    servers::{Chromium, Mongo, Mongod, Redis, SecuredMongo},
+    servers::{Chromium, Mongo, Mongod, Postgres, Redis, SecuredMongo},
     store::Store,
     wait::{LIMIT, Outcome, eventually, eventually_within, happens_within, within},
 };
