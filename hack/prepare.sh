@@ -26,6 +26,12 @@ case ${1:-} in
         has postgres || [ "$(id -u)" != 0 ] || { echo "These tests need PostgreSQL. On Debian: apt-get install postgresql" >&2 && exit 1; }
         runtime postgres initdb
         ;;
+    alembic)
+        alembic=$(hack/tools.sh alembic)
+        ln -sf "$alembic" "$LEASEWARDEN_TEST_PROGRAMS"
+        ln -sf "${alembic%/*}/python" "$LEASEWARDEN_TEST_PROGRAMS/python-with-alembic"
+        ;;
+    pytest) need pytest pytest ;;
     monitoring)
         controlplane path helm-docs
         controlplane path promtool

@@ -29,6 +29,8 @@ python          conda  3.12.15   python pymongo=4.18.2
 postgres        conda  17.10     postgresql
 go              conda  1.26.3    go-nocgo
 gunicorn        conda  23.0.0    gunicorn python=3.12
+alembic         conda  1.18.4    alembic psycopg2=2.9 python=3.12
+pytest          conda  8.4.2     pytest python=3.12
 curl            conda  8.23.0
 node            conda  24.9.0    nodejs
 mvn             conda  3.9.16    maven openjdk=21.0.10

@@ -15,7 +15,7 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The first block of this language in the page.
-fn program(page: &str, language: &str) -> String {
+pub(crate) fn program(page: &str, language: &str) -> String {
     block(page, language, 0)
 }
 
@@ -115,6 +115,17 @@ async fn python_with_asyncio_and_as_a_scheduled_job() {
         let mut job = start(program("scheduled-jobs.md", "python"));
         assert_eq!(job.prints("ran here:").await, ran);
     }
+}
+
+#[tokio::test]
+async fn the_pytest_fixture_gives_a_test_its_server() {
+    let folder = folder_with("test_orders.py", &block("python.md", "python", 2));
+    let mut pytest = command("sh");
+    pytest
+        .args(["-c", "PATH=${0%/*}:$PATH exec pytest -Werror --basetemp=tmp"])
+        .arg(built("leasewarden"))
+        .env("PYTHONPATH", installed("python", None));
+    output(pytest.current_dir(&folder)).await.assert(0, "1 passed");
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
+mod alembic;
 mod cancellation;
 mod client;
 mod conformance;
@@ -12,6 +13,7 @@ mod guides;
 mod jobs;
 mod languages;
 mod losses;
+mod migrations;
 mod mistakes;
 mod promises;
 mod protocol;
