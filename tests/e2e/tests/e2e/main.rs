@@ -11,6 +11,7 @@ mod failing;
 mod getting_started;
 mod installing;
 mod leading;
+mod migrations;
 mod namespaced;
 mod policy;
 mod programs;
