@@ -18,6 +18,7 @@ use super::{
     instance::{Answer, Instance},
     leader::Leader,
     leadership::Leadership,
+    queue::Queues,
     standby::Stall,
 };
 use crate::{
@@ -62,6 +63,7 @@ pub struct LeaderElector {
     /// Whether requests tell the store how the work is doing.
     pub(super) reports: bool,
     pub(super) stalls: Arc<Mutex<HashMap<StreamName, Stall>>>,
+    pub(super) queues: Arc<Queues>,
     pub(super) listener: Listener,
     /// Where a standby shows who leads.
     pub(super) leader: Option<watch::Sender<Leader>>,
@@ -92,6 +94,7 @@ impl LeaderElector {
             drain_timeout: None,
             reports: true,
             stalls: Arc::default(),
+            queues: Arc::default(),
             listener: Listener::default(),
             leader: None,
             contact: None,
@@ -261,6 +264,8 @@ impl LeaderElector {
         let id = InstanceId::unique(&self.name).ok();
         let replica = |(notes, id)| Arc::new(Replica::new(notes, &id, &self.name));
         self.replica = self.locks.notes().zip(id).map(replica);
+        // A replica that is next in line for a stream must not wait behind another.
+        self.queues = Arc::default();
         self
     }
 

@@ -22,6 +22,7 @@ mod instance;
 mod leader;
 mod leadership;
 mod permissions;
+mod queue;
 mod renewal;
 mod schedule;
 mod shutdown;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     instance::Instance,
+    queue::Waiter,
     schedule::{bounded, last_try},
 };
 use crate::{
@@ -51,29 +52,31 @@ impl Instance {
         let deadline = clock.now() + self.elector.wait;
         let too_late = clock.now() + (self.elector.min_hold / 2).min(JOB_PATIENCE_MAX);
         let (mut logged, mut has_asked) = (Logged::default(), false);
+        let mut waiter = Waiter::new(&self.elector.queues, &self.stream);
         loop {
             if clock.now() < deadline {
                 *was_refused = true;
                 // A standby sends nothing, so it could mistake an outage for another leader. Only a last try may say `Held`.
                 select! {
                     // Boxed, so that the task keeps no room for it while it leads.
-                    () = Box::pin(self.wait_for_turn(seat, has_asked)) => {}
+                    () = Box::pin(self.wait_for_turn(&mut waiter, seat, has_asked)) => {}
                     () = clock.sleep_until(deadline) => {}
                 }
             }
-            match Box::pin(self.ask(deadline, too_late, was_refused, &mut logged)).await {
+            match Box::pin(self.ask(&mut waiter, deadline, too_late, was_refused, &mut logged)).await {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
                     log_standby(&mut logged, &self.stream, &error);
                 }
-                answer => return answer,
+                answer => return answer.inspect(|_| waiter.won()),
             }
             has_asked = true;
         }
     }
 
-    async fn wait_for_turn(&self, seat: Option<&Seat>, has_asked: bool) {
-        if has_asked {
+    async fn wait_for_turn(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
+        if waiter.reach_front().await || has_asked {
             self.elector.locks.changed(&self.stream, &self.id, false).await;
+            waiter.yield_after_streak().await;
         }
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
         if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forgotten) {
@@ -103,6 +106,7 @@ impl Instance {
     /// the `deadline` has passed and the store has had its time. A store that is only silent has at least until `too_late`.
     async fn ask(
         &self,
+        waiter: &mut Waiter<'_>,
         deadline: Moment,
         too_late: Moment,
         was_refused: &mut bool,
@@ -149,6 +153,7 @@ impl Instance {
                     }
                     return Err(error);
                 }
+                waiter.step_aside();
                 if matches!(error, LockError::ActionRequired(_)) {
                     log_standby(&mut logged_action, &self.stream, &error);
                     // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an

@@ -7,6 +7,7 @@ mod certificates;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod commands;
 #[cfg(all(feature = "cli", target_os = "linux"))]
+mod contention;
 mod cost;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod election;

@@ -1,0 +1,74 @@
+//! Many callers in one process want the same lock.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use leasewarden::{LeaderElector, LockService};
+use leasewarden_faultproxy::{Fault, Match};
+use leasewarden_harness::{Namespace, Store, within};
+use tokio::time::sleep;
+
+use crate::{Mongo, Redis, network::Network};
+
+const CALLERS: usize = 50;
+
+async fn turn(elector: &LeaderElector) {
+    let leadership = elector.lead("orders").await.unwrap();
+    sleep(Duration::from_millis(20)).await;
+    leadership.release().await;
+}
+
+async fn is_cheap(locks: Arc<dyn LockService>, requests: impl Fn() -> usize) {
+    let (elector, began) = (LeaderElector::new(locks), Instant::now());
+    join_all((0..CALLERS).map(|_| turn(&elector))).await;
+    let sent = requests();
+    println!("{sent} requests in {:?}", began.elapsed());
+    assert!((2 * CALLERS..=6 * CALLERS).contains(&sent), "{sent}");
+}
+
+#[tokio::test]
+async fn each_caller_sends_at_most_six_requests_to_kubernetes() {
+    let namespace = Namespace::new("contention").await;
+    let proxy = namespace.proxy();
+    is_cheap(Arc::new(namespace.locks_behind(&proxy)), || proxy.count(|_| true)).await;
+}
+
+#[tokio::test]
+async fn each_caller_sends_at_most_six_requests_to_redis() {
+    let server = Redis::start("").await;
+    let network = Network::to(server.port).await;
+    let store = Store::at(&format!("redis://127.0.0.1:{}", network.port), ());
+    is_cheap(store.locks(), || network.sent("\r\nEVAL")).await;
+}
+
+#[tokio::test]
+async fn each_caller_sends_at_most_six_requests_to_mongodb() {
+    let mongo = Mongo::replica_set().await;
+    let network = Network::to(mongo.members[0].port).await;
+    let store = Store::at(
+        &format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port),
+        (),
+    );
+    is_cheap(store.locks(), || network.sent("$db\0\x05\0\0\0shop")).await;
+}
+
+#[tokio::test]
+async fn a_queue_that_never_ends_does_not_starve_a_process_that_loses_each_race() {
+    let namespace = Namespace::new("starving").await;
+    let proxy = namespace.proxy();
+    let _slow = proxy.rule(Match::put("leases"), Fault::Delay(Duration::from_millis(100)));
+    let [near, far] = [namespace.locks(), namespace.locks_behind(&proxy)].map(LeaderElector::new);
+    turn(&near).await;
+    let queue = join_all((0..5).map(async |_| {
+        loop {
+            turn(&near).await;
+        }
+    }));
+    tokio::select! {
+        _ = queue => unreachable!(),
+        () = within("its turn", turn(&far)) => {}
+    }
+}
