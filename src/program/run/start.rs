@@ -213,14 +213,12 @@ async fn take_turns(
             restarts + 1
         };
         let (stream, pause) = (args.stream.clone(), backoff(PAUSE, PAUSE_MAX, restarts));
-        let ended = if ending == Ending::Stalled {
-            "stalled".to_owned()
+        let text = if ending == Ending::Stalled {
+            format!("has stalled. Trying to lead {stream} again after standbys have had their turn")
         } else {
-            format!("ended with exit code {code}")
+            format!("has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}")
         };
-        emit(move || {
-            tracing::warn!(target: targets::RUN, %stream, "the command has {ended}. Trying to lead {stream} again in {pause:.1?}");
-        });
+        emit(move || tracing::warn!(target: targets::RUN, %stream, "the command {text}"));
         select! {
             () = sleep(pause) => {}
             signal = signals.next_end() => return Ok(signal.exit_code()),
