@@ -3,7 +3,7 @@
 use std::{process::Command, sync::Arc, time::Duration};
 
 use leasewarden::{LockService, StreamName, Ttl};
-use leasewarden_harness::{Process, Store, built, leasewarden, output};
+use leasewarden_harness::{Process, Store, built, http::Request, leasewarden, output};
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -183,10 +183,22 @@ async fn a_long_hold_needs_force(user: &User) {
     user.says("release backup --yes", 1, "use --force").await;
     user.says("release backup --force", 1, "add --yes").await;
     job(75, "is held by").await;
-    user.says("release backup --yes --force", 0, "two instances will work")
+    user.says("release backup --yes --force", 0, "may run it again")
         .await;
     user.says("release backup --yes", 0, "nothing to release").await;
     assert!(job(0, "").await.unwrap() > first);
+
+    // As ShedLock holds a lock while its job runs.
+    let server = Process::start(&mut user.command("serve --listen=127.0.0.1:0 --log-format=json"));
+    let url = format!("http://{}/v1/streams/report/acquire", server.address().await);
+    let request = Request::new("POST", &url).header("Leasewarden-Reports", "outcome, never-renews");
+    request
+        .body(r#"{"instance": "shop", "ttl_ms": 600000}"#)
+        .send()
+        .await;
+    user.says("release report --yes", 1, "shop never renews").await;
+    user.says("release report --yes --force", 0, "two instances will work")
+        .await;
 
     user.acquire("forever", "dead", 365 * 24 * HOUR).await;
     let report = user.says("doctor --ttl=1h", 1, "fix   dead holds").await;

@@ -35,7 +35,8 @@ const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 /// This command first watches the lock for up to half of the TTL. If the leader
 /// still renews the lock, the command does not release it. To end such a
 /// leadership, stop the leader. If this check would take more than an hour, as
-/// after `run --min-hold 23h`, you must use --force.
+/// after `run --min-hold 23h`, you must use --force. So must you for a running job
+/// that never renews its lock.
 ///
 /// On Kubernetes, you need the permissions get and update on Leases.
 ///
@@ -75,6 +76,16 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     {
         return Err(text.into());
     }
+    let never_renews = stream
+        .work
+        .as_ref()
+        .is_some_and(|work| work.never_renews && work.outcome.is_none());
+    if let Some(holder) = stream.holder().filter(|_| never_renews && !args.force) {
+        return Err(format!(
+            "{} never renews its lock, so no check can tell whether its job still runs. If you are sure that it does not, use --force",
+            printable(holder)
+        ).into());
+    }
     let (mut is_told, mut too_long) = (false, None);
     let wait = |holder: &str, left: Duration| {
         if args.force || left > LONGEST_CHECK {
@@ -107,10 +118,18 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     } else {
         "no longer renews the lock, but"
     };
-    note(format!(
-        "{holder} {doubt} it may still be running. If it is, two instances will work at the same time"
-    ));
-    if !args.yes && !is_confirmed(&format!("Are you sure that {holder} no longer runs?"))? {
+    let question = if stream.phase.is_flagged_hold() && stream.holder() == Some(release.holder()) {
+        note(format!(
+            "the job of {holder} has ended. Without its minimum hold, another replica may run it again"
+        ));
+        "End the minimum hold?".to_owned()
+    } else {
+        note(format!(
+            "{holder} {doubt} it may still be running. If it is, two instances will work at the same time"
+        ));
+        format!("Are you sure that {holder} no longer runs?")
+    };
+    if !args.yes && !is_confirmed(&question)? {
         return Err("the lock was not released, because you did not confirm it".into());
     }
     release.write().await?;
