@@ -8,25 +8,32 @@ use std::{
 };
 
 use tokio::{
-    sync::{Mutex as AsyncMutex, OwnedMutexGuard},
-    time::{Instant, sleep},
+    select,
+    sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard},
+    time::{Instant, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{lock::StreamName, support::mutex::lock};
 
 /// This process learns of its own release first, and could win forever. So after this many wins in a row, over this time, it yields.
 const STREAK_WINS: u32 = 4;
-const STREAK_TIME: Duration = Duration::from_secs(5);
-/// Longer than the backoff of a standby that has lost races for a Lease.
-const YIELD: Duration = Duration::from_millis(600);
+const STREAK_TIME: Duration = Duration::from_secs(10);
+/// Standbys that get no notifications ask once a second.
+const YIELD: Duration = Duration::from_millis(1100);
 
-/// Tokio's mutex serves in the order of arrival. It has a streak if the last caller left it as the winner.
-type Queue = Arc<AsyncMutex<Option<Streak>>>;
+#[derive(Clone, Default)]
+struct Queue {
+    /// Tokio's mutex serves in the order of arrival. It has a streak if the last caller left it as the winner.
+    front: Arc<AsyncMutex<Option<Streak>>>,
+    failure: Arc<Notify>,
+}
 
-#[derive(Clone, Copy)]
 struct Streak {
     began: Instant,
     wins: u32,
+    /// That of the last winner, until the next caller has seen it cancelled.
+    released: Option<CancellationToken>,
 }
 
 #[derive(Default)]
@@ -37,7 +44,6 @@ pub(super) struct Waiter<'a> {
     queues: &'a Queues,
     stream: &'a StreamName,
     front: Option<OwnedMutexGuard<Option<Streak>>>,
-    streak: Option<Streak>,
 }
 
 impl<'a> Waiter<'a> {
@@ -46,55 +52,75 @@ impl<'a> Waiter<'a> {
             queues,
             stream,
             front: None,
-            streak: None,
         }
     }
 
-    /// Call this before each try. Returns whether the caller ahead has just won, so that the lock is known to be held.
-    pub(super) async fn reach_front(&mut self) -> bool {
-        if self.front.is_none() {
-            let queue = Arc::clone(lock(&self.queues.0).entry(self.stream.clone()).or_default());
-            self.front = Some(queue.lock_owned().await);
-        }
-        self.streak = self.front.as_mut().and_then(|front| front.take());
-        self.streak.is_some()
+    fn queue(&self) -> Queue {
+        lock(&self.queues.0)
+            .entry(self.stream.clone())
+            .or_default()
+            .clone()
     }
 
-    /// Call this when the lock may be free.
-    pub(super) async fn yield_after_streak(&mut self) {
-        let is_long =
-            |streak: &mut Streak| streak.wins >= STREAK_WINS && streak.began.elapsed() >= STREAK_TIME;
-        if self.streak.take_if(is_long).is_some() {
+    /// Completes when this caller should ask the store. `changed` completes when the lock may be free.
+    pub(super) async fn wait(&mut self, has_asked: bool, changed: impl Future<Output = ()>) {
+        let front = if let Some(front) = &mut self.front {
+            front
+        } else {
+            let queue = self.queue();
+            select! {
+                front = queue.front.lock_owned() => self.front.insert(front),
+                () = queue.failure.notified() => return,
+            }
+        };
+        let Some(Streak {
+            began,
+            wins,
+            released: Some(released),
+        }) = &**front
+        else {
+            **front = None;
+            if has_asked {
+                changed.await;
+            }
+            return;
+        };
+        released.run_until_cancelled(changed).await;
+        let is_long = *wins >= STREAK_WINS && began.elapsed() >= STREAK_TIME;
+        // The store may tell of the release before its reply arrives.
+        if is_long && timeout(YIELD, released.cancelled()).await.is_ok() {
             sleep(YIELD).await;
+            **front = None;
+        } else if let Some(streak) = &mut **front {
+            streak.released.take_if(|released| released.is_cancelled());
         }
     }
 
-    /// Lets the next caller ask too. While the store fails, each needs an error of its own.
-    pub(super) fn step_aside(&mut self) {
-        self.front = None;
+    /// Lets all callers ask. While the store fails, each needs an error of its own.
+    pub(super) fn failed(&self) {
+        self.queue().failure.notify_waiters();
     }
 
-    pub(super) fn won(&mut self) {
+    pub(super) fn won(&mut self, released: &CancellationToken) {
         if let Some(mut front) = self.front.take() {
-            let streak = self.streak.unwrap_or(Streak {
+            let streak = front.get_or_insert(Streak {
                 began: Instant::now(),
                 wins: 0,
+                released: None,
             });
-            *front = Some(Streak {
-                wins: streak.wins + 1,
-                ..streak
-            });
+            streak.wins += 1;
+            streak.released = Some(released.clone());
         }
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.step_aside();
+        self.front = None;
         let mut queues = lock(&self.queues.0);
         if queues
             .get(self.stream)
-            .is_some_and(|queue| Arc::strong_count(queue) == 1)
+            .is_some_and(|queue| Arc::strong_count(&queue.front) == 1)
         {
             queues.remove(self.stream);
         }
@@ -152,6 +178,29 @@ mod tests {
         );
         assert!(first.is_err() && second.is_ok());
         assert_took(began, 4.0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn on_a_store_that_polls_the_next_caller_follows_at_once_except_after_a_streak() {
+        for (work, took) in [(0.02, 0.1), (3.3, 16.5 + 1.1)] {
+            let (queues, stream, began) = (Queues::default(), StreamName::new("a").unwrap(), Instant::now());
+            let store = AsyncMutex::new(());
+            join_all((0..5).map(async |_| {
+                let (mut waiter, released) = (Waiter::new(&queues, &stream), CancellationToken::new());
+                let _held = loop {
+                    waiter.wait(false, sleep(secs(1.0))).await;
+                    sleep(secs(0.001)).await;
+                    if let Ok(held) = store.try_lock() {
+                        break held;
+                    }
+                };
+                waiter.won(&released);
+                sleep(secs(work)).await;
+                released.cancel();
+            }))
+            .await;
+            assert_took(began, took);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -63,21 +63,23 @@ impl Instance {
                     () = clock.sleep_until(deadline) => {}
                 }
             }
-            match Box::pin(self.ask(&mut waiter, deadline, too_late, was_refused, &mut logged)).await {
+            match Box::pin(self.ask(&waiter, deadline, too_late, was_refused, &mut logged)).await {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
                     log_standby(&mut logged, &self.stream, &error);
                 }
-                answer => return answer.inspect(|_| waiter.won()),
+                answer => return answer.inspect(|_| waiter.won(&self.released)),
             }
             has_asked = true;
         }
     }
 
     async fn wait_for_turn(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
-        if waiter.reach_front().await || has_asked {
-            self.elector.locks.changed(&self.stream, &self.id, false).await;
-            waiter.yield_after_streak().await;
-        }
+        waiter
+            .wait(
+                has_asked,
+                self.elector.locks.changed(&self.stream, &self.id, false),
+            )
+            .await;
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
         if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forgotten) {
             // The head start must not be over before the lock is free.
@@ -106,7 +108,7 @@ impl Instance {
     /// the `deadline` has passed and the store has had its time. A store that is only silent has at least until `too_late`.
     async fn ask(
         &self,
-        waiter: &mut Waiter<'_>,
+        waiter: &Waiter<'_>,
         deadline: Moment,
         too_late: Moment,
         was_refused: &mut bool,
@@ -153,7 +155,7 @@ impl Instance {
                     }
                     return Err(error);
                 }
-                waiter.step_aside();
+                waiter.failed();
                 if matches!(error, LockError::ActionRequired(_)) {
                     log_standby(&mut logged_action, &self.stream, &error);
                     // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an

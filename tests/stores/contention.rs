@@ -1,9 +1,6 @@
 //! Many callers in one process want the same lock.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use leasewarden::{LeaderElector, LockService};
@@ -22,10 +19,10 @@ async fn turn(elector: &LeaderElector) {
 }
 
 async fn is_cheap(locks: Arc<dyn LockService>, requests: impl Fn() -> usize) {
-    let (elector, began) = (LeaderElector::new(locks), Instant::now());
+    let elector = LeaderElector::new(locks);
     join_all((0..CALLERS).map(|_| turn(&elector))).await;
     let sent = requests();
-    println!("{sent} requests in {:?}", began.elapsed());
+    println!("{sent} requests");
     assert!((2 * CALLERS..=6 * CALLERS).contains(&sent), "{sent}");
 }
 

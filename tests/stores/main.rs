@@ -8,6 +8,7 @@ mod certificates;
 mod commands;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod contention;
+#[cfg(all(feature = "cli", target_os = "linux"))]
 mod cost;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod election;
