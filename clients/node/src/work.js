@@ -29,12 +29,14 @@ async function withLock(name, work, given) {
   const notice = setTimeout(() => process.emitWarning(`waiting for ${lock}`, "Leasewarden"), QUIET_WAIT_MS);
   const leadership = await compete(name, options).finally(() => clearTimeout(notice));
   try {
-    const result = await perform(leadership, work, options.signal);
-    if (leadership.ending === "returned" && !leadership.wasLost) return result;
+    // Checked before our own release, because the work may have released the lock too.
+    const watched = async () => ({ result: await work(leadership), isComplete: leadership.isValid() });
+    const { result, isComplete } = await perform(leadership, watched, options.signal);
+    if (isComplete) return result;
   } catch (error) {
     if (!isAbort(error, options.signal, leadership)) throw error;
   }
-  const event = leadership.wasLost ? "was lost" : `was released after ${leadership.ending ? "a failure" : "a request to stop"}`;
+  const event = leadership.wasLost ? "was lost" : `was released ${leadership.ending ? "by its work" : "after a request to stop"}`;
   throw new LockError({ status: 409, code: "interrupted", detail: `${lock} ${event}, so its work may be unfinished. Run it again` });
 }
 
