@@ -16,7 +16,7 @@ const WAITING: &str = "waiting for the lock";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Event {
-    MigrationFails,
+    MigrationEnds,
     Sigterm,
     /// The migration also fails, once it is asked to stop.
     SigtermAndError,
@@ -54,11 +54,12 @@ async fn the_next_replica_migrates(app: App<'_>, event: Event, error: &str) {
     let mut first = Program::start(&mut app(&url, event.ttl_ms()));
     first.prints("migrates").await;
     let mut second = Program::start(&mut app(&healthy_url, LONG));
+    second.logs(WAITING).await;
     if error == "failed" {
         first.touch("fail");
     }
     match event {
-        Event::MigrationFails => first.touch("finish"),
+        Event::MigrationEnds => first.touch("finish"),
         Event::Sigterm | Event::SigtermAndError => first.signal(Signal::TERM),
         Event::SigtermToServer => server.signal(Signal::TERM),
         Event::Killed | Event::KilledAndError => server.signal(Signal::KILL),
@@ -99,7 +100,7 @@ async fn the_others_wait_and_say_so_or_never_begin(app: App<'_>) {
 async fn starts_only_after_a_whole_migration(app: App<'_>) {
     the_others_wait_and_say_so_or_never_begin(app).await;
     for (event, error) in [
-        (Event::MigrationFails, "failed"),
+        (Event::MigrationEnds, "failed"),
         (Event::Sigterm, "interrupted"),
         (Event::SigtermAndError, "failed"),
         (Event::SigtermToServer, "interrupted"),
@@ -134,6 +135,8 @@ async fn node_starts_only_after_a_whole_migration() {
     starts_only_after_a_whole_migration(&script("node", "migration.mjs", "plain")).await;
     let aborts = script("node", "migration.mjs", "aborts");
     the_next_replica_migrates(&aborts, Event::Sigterm, "interrupted").await;
+    let releases = script("node", "migration.mjs", "releases");
+    the_next_replica_migrates(&releases, Event::MigrationEnds, "interrupted").await;
 }
 
 #[tokio::test]
@@ -160,7 +163,7 @@ async fn java_starts_only_after_a_whole_migration() {
 async fn run_exits_with_0_only_after_a_whole_migration() {
     const MIGRATION: &str = "echo migrates; until [ -e finish ]; do sleep 0.1; done; ! [ -e fail ]";
     let cases = [
-        (Event::MigrationFails, "", Some(1)),
+        (Event::MigrationEnds, "", Some(1)),
         (Event::Sigterm, "", Some(143)),
         (Event::Killed, "", None),
         (Event::StoreIsSilent, "trap 'exit 0' TERM;", Some(76)),
@@ -187,7 +190,7 @@ async fn run_exits_with_0_only_after_a_whole_migration() {
         first.prints("migrates").await;
         let mut second = Program::start(&mut healthy);
         match event {
-            Event::MigrationFails => {
+            Event::MigrationEnds => {
                 first.touch("fail");
                 first.touch("finish");
             }

@@ -43,13 +43,15 @@ async fn each_caller_sends_at_most_six_requests_to_redis() {
 
 #[tokio::test]
 async fn each_caller_sends_at_most_six_requests_to_mongodb() {
-    let mongo = Mongo::replica_set().await;
-    let network = Network::to(mongo.members[0].port).await;
-    let store = Store::at(
-        &format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port),
-        (),
-    );
-    is_cheap(store.locks(), || network.sent("$db\0\x05\0\0\0shop")).await;
+    // Only a replica set tells of releases.
+    for mongo in [Mongo::replica_set().await, Mongo::start_with(&[]).await] {
+        let network = Network::to(mongo.members[0].port).await;
+        let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
+        is_cheap(Store::at(&url, ()).locks(), || {
+            network.sent("$db\0\x05\0\0\0shop")
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ async function migrate(leadership) {
   while (leadership.isValid() && !existsSync("finish")) await sleep(50);
   if (existsSync("fail")) throw new RangeError();
   if (mode === "aborts") leadership.stopping.throwIfAborted();
+  if (mode === "releases") leadership.release();
   return "starts";
 }
 

@@ -83,6 +83,7 @@ impl Row {
             (self.loses_lock() && !self.has_serve(), "could not renew the lock"),
             (self.fails_with_error(), "the work has broken"),
             (self.fails_with_error() && competes_again, "Competing again in"),
+            (self.fails_with_error() && competes_again, "at the earliest"),
             (self.work == Work::Job && is_stopped, "was stopped"),
         ];
         messages

@@ -99,6 +99,7 @@ async fn with_restart_a_stalled_instance_leads_again_after_the_others_and_has_lo
     standby.logs("standing by").await;
     place.write("hang", "");
     assert_eq!(place.written("log", 3).await, ["first", "standby", "first"]);
+    run.logs("again after standbys have had their turn").await;
     for (metric, value) in [
         ("command_stalls_total", 1),
         ("command_failures_total", 0),
