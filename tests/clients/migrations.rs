@@ -4,7 +4,7 @@
 //! Then it fails if the file `fail` exists. The last line is `app starts`, `app failed`, `app cancelled`, or `app` and the error's code.
 //! With `withLock`, the word `starts` is the work's result. With `$NO_WAIT`, the app tries only once.
 
-use std::process::Command;
+use std::{cell::Cell, process::Command};
 
 use futures_util::future::join_all;
 use leasewarden_faultproxy::{Fault, Match};
@@ -135,7 +135,9 @@ async fn node_starts_only_after_a_whole_migration() {
     starts_only_after_a_whole_migration(&script("node", "migration.mjs", "plain")).await;
     let aborts = script("node", "migration.mjs", "aborts");
     the_next_replica_migrates(&aborts, Event::Sigterm, "interrupted").await;
-    let releases = script("node", "migration.mjs", "releases");
+    // Only the first replica releases its lock early.
+    let mode = Cell::new("releases");
+    let releases = |url: &str, ttl_ms| script("node", "migration.mjs", mode.replace("plain"))(url, ttl_ms);
     the_next_replica_migrates(&releases, Event::MigrationEnds, "interrupted").await;
 }
 
