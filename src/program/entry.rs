@@ -22,7 +22,7 @@ use super::{
     },
     dashboard, doctor, operator, print,
     process::block_on,
-    usage::{is_usage, missing_dashes},
+    usage::{is_usage, missing_dashes, suggest_synonym, unavailable},
 };
 use crate::lock::chain;
 
@@ -31,6 +31,8 @@ const USAGE: u8 = 2;
 
 /// Runs the program with the process's arguments.
 pub fn main() -> ExitCode {
+    #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+    super::name_service::use_builtin();
     let args: Vec<_> = std::env::args_os().collect();
     let program = args.first().and_then(|program| Path::new(program).file_stem());
     let program = program.unwrap_or_default().to_string_lossy().into_owned();
@@ -44,7 +46,7 @@ pub fn main() -> ExitCode {
         .and_then(values::check_exact_name);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => return explain(&error, &command, &args),
+        Err(error) => return explain(error, &command, &args),
     };
     // These use 1 for "no".
     let answers = matches!(
@@ -81,14 +83,17 @@ pub fn main() -> ExitCode {
 }
 
 /// Prints what is wrong with the arguments, or the help or the version that was asked for.
-fn explain(error: &clap::Error, command: &clap::Command, args: &[OsString]) -> ExitCode {
+fn explain(mut error: clap::Error, command: &clap::Command, args: &[OsString]) -> ExitCode {
     let is_run = args.get(1).is_some_and(|command| command == "run");
     if is_run
         && error.kind() == ErrorKind::UnknownArgument
         && let Some(advice) = missing_dashes(command, args)
     {
         print::note(advice);
+    } else if let Some(advice) = unavailable(&error) {
+        print::note(advice);
     } else {
+        suggest_synonym(&mut error);
         // The reader may be gone, as in `leasewarden --help | head -1`.
         let _ = error.print();
     }

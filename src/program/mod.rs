@@ -10,6 +10,8 @@ mod doctor;
 mod entry;
 mod http;
 mod log;
+#[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
+mod name_service;
 mod observe;
 mod operator;
 mod print;

@@ -2,6 +2,8 @@
 
 use std::{error::Error, ffi::OsString, fmt::Display};
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
 use super::print::without_secrets;
 use crate::{
     lease::ConnectError,
@@ -23,6 +25,41 @@ pub(crate) fn is_usage(error: &(dyn Error + 'static)) -> bool {
             error.downcast_ref(),
             Some(ConnectError::Namespace(_) | ConnectError::Prefix(_) | ConnectError::PrefixWithExactName(_))
         )
+}
+
+fn unknown_subcommand(error: &clap::Error) -> Option<&str> {
+    match (error.kind(), error.get(ContextKind::InvalidSubcommand)?) {
+        (ErrorKind::InvalidSubcommand, ContextValue::String(name)) => Some(name),
+        _ => None,
+    }
+}
+
+/// clap suggests by spelling, but people also try the words of other tools.
+pub(crate) fn suggest_synonym(error: &mut clap::Error) {
+    let ours = match unknown_subcommand(error) {
+        Some("list" | "ls" | "get" | "show" | "describe") => "status",
+        Some("lock" | "acquire" | "lead" | "elect" | "exec") => "run",
+        Some("unlock") => "release",
+        _ => return,
+    };
+    error.insert(
+        ContextKind::SuggestedSubcommand,
+        ContextValue::String(ours.to_owned()),
+    );
+}
+
+/// The advice for a subcommand that this operating system lacks.
+pub(crate) fn unavailable(error: &clap::Error) -> Option<&'static str> {
+    match unknown_subcommand(error)? {
+        "run" if cfg!(target_os = "linux") => None,
+        "run" if cfg!(unix) => Some(
+            "`run` needs Linux. Use it in a container, or use `leasewarden serve` with the client for Python, Node.js or Java",
+        ),
+        "run" | "serve" if cfg!(windows) => {
+            Some("`run` and `serve` do not work on Windows. Use the Linux binary in WSL 2, or in a container")
+        }
+        _ => None,
+    }
 }
 
 /// The advice for `run orders date`, if a missing `--` is all that is wrong with the arguments.

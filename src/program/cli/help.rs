@@ -15,19 +15,31 @@ const STREAMS: &str = "A stream is work that only one replica may do at a time, 
                        stream has a lock, which is a Lease in your cluster, unless --store names another place. The replica that \
                        holds the lock is the leader. If it stops, another replica takes over.";
 
+const EXAMPLE: &str = if cfg!(target_os = "linux") {
+    "run orders --store local -- sleep 600
+
+Start this in two terminals. Only one runs the command. If you stop it, the
+other one takes over. Without --store, the lock is a Lease in your cluster."
+} else {
+    "status --all-namespaces
+
+This shows who leads in your cluster. The command `run` needs Linux."
+};
+
 /// `program` is what the user types to start it.
 pub(super) fn grouped(command: Command, program: &str) -> Command {
     let style = command.get_styles().get_header();
     let heading = |text: &str| format!("{style}{text}:{style:#}");
-    let groups = GROUPS.map(|(title, names)| format!("{}\n{}", heading(title), list(&command, names)));
+    let groups: Vec<_> = GROUPS
+        .iter()
+        .filter(|(_, names)| names.iter().any(|name| command.find_subcommand(name).is_some()))
+        .map(|(title, names)| format!("{}\n{}", heading(title), list(&command, names)))
+        .collect();
     let template = format!(
         "{{about}}
 
 {example}
-  {program} run orders --store local -- sleep 600
-
-Start this in two terminals. Only one runs the command. If you stop it, the
-other one takes over. Without --store, the lock is a Lease in your cluster.
+  {program} {EXAMPLE}
 
 {{before-help}}{{usage-heading}} {{usage}}
 

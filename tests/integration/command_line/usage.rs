@@ -46,6 +46,23 @@ async fn refuses(command: &mut Command, code: i32, says: &str) {
 }
 
 #[tokio::test]
+async fn d5_the_words_of_other_tools_lead_to_our_subcommand() {
+    for (theirs, ours) in [
+        ("list", "status"),
+        ("lock orders", "run"),
+        ("unlock", "release"),
+        ("historyy", "history"),
+    ] {
+        refuses(
+            &mut command(theirs, ""),
+            2,
+            &format!("a similar subcommand exists: '{ours}'"),
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
     for (line, code) in COMMANDS {
         for (store, says) in [

@@ -118,6 +118,11 @@ async fn run(mut cli: Cli) -> Result<()> {
 fn print_next_command() -> Result<()> {
     let program = std::env::current_exe()?.with_file_name("leasewarden");
     let program = program.strip_prefix(std::env::current_dir()?).unwrap_or(&program);
+    if !cfg!(target_os = "linux") {
+        println!("\nNext, follow docs/python.md, docs/nodejs.md or docs/java.md with this server:\n");
+        println!("  {} serve --store local", program.display());
+        return Ok(());
+    }
     println!("\nNext, run this in two terminals, and press Ctrl-C in the one that prints the time:\n");
     println!(
         "  {} run orders --store local -- sh -c 'while date; do sleep 1; done'",
