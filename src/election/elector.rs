@@ -277,7 +277,7 @@ impl LeaderElector {
         match &self.replica {
             Some(replica) => replica.spread(self.ttl, shares_load),
             None => emit(|| {
-                tracing::warn!(target: ELECTION, "cannot spread streams, because this lock service has no notes. Leader election goes on without that");
+                tracing::warn!(target: ELECTION, "cannot spread streams, because this lock service does not pass on LockService::notes. Leader election goes on without that");
             }),
         }
     }

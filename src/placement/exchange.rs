@@ -82,7 +82,9 @@ impl Exchange {
                 failures += 1;
                 let is_refused = matches!(error, LockError::ActionRequired(_));
                 next_tick = Instant::now() + backoff(TICK, TICK * if is_refused { 60 } else { 4 }, failures);
-                if (is_refused || failures >= 3) && logged.is_due((), WARN_AGAIN) {
+                // Until this replica leads, the election probably has the same problem, and explains it better.
+                let is_news = failures >= 3 || (is_refused && !lock(&self.state).note().leads.is_empty());
+                if is_news && logged.is_due((), WARN_AGAIN) {
                     self.log(error);
                 }
             }
@@ -179,7 +181,7 @@ impl Exchange {
                 // No warning, because a Role that lists its Leases by name forbids this on purpose.
                 tracing::info!(
                     target: ELECTION, %error,
-                    "cannot read the notes of replicas, so `pause` and `transfer` cannot stop this one"
+                    "`pause` and `transfer` cannot stop this replica, because it cannot read their requests"
                 );
             }
         });

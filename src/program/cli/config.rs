@@ -51,7 +51,7 @@ pub(crate) struct Locks {
     pub(crate) namespace: Option<String>,
 
     /// The prefix of the Leases' names, if your programs set one. With different prefixes, several applications in a namespace can use
-    /// the same stream names. In Redis, it is the start of the keys, such as fw:.
+    /// the same stream names. In Redis, it is the start of the keys.
     #[arg(long, env = "LEASEWARDEN_NAME_PREFIX", value_name = "PREFIX")]
     pub(crate) name_prefix: Option<String>,
 

@@ -53,7 +53,7 @@ impl Notes {
             if self.is_complete() {
                 tracing::warn!(
                     target: targets::OPERATOR_WATCH, namespace = lease.namespace(),
-                    "standbys are not counted in this namespace, because the notes of its replicas have more than {NOTES_MAX} bytes"
+                    "standbys are not counted in this namespace, because its leasewarden.replica Leases have more than {NOTES_MAX} bytes"
                 );
             }
             lease.note = None;

@@ -143,7 +143,7 @@ impl RedisLockService {
             // Their shard may be down while that of the stream works.
             LockError::Unknown(text) if key == self.prefix && matches!(self.link.url.kind, Kind::Cluster) => {
                 LockError::Unknown(format!(
-                    "{text}. Pauses, transfers and spreading need the shard with the notes of replicas, in the key {}",
+                    "{text}. Pauses, transfers and spreading need the shard with the key {}",
                     own_key(key)
                 ))
             }

@@ -100,6 +100,27 @@ async fn without_permission_or_with_expired_credentials_it_says_so() {
 }
 
 #[tokio::test]
+async fn d6_without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_lock() {
+    let mut place = Place::new("run-no-role").await;
+    place.ns.kubeconfig = place.ns.folder().join("nobody");
+    let plane = ControlPlane::shared().await;
+    plane
+        .write_kubeconfig_for_user(&place.ns.kubeconfig, "nobody", &[])
+        .unwrap();
+    let mut run = place.start(&["--ttl=5s", "--", "true"]);
+    assert_eq!(run.code().await, Some(69));
+    let said = run.stderr();
+    let first = said
+        .lines()
+        .find(|line| line.contains("cannot") || line.contains("WARN"))
+        .unwrap();
+    assert!(
+        first.contains("missing permission") && !first.contains("transfer"),
+        "{said}"
+    );
+}
+
+#[tokio::test]
 async fn a_refusal_is_named_among_closed_connections() {
     for (wait, closed_before) in [("--no-wait", 0), ("--no-wait", 2), ("--wait=2s", 1)] {
         let mut place = Place::new("run-closed").await;
