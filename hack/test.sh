@@ -11,6 +11,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source hack/machine.sh
+# The bash of macOS takes an empty array for an unset variable.
+((BASH_VERSINFO[0] >= 5)) || set +u
 
 die() {
     echo "test: $1" >&2
@@ -158,27 +160,32 @@ with_nextest() {
     skipped=$(wc -l <"$work/left-out")
 }
 
-# Only nextest can read the profiles, and compiling it would take longer than these tests.
-without_nextest() {
-    local how binaries ran='the unit tests, and the lock on a file'
-    how="$(how_to_get cargo-nextest), or run: cargo install --locked cargo-nextest"
-    [[ $level = quick && ${CI:-} != true ]] || die "this needs cargo-nextest. To get it, $how"
+# Only nextest can read the profiles, and compiling it would take longer than these tests. They also need none of Linux's own tools.
+portable_tests() { # what the others need, how to get it
+    local binaries ran='the unit tests, and the lock on a file'
+    [[ $level = quick && ${CI:-} != true ]] || die "this needs $1. To get it, $2"
     if is_existing_cluster || get_api_server; then
         binaries=$(build "${programs[@]}") ran+=' and on Kubernetes'
         logged "$binaries/controlplane" run -- "${without_proxy[@]}" \
             cargo test "${cargo[@]}" --test integration -- --test-threads 6 lease_contract:: lease_expiry::
     fi
-    # The tests of a target share one process, with its limit of open files.
-    ulimit -Sn hard
+    # The tests of a target share one process, with its limit of open files. macOS may refuse its own hard limit.
+    ulimit -Sn hard 2>/dev/null || ulimit -Sn 10240
     cargo test --no-run "${cargo[@]}" --lib --test={contract,telemetry,stores}
     logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={contract,telemetry} -- \
         --skip={lease::model::{server,walk},placement::tests::{moves,spreading},stores::work::tests}::
     logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=sqlite::{others::,many::three_services_}
-    echo "This ran only $ran. The other tests need cargo-nextest. To run them, $how" >>"$work/notes"
+    echo "This ran only $ran. The other tests need $1. To run them, $2" >>"$work/notes"
     skipped='the others'
 }
 
-if provide cargo-nextest cargo-nextest; then with_nextest; else without_nextest; fi
+if [[ $OSTYPE != linux* ]]; then
+    portable_tests Linux 'use a container or a virtual machine'
+elif provide cargo-nextest cargo-nextest; then
+    with_nextest
+else
+    portable_tests cargo-nextest "$(how_to_get cargo-nextest), or run: cargo install --locked cargo-nextest"
+fi
 [[ $# != 0 || $level = release ]] || logged cargo test --quiet "${cargo[@]}" "${packages[@]}" --doc --no-fail-fast -- "${doctests[@]}"
 
 count() { # pattern of the word after a number
