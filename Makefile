@@ -47,7 +47,7 @@ endif
 CHECK_QUICK := fmt-check lint-scripts spelling links dependencies
 CHECK_COMPILED := clippy docs released-api lint-clients
 RELEASE_CHECK := test-release test-1.32 test-bare recording-check released-api features consumer package lint-rivals oldest-rust \
-  install-check dist dist-check e2e-release
+  other-systems install-check dist dist-check e2e-release
 
 help:
 	@awk 'BEGIN { FS = ":.*## " } /^##@/ { print substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -222,8 +222,11 @@ lint-rivals:
 oldest-rust:
 	$(call with,cargo) cargo --config "target.'cfg(unix)'.linker='cc'" check $(WORKSPACE) --all-targets
 
+other-systems:
+	hack/other-systems.sh
+
 install-check:
 	hack/install-check.sh
 
 dist-check:
-	hack/dist-check.sh target/dist
+	$(call with,helm) hack/dist-check.sh target/dist

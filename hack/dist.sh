@@ -3,13 +3,24 @@
 #
 #   hack/dist.sh FOLDER            builds everything into FOLDER
 #   hack/dist.sh --index FOLDER    writes only the krew manifest and the checksums, for the programs in FOLDER
+#   hack/dist.sh --repack FOLDER   writes only the files that name the owner (hack/owner.sh)
 #
 # Run it with `make dist`, which puts cargo-auditable, auditable2cdx and Helm into PATH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source hack/owner.sh
 
-repository=https://github.com/leasewarden/leasewarden
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
+case $(uname -m) in
+    x86_64) platform=linux-amd64 ;;
+    aarch64) platform=linux-arm64 ;;
+    *)
+        echo "dist: there are releases for x86_64 and aarch64 only, but this is $(uname -m)" >&2
+        exit 1
+        ;;
+esac
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 
 # Packs files without anything that differs between two runs.
 pack() { # archive, folder, files...
@@ -51,8 +62,54 @@ YAML
     echo "$sums" >SHA256SUMS
 }
 
-if [ "${1:-}" = --index ]; then
-    cd "${2:?the folder with the programs}"
+to_owner() { # arguments of sed...
+    sed -E "s,ghcr\.io/leasewarden/,$registry/,g; s,(github(usercontent)?\.com)/leasewarden/leasewarden,\1/$project,g" "$@"
+}
+
+image_and_chart() {
+    local chart
+    echo "dist: the image"
+    hack/image.sh "$out/leasewarden-$version-$platform.oci.tar" "$registry/leasewarden:$version" \
+        "$work/program/leasewarden"
+
+    echo "dist: the chart"
+    helm package charts/leasewarden --destination "$work" >/dev/null
+    # Helm keeps the times of the files, so pack them again.
+    mkdir "$work/chart"
+    tar --extract --directory "$work/chart" --file "$work/leasewarden-$version.tgz"
+    mapfile -t chart < <(find "$work/chart" -type f)
+    to_owner --in-place "${chart[@]}"
+    pack "$work/layer" "$work/chart" leasewarden
+    {
+        printf '{'
+        sed -nE 's/^(apiVersion|name|description|type|version|appVersion|kubeVersion|home|icon): "?([^"]*)"?$/"\1":"\2"/p' \
+            charts/leasewarden/Chart.yaml | to_owner | paste -sd, | tr -d '\n'
+        printf '}'
+    } >"$work/config"
+    hack/oci.sh "$out/leasewarden-chart-$version.oci.tar" "$registry/charts/leasewarden:$version" \
+        application/vnd.cncf.helm.config.v1+json "$work/config" \
+        application/vnd.cncf.helm.chart.content.v1.tar+gzip "$work/layer"
+}
+
+# The pure wheel, plus the binary. That is static, so it also runs beside an old glibc or musl.
+linux_wheel() {
+    local wheel files=$work/wheel/leasewarden-$version processor
+    wheel=$(hack/tools.sh wheel) processor=$(uname -m)
+    "$wheel" unpack --dest "$work/wheel" "$out/leasewarden-$version-py3-none-any.whl"
+    install -D --target-directory "$files/leasewarden-$version.data/scripts" "$work/program/leasewarden"
+    sed -i -e 's/^Root-Is-Purelib: .*/Root-Is-Purelib: false/' \
+        -e "s/^Tag: .*/Tag: py3-none-manylinux_2_17_$processor\nTag: py3-none-musllinux_1_1_$processor/" "$files"/*.dist-info/WHEEL
+    SOURCE_DATE_EPOCH=946684800 "$wheel" pack --dest-dir "$out" "$files"
+}
+
+if [[ ${1:-} =~ ^--(index|repack)$ ]]; then
+    out=${2:?the folder with the programs}
+    if [ "$1" = --repack ]; then
+        mkdir "$work/program"
+        tar --extract --directory "$work/program" --file "$out/leasewarden-$version-$platform.tar.gz"
+        image_and_chart
+    fi
+    cd "$out"
     index
     exit
 fi
@@ -61,45 +118,18 @@ out=${1:?the folder that the files are put into}
 rm -rf "$out"
 mkdir -p "$out"
 out=$(cd "$out" && pwd)
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
 
 echo "dist: the program"
 hack/static.sh "$work/program"
-case $(uname -m) in
-    x86_64) platform=linux-amd64 ;;
-    aarch64) platform=linux-arm64 ;;
-    *)
-        echo "dist: there are releases for x86_64 and aarch64 only, but this is $(uname -m)" >&2
-        exit 1
-        ;;
-esac
 cp LICENSE "$work/program/"
 pack "$out/leasewarden-$version-$platform.tar.gz" "$work/program" LICENSE leasewarden
 auditable2cdx "$work/program/leasewarden" >"$out/leasewarden-$version-$platform.cdx.json"
 
-echo "dist: the image"
-hack/image.sh "$out/leasewarden-$version-$platform.oci.tar" "ghcr.io/leasewarden/leasewarden:$version" \
-    "$work/program/leasewarden"
-
-echo "dist: the chart"
-helm package charts/leasewarden --destination "$work" >/dev/null
-# Helm keeps the times of the files, so pack them again.
-mkdir "$work/chart"
-tar --extract --directory "$work/chart" --file "$work/leasewarden-$version.tgz"
-pack "$work/layer" "$work/chart" leasewarden
-{
-    printf '{'
-    sed -nE 's/^(apiVersion|name|description|type|version|appVersion|kubeVersion|home|icon): "?([^"]*)"?$/"\1":"\2"/p' \
-        charts/leasewarden/Chart.yaml | paste -sd, | tr -d '\n'
-    printf '}'
-} >"$work/config"
-hack/oci.sh "$out/leasewarden-chart-$version.oci.tar" "ghcr.io/leasewarden/charts/leasewarden:$version" \
-    application/vnd.cncf.helm.config.v1+json "$work/config" \
-    application/vnd.cncf.helm.chart.content.v1.tar+gzip "$work/layer"
+image_and_chart
 
 echo "dist: the clients"
 hack/clients.sh build "$out"
+linux_wheel
 
 echo "dist: the crate"
 # The library chooses no Kubernetes version, so this variable must do so. `make package` compiles the crate.

@@ -7,6 +7,8 @@
 # It writes FILE. NAME is the name of the image. PROGRAM is put into /usr/local/bin, and is the only file in the image. If it is
 # not static, as in tests, the image also gets its libraries. The user and the labels come from the Dockerfile.
 set -euo pipefail
+# shellcheck source=hack/owner.sh
+source "$(dirname "$0")/owner.sh"
 
 file=${1:?the file to write} name=${2:?the name of the image} program=${3:?the program that is to be in it}
 shift 3
@@ -14,7 +16,8 @@ dockerfile=$(dirname "$0")/../Dockerfile
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$(dirname "$0")/../Cargo.toml" | head -1)
 user=$(sed -n 's/^USER //p' "$dockerfile")
 labels=$(sed -nE 's/^(LABEL)? *(org\.opencontainers\.[a-z.]+)="(.*)"( \\)?$/"\2":"\3"/p' "$dockerfile" |
-    sed "s/\$VERSION/$version/; s/\$REVISION/${LEASEWARDEN_REVISION:-unknown}/" | paste -sd,)
+    sed "s/\$VERSION/$version/; s/\$REVISION/${LEASEWARDEN_REVISION:-unknown}/; s,https://github.com/leasewarden/leasewarden,$repository," |
+    paste -sd,)
 # The processor that the program is for, from its ELF header. It may differ from this machine's.
 case $(od --address-radix=n --format=x2 --endian=little --skip-bytes=18 --read-bytes=2 "$program") in
     *003e) architecture=amd64 ;;

@@ -3,12 +3,16 @@
 # does, so this joins the lines of a paragraph. It also needs full links.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source hack/owner.sh
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
-files=https://github.com/leasewarden/leasewarden/blob/v$version
-awk -v heading="## [$version]" '
+files=$repository/blob/v$version
+heading="## [$version]"
+# So the version that is in preparation needs only a tag.
+! grep -qFx "This will be version $version." CHANGELOG.md || heading='## [Unreleased]'
+awk -v heading="$heading" '
     /^## / { found = index($0, heading) == 1; any += found; next }
-    !found { next }
+    !found || /^This will be version / { next }
     /^ *(- |#|$)/ || !text { printf "%s%s", newline, $0 }
     !/^ *(- |#|$)/ && text { sub(/^ */, " "); printf "%s", $0 }
     { text = $0 != ""; newline = "\n" }

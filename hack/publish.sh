@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
 # Pushes the images and the chart of a release to a registry, and prints the digest of each, ready for signing.
 #
-#   hack/publish.sh FOLDER REGISTRY     for example: hack/publish.sh target/dist ghcr.io/leasewarden
+#   hack/publish.sh FOLDER
 #
-# FOLDER has the results of hack/dist.sh for one or more processors. To try it, use a registry on your machine:
-#
-#   "$(hack/tools.sh crane)" registry serve --address localhost:5000
+# FOLDER has the results of hack/dist.sh for one or more processors. hack/owner.sh chooses the registry.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source hack/owner.sh
 
-folder=${1:?the folder with the release} registry=${2:?the registry, such as ghcr.io/leasewarden}
+folder=${1:?the folder with the release}
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 crane=$(hack/tools.sh crane)
 work=$(mktemp -d)

@@ -1,4 +1,4 @@
-# Builds and publishes a release when a tag such as v0.1.0 is pushed. docs/dev/releasing.md says what to do before.
+# Builds and publishes a release when a tag such as v0.1.0 is pushed. It needs no secrets or settings: see docs/dev/releasing.md.
 name: Release
 
 on:
@@ -70,7 +70,7 @@ jobs:
           path: dist
           if-no-files-found: error
 
-  # Pushes the image and the chart to ghcr.io, and signs them.
+  # Pushes the image and the chart to ghcr.io/OWNER, and signs them.
   registry:
     needs: [release-check, linux, desktop]
     runs-on: ubuntu-24.04
@@ -89,6 +89,7 @@ jobs:
           cache: false
       - uses: actions/download-artifact@v8.0.1
         with:
+          pattern: dist-*
           path: target/dist
           merge-multiple: true
       - uses: sigstore/cosign-installer@v4.1.2
@@ -97,12 +98,43 @@ jobs:
           PASSWORD: ${{ github.token }}
         run: |
           cosign login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$PASSWORD"
-          hack/publish.sh target/dist ghcr.io/leasewarden | tee pushed
+          hack/publish.sh target/dist | tee pushed
           xargs -n 1 cosign sign --yes <pushed
 
-  # Publishes the crate. crates.io trusts this workflow, so there is no password.
-  crate:
+  github:
     needs: registry
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: write
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/checkout@v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8.0.1
+        with:
+          pattern: dist-*
+          path: target/dist
+          merge-multiple: true
+      # Each job has written these two files for its own programs.
+      - run: hack/dist.sh --index target/dist
+      - name: Attest where the files come from
+        # GitHub offers this for private repositories only to enterprises.
+        if: ${{ !github.event.repository.private }}
+        uses: actions/attest@v4.1.1
+        with:
+          subject-path: target/dist/*
+      - name: Create the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: hack/notes.sh | gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" --notes-file - target/dist/*
+
+  # Only the owner of the crate can publish it. crates.io trusts this workflow, so there is no password.
+  crate:
+    needs: github
+    if: vars.PUBLISH_CRATE == 'true'
     runs-on: ubuntu-24.04
     environment: release
     permissions:
@@ -118,30 +150,3 @@ jobs:
         env:
           CARGO_REGISTRY_TOKEN: ${{ steps.crates-io.outputs.token }}
           K8S_OPENAPI_ENABLED_VERSION: "1.33"
-
-  github:
-    needs: crate
-    runs-on: ubuntu-24.04
-    environment: release
-    permissions:
-      contents: write
-      id-token: write
-      attestations: write
-    steps:
-      - uses: actions/checkout@v7.0.1
-        with:
-          persist-credentials: false
-      - uses: actions/download-artifact@v8.0.1
-        with:
-          path: target/dist
-          merge-multiple: true
-      # Each job has written these two files for its own programs.
-      - run: hack/dist.sh --index target/dist
-      - name: Attest where the files come from
-        uses: actions/attest@v4.1.1
-        with:
-          subject-path: target/dist/*
-      - name: Create the release
-        env:
-          GH_TOKEN: ${{ github.token }}
-        run: hack/notes.sh | gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" --notes-file - target/dist/*

@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Checks that the binary compiles for macOS and Windows, and the demo and the tests for macOS. Nothing is linked or run.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+RUSTC=$(hack/tools.sh rustc)
+export RUSTC PATH=${RUSTC%/*}:$PATH
+host=$(rustc -vV | sed -n 's/^host: //p')
+
+# A check needs no C objects, so this compiler and archiver only creates its output. A fixed path keeps cargo's cache valid.
+no_compiler=$(realpath -m "${CARGO_TARGET_DIR:-target}/no-compiler")
+install -D /dev/stdin "$no_compiler" <<'SH'
+#!/bin/sh
+for argument; do
+    case $argument in
+        -out:*) : >>"${argument#-out:}" ;;
+        /*.o | /*.a) : >>"$argument" ;;
+    esac
+done
+SH
+ring=ring_core_$(cargo pkgid ring | sed 's/.*@//; s/\./_/g')_
+
+check() { # target, options...
+    env {CC,AR}"_${1//-/_}=$no_compiler" "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$host")_LINKER=cc" \
+        cargo check --locked --config "target.$1.$ring.rustc-link-lib=[]" --target "$@"
+}
+check aarch64-apple-darwin --features "${FEATURES:?run it by: make other-systems}" \
+    -p leasewarden -p leasewarden-demo -p leasewarden-controlplane --all-targets
+check x86_64-pc-windows-msvc --features cli
