@@ -29,29 +29,29 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Hand-over, takeover, requests, memory and CPU. Includes rivals and spread (30 minutes)
+    /// Hand-over, takeover, requests, memory and CPU. Includes rivals and spread
     Election(election::Options),
-    /// Leader election beside other libraries. Draws the plots of the docs (13 minutes)
+    /// Leader election beside other libraries. Draws the plots of the docs
     Rivals(election::RivalsOptions),
-    /// From SIGTERM or an outage to a controller's next reconcile, beside other libraries (17 minutes)
+    /// From SIGTERM or an outage to a controller's next reconcile, beside other libraries
     Controller(election::controller::Options),
-    /// Stable leaders on an API server with too little capacity, beside client-go (18 minutes)
+    /// Stable leaders on an API server with too little capacity, beside client-go
     Capacity(election::capacity::Options),
-    /// Replicas that spread their streams (8 minutes)
+    /// Replicas that spread their streams
     Spread {
         /// Print JSON rather than a table
         #[arg(long)]
         json: bool,
     },
-    /// A follower of a change stream, beside the driver's bare loop (15 minutes)
+    /// A follower of a change stream, beside the driver's bare loop
     ChangeStreams(change_streams::Options),
-    /// How soon the dashboard shows many streams. Needs Chromium (3 minutes)
+    /// How soon the dashboard shows many streams. Needs Chromium
     Dashboard(stores::dashboard::Options),
-    /// How quickly the operator updates statuses, and its memory and CPU (12 minutes)
+    /// How quickly the operator updates statuses, and its memory and CPU
     Operator(operator::Options),
-    /// Each store: locks per second, many streams, and the memory of `status` (5 minutes)
+    /// Each store: locks per second, many streams, and the memory of `status`
     Stores(stores::Options),
-    /// Crash takeover on a real node, beside client-go. Needs root (6 minutes)
+    /// Crash takeover on a real node, beside client-go. Needs root
     ///
     /// Two environment variables set the size. The defaults are `TTLS='15 300'` and `KILLS=15`.
     Crash,

@@ -1,4 +1,4 @@
-//! The examples of the README's section "Try it", run as a reader runs them: in two terminals, with Ctrl-C in the first.
+//! The README's examples for two terminals, run as a reader runs them: in two terminals, with Ctrl-C in the first.
 
 use std::{
     os::unix::{fs::PermissionsExt, process::CommandExt},
@@ -20,13 +20,11 @@ esac
 /// The commands of each example.
 fn commands() -> Vec<String> {
     let readme = std::fs::read_to_string(format!("{REPOSITORY}/README.md")).unwrap();
-    let section = readme
-        .split("\n## ")
-        .find(|section| section.starts_with("Try it\n"))
-        .unwrap();
-    let blocks = section.split("```sh\n").skip(1);
-    blocks
-        .map(|block| block.split("```").next().unwrap().to_owned())
+    readme
+        .split(['\n', '`'])
+        .filter(|code| code.starts_with("target/debug/") || code.starts_with("cargo run "))
+        // Cargo's configuration may have moved that folder.
+        .map(|code| code.replace("target/debug", "\"$BINARIES\""))
         .collect()
 }
 
@@ -37,12 +35,7 @@ impl Terminal {
     fn run(commands: &str, folder: &Path) -> Self {
         let program = built("leasewarden");
         let binaries = program.parent().unwrap();
-        let path = format!(
-            "{}:{}:{}",
-            folder.display(),
-            binaries.display(),
-            std::env::var("PATH").unwrap()
-        );
+        let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
         let mut shell = command("sh");
         shell.args(["-c", commands]).current_dir(REPOSITORY);
         shell
