@@ -56,6 +56,4 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: cargo run --locked --features cli,testkit -- status --store local
-      - run: cargo test --locked --features cli,testkit --lib --test contract -- --skip lease::model::server
-      - run: cargo test --locked --features cli,testkit --test stores sqlite
+      - run: CI=false make demo test

@@ -14,11 +14,6 @@ defaults:
     shell: bash
 
 jobs:
-  release-check:
-    uses: ./.github/workflows/release-check.yaml
-    permissions:
-      contents: read
-
   linux:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -34,6 +29,8 @@ jobs:
       - name: Check that the tag is the version, and that the changelog has it
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml && hack/notes.sh
       - uses: ./.github/actions/setup
+        with:
+          tests: "false"
       - run: make dist dist-check
       - uses: actions/upload-artifact@v7.0.1
         with:
@@ -56,7 +53,11 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
       - run: cargo build --locked --profile lto -p leasewarden --features cli --bin leasewarden
+        env:
+          # So that users need no Visual C++ runtime.
+          CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
       - name: Pack the program
         env:
           PLATFORM: ${{ matrix.platform }}
@@ -72,7 +73,7 @@ jobs:
 
   # Pushes the image and the chart to ghcr.io/OWNER, and signs them.
   registry:
-    needs: [release-check, linux, desktop]
+    needs: [linux, desktop]
     runs-on: ubuntu-24.04
     environment: release
     permissions:

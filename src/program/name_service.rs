@@ -9,7 +9,7 @@ unsafe extern "C" {
     fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
 }
 
-/// Uses only the services that are built into glibc. Call it before the first thread starts.
+/// Uses only the services that are built into glibc 2.34 and later. Call it before the first thread starts.
 pub(super) fn use_builtin() {
     // Without HOME, the home folder comes from `passwd`.
     for (database, services) in [(c"hosts", c"files dns"), (c"passwd", c"files")] {

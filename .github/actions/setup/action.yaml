@@ -1,5 +1,9 @@
 name: Set up
 description: Installs Rust, Go and the programs for the tests, and restores what earlier runs have downloaded and built
+inputs:
+  tests:
+    description: Whether to prepare the machine for the tests
+    default: "true"
 runs:
   using: composite
   steps:
@@ -26,5 +30,10 @@ runs:
       with:
         init-shell: none
     - name: Install programs for the tests
+      if: inputs.tests == 'true'
       shell: bash
-      run: sudo --preserve-env env "PATH=$PATH" bash .ci/run packages
+      # The builds need the space, and the test of network policies needs the module.
+      run: |
+        sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+        sudo modprobe br_netfilter
+        sudo --preserve-env env "PATH=$PATH" bash .ci/run packages

@@ -382,6 +382,8 @@ fn start_kubelet(folder: &Path, plane: &ControlPlane) -> Result<Process, Error> 
         "containerRuntimeEndpoint": format!("unix://{}", path("containerd.sock")),
         "podLogsDir": path("pod-logs"),
         "readOnlyPort": 0, "serverTLSBootstrap": false, "clusterDNS": [], "clusterDomain": "cluster.local",
+        // On Ubuntu, /etc/resolv.conf leads into /run, which the node hides.
+        "resolvConf": "",
         "evictionHard": {"memory.available": "50Mi", "nodefs.available": "1%", "imagefs.available": "1%"},
         "nodeStatusUpdateFrequency": "2s", "syncFrequency": "5s", "volumeStatsAggPeriod": "5s",
     });
