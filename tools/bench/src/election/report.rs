@@ -31,7 +31,7 @@ struct Row {
 }
 
 fn with_ratio(seconds: f64, limit: &Summary) -> String {
-    format!("{} ({:.1} × the limit)", time(seconds), seconds / limit.median)
+    format!("{} ({:.1} × the baseline)", time(seconds), seconds / limit.median)
 }
 
 impl Report {
@@ -68,8 +68,11 @@ impl Report {
     }
 
     pub(crate) fn handovers(&mut self, limit: &Summary, ours: &Summary) {
-        self.row("The limit: write, watch event, write; median", time(limit.median));
-        self.row("The limit, 99th percentile", with_ratio(limit.p99, limit));
+        self.row(
+            "The baseline: write, watch event, write; median",
+            time(limit.median),
+        );
+        self.row("The baseline, 99th percentile", with_ratio(limit.p99, limit));
         self.row(
             format!("Graceful hand-over, median of {}", ours.n),
             with_ratio(ours.median, limit),
@@ -139,7 +142,7 @@ impl Report {
     }
 
     pub(crate) fn spread(&mut self, limit: &Summary, sizes: &[Spread]) {
-        self.row("The limit before spreading, median", time(limit.median));
+        self.row("The baseline before spreading, median", time(limit.median));
         for size in sizes {
             let what = |what: &str| format!("{} streams on {} replicas: {what}", size.streams, size.replicas);
             for (name, change) in [("one joins", &size.join), ("rolling update", &size.update)] {
