@@ -27,6 +27,7 @@ pub(crate) struct Network {
     pub port: u16,
     requests: Arc<Gate>,
     /// The requests, and the replies.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
     carried: [Arc<Mutex<Vec<u8>>>; 2],
 }
 

@@ -15,6 +15,7 @@ fn leasewarden(home: &Path, arguments: &[&str]) -> Command {
 }
 
 /// One leads, is killed, and another one takes over. `status` shows both.
+#[cfg(target_os = "linux")]
 async fn replaces_a_killed_leader(store: &str) {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();

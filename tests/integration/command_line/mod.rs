@@ -10,8 +10,6 @@ mod streams;
 mod tables;
 mod usage;
 
-use std::process::Stdio;
-
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Rule, StatusCode};
 use leasewarden_harness::{Output, install_crd};

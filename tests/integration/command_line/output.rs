@@ -2,6 +2,8 @@
 
 #![cfg(target_os = "linux")]
 
+use std::process::Stdio;
+
 use leasewarden_harness::http::Request;
 use serde_json::{Value, json};
 
