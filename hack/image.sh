@@ -4,7 +4,7 @@
 #
 #   hack/image.sh FILE NAME PROGRAM [entrypoint...]
 #
-# It writes FILE. NAME is the name of the image. PROGRAM is put into /usr/local/bin, and is the only file in the image. If it is
+# It writes FILE. NAME is the name of the image. PROGRAM is put into /usr/local/bin, beside this machine's CAs in /etc. If it is
 # not static, as in tests, the image also gets its libraries. The user and the labels come from the Dockerfile.
 set -euo pipefail
 # shellcheck source=hack/owner.sh
@@ -31,6 +31,7 @@ esac
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 install -D -m 0755 "$program" "$folder/root/usr/local/bin/$(basename "$program")"
+install -D -m 0644 {,"$folder/root"}/etc/ssl/certs/ca-certificates.crt
 # ldd lists no libraries for a static program, or for one for another processor.
 for library in $(ldd "$program" 2>/dev/null | grep -o '/[^ ]*'); do
     install -D -m 0755 "$library" "$folder/root$library"
