@@ -49,11 +49,12 @@ loopback=localhost:$(logged "$work/registry" 'serving on port \K\d+')
 
 check_published() { # folder, where it was pushed, the registry and the repository that it must name
     "$crane" export "$2/leasewarden:$version" "$work/root.tar"
-    tar --extract --file "$work/root.tar" --directory "$work" usr/local/bin/leasewarden
+    tar --extract --file "$work/root.tar" --directory "$work" usr/local/bin/leasewarden etc/ssl/certs/ca-certificates.crt
     [ "$("$work/usr/local/bin/leasewarden" --version)" = "leasewarden $version" ]
     [[ $("$crane" config "$2/leasewarden:$version") = *"image.source\":\"$4\""* ]]
     helm template leasewarden "oci://$2/charts/leasewarden" --plain-http >"$work/objects"
     [ "$(grep -oP ' image: "?\K[^"]+' "$work/objects" | sort -u)" = "$3/leasewarden:$version" ]
+    helm template leasewarden "$1/leasewarden-chart-$version.tgz" | grep -F "$3/leasewarden:$version"
     grep -F "uri: $4/releases/download/v$version/" "$1/leasewarden.yaml"
 }
 

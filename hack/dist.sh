@@ -67,7 +67,7 @@ to_owner() { # arguments of sed...
 }
 
 image_and_chart() {
-    local chart
+    local chart archive=$out/leasewarden-chart-$version.tgz
     echo "dist: the image"
     hack/image.sh "$out/leasewarden-$version-$platform.oci.tar" "$registry/leasewarden:$version" \
         "$work/program/leasewarden"
@@ -79,7 +79,7 @@ image_and_chart() {
     tar --extract --directory "$work/chart" --file "$work/leasewarden-$version.tgz"
     mapfile -t chart < <(find "$work/chart" -type f)
     to_owner --in-place "${chart[@]}"
-    pack "$work/layer" "$work/chart" leasewarden
+    pack "$archive" "$work/chart" leasewarden
     {
         printf '{'
         sed -nE 's/^(apiVersion|name|description|type|version|appVersion|kubeVersion|home|icon): "?([^"]*)"?$/"\1":"\2"/p' \
@@ -88,7 +88,7 @@ image_and_chart() {
     } >"$work/config"
     hack/oci.sh "$out/leasewarden-chart-$version.oci.tar" "$registry/charts/leasewarden:$version" \
         application/vnd.cncf.helm.config.v1+json "$work/config" \
-        application/vnd.cncf.helm.chart.content.v1.tar+gzip "$work/layer"
+        application/vnd.cncf.helm.chart.content.v1.tar+gzip "$archive"
 }
 
 # The pure wheel, plus the binary. That is static, so it also runs beside an old glibc or musl.
@@ -97,8 +97,8 @@ linux_wheel() {
     wheel=$(hack/tools.sh wheel) processor=$(uname -m)
     "$wheel" unpack --dest "$work/wheel" "$out/leasewarden-$version-py3-none-any.whl"
     install -D --target-directory "$files/leasewarden-$version.data/scripts" "$work/program/leasewarden"
-    sed -i -e 's/^Root-Is-Purelib: .*/Root-Is-Purelib: false/' \
-        -e "s/^Tag: .*/Tag: py3-none-manylinux_2_17_$processor\nTag: py3-none-musllinux_1_1_$processor/" "$files"/*.dist-info/WHEEL
+    sed -i -e '/^Tag: /d; /^$/d; s/^Root-Is-Purelib: .*/Root-Is-Purelib: false/' "$files/leasewarden-$version.dist-info/WHEEL"
+    printf "Tag: py3-none-%s_$processor\n" manylinux2014 manylinux_2_17 musllinux_1_1 >>"$files/leasewarden-$version.dist-info/WHEEL"
     SOURCE_DATE_EPOCH=946684800 "$wheel" pack --dest-dir "$out" "$files"
 }
 
