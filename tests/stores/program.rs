@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::Path, process::Command};
 
 use leasewarden::{LockService, StreamName, Ttl, stores::RedisLockService};
-use leasewarden_harness::{Process, output};
+use leasewarden_harness::output;
 
 use crate::instance;
 
@@ -21,7 +21,11 @@ async fn replaces_a_killed_leader(store: &str) {
     let home = home.path();
     let start = || {
         let mut run = leasewarden(home, &["run", "orders", "--ttl", "9s", "--store", store, "--"]);
-        Process::start(run.args(["sh", "-c", "echo $LEASEWARDEN_TOKEN; exec sleep 1000"]))
+        leasewarden_harness::Process::start(run.args([
+            "sh",
+            "-c",
+            "echo $LEASEWARDEN_TOKEN; exec sleep 1000",
+        ]))
     };
     let mut first = start();
     let token: i64 = first.line().await.parse().unwrap();
