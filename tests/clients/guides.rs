@@ -129,6 +129,18 @@ async fn the_pytest_fixture_gives_a_test_its_server() {
 }
 
 #[tokio::test]
+async fn the_node_test_starts_its_own_server() {
+    let folder = folder_with("orders.test.mjs", &block("nodejs.md", "js", 1));
+    let modules = installed("node", None).join("node_modules");
+    symlink(modules, folder.path().join("node_modules")).unwrap();
+    let mut node = command("sh");
+    node.args(["-c", "PATH=${0%/*}:$PATH exec node --test"])
+        .arg(built("leasewarden"))
+        .env("TMPDIR", folder.path());
+    output(node.current_dir(&folder)).await.assert(0, "pass 1");
+}
+
+#[tokio::test]
 async fn node() {
     let faults = [
         "const { existsSync, rmSync } = await import('node:fs');",
