@@ -172,6 +172,7 @@ fn parse(text: &str) -> Option<(Uri, Option<HeaderValue>)> {
         .build()
         .ok()?;
     // Only hyper's parser for the URL of a proxy decodes credentials.
+    #[allow(deprecated, reason = "hyper-util has `build_lossy` only since 0.1.23")]
     let credentials = Matcher::builder().all(text).build().intercept(&url)?;
     let authorization = credentials.basic_auth().cloned();
     Some((url, authorization))
