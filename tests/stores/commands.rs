@@ -285,7 +285,6 @@ async fn all_work_on_redis() {
     }
 }
 
-/// nextest runs the tests of such modules before the machine gets busy.
 mod mongodb {
     use super::*;
 

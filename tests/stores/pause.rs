@@ -267,7 +267,6 @@ async fn on_redis() {
     all_cases(Store::redis().await).await;
 }
 
-/// nextest runs the tests of such modules before the machine gets busy.
 mod mongodb {
     use super::*;
 

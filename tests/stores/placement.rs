@@ -234,7 +234,6 @@ async fn on_redis() {
     .await;
 }
 
-/// nextest runs the tests of such modules before the machine gets busy.
 mod mongodb {
     use super::*;
 
