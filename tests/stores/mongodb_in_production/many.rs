@@ -55,6 +55,10 @@ async fn three_replicas_of_serve_with_100_streams_send_at_most_30_requests_a_sec
     sleep(Duration::from_secs(30)).await;
     let rate = (requests() - before) as f64 / began.elapsed().as_secs_f64();
     println!("{rate:.1} requests a second");
+    for replica in &replicas {
+        // A lost lock is not renewed, which would lower the rate.
+        assert!(!replica.stderr().contains("no longer leads"));
+    }
     assert!(rate > 0.0 && rate <= 30.0, "{rate}");
 }
 
