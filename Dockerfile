@@ -12,7 +12,7 @@ ARG CARGO_BUILD_JOBS=default
 RUN LEASEWARDEN_REVISION=$REVISION hack/static.sh /out
 
 FROM scratch
-ARG VERSION=0.1.4
+ARG VERSION=0.1.5
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="leasewarden" \
       org.opencontainers.image.description="Leader election and locks for services on Kubernetes" \
