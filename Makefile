@@ -100,10 +100,13 @@ soak: ## Run many leaders under random faults (ARGS=--help)
 	cargo build --locked --release -p leasewarden-soak -p leasewarden-controlplane --bins
 	$(TARGET)/release/leasewarden-soak $(ARGS)
 
-# The help needs no optimized build, and `crash` measures the programs of `make e2e`.
+# The help needs no optimized build, and `crash` measures the programs of `make e2e`. `stall` compares with releases, which are not optimized.
 bench: ## Run a benchmark of docs/dev/benchmarks.md (ARGS=rivals)
 ifneq ($(filter crash -h --help,$(or $(ARGS),--help)),)
 	CARGO_INCREMENTAL=0 cargo build $(WORKSPACE) --bin leasewarden-bench --example worker
+	@$(BIN)/leasewarden-bench $(ARGS)
+else ifeq ($(firstword $(ARGS)),stall)
+	cargo build $(WORKSPACE) --bin leasewarden-bench --bin leasewarden-elector --example worker
 	@$(BIN)/leasewarden-bench $(ARGS)
 else
 	cargo build --locked --release -p leasewarden -p leasewarden-bench -p leasewarden-controlplane --features leasewarden/cli --bins

@@ -5,6 +5,7 @@
 #   hack/released.sh [program [VERSION]]   prints the path of its program, and builds it if necessary
 #   hack/released.sh follower [VERSION]    does the same for its example `follow`
 #   hack/released.sh mirror [VERSION]      does the same for its example `mirror`
+#   hack/released.sh elector [VERSION]     does the same for today's `leasewarden-elector` with its library. Only benchmarks need this
 #   hack/released.sh source [VERSION]      prints the path of its files
 #   hack/released.sh versions              lists the releases, the latest first
 #   hack/released.sh prepare               builds the programs of these releases
@@ -15,6 +16,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 readonly RELEASES="\
+0.1.4 8414ff325280d71b5ae65a5ab83dbcfd9fc3789a
 0.1.3 1e02140d9be69c438639138896a4fafd0023de3f
 0.1.2 ae85e2b378cb19f971d70b21ca81bf2e6e8453d5
 0.1.1 4b267a7eb74bbdafaa15c3ca328d210d7245ff61
@@ -71,6 +73,11 @@ copy_workspace() {
   done
 }
 
+copy_workspace_for_packages() {
+  copy_workspace
+  sed 's,^members = \[,&"released/*"\,,' Cargo.toml > "$workspace/Cargo.toml"
+}
+
 cargo_in_copy() {
   # A test that calls this script has these variables. Build scripts watch them, and would run again.
   unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}"
@@ -121,8 +128,7 @@ build() { # versions...
   local version program missing=()
   # Many tests may ask for the same release at once.
   ! type -P flock > /dev/null || { exec 9> "$cache/.lock" && flock 9; }
-  copy_workspace
-  sed 's,^members = \[,&"released/*"\,,' Cargo.toml > "$workspace/Cargo.toml"
+  copy_workspace_for_packages
   for version; do
     unpack "$version"
     [ ! -x "$home/leasewarden" ] || continue
@@ -147,6 +153,28 @@ provide() { # program, version
   echo "$home/$1"
 }
 
+# Both sides of a benchmark run the same source, so that only the library differs. That source changes, so the cache does not keep the result.
+provide_elector() { # version
+  local name=released_${1//./_}_elector
+  unpack "$1"
+  copy_workspace_for_packages
+  add_package "$1"
+  cat >> "$workspace/released/$1/Cargo.toml" << TOML
+
+[[example]]
+name = "$name"
+path = '''$PWD/tools/bench/src/elector.rs'''
+
+[dev-dependencies]
+clap.workspace = true
+kube.workspace = true
+rustix = { version = "1", default-features = false, features = ["time"] }
+serde_json.workspace = true
+TOML
+  cargo_in_copy build --example "$name"
+  echo "$CARGO_TARGET_DIR/debug/examples/$name"
+}
+
 check_api() {
   local version file name
   copy_workspace
@@ -165,6 +193,7 @@ case ${1:-program} in
   program) provide leasewarden "$version" ;;
   follower) provide follow "$version" ;;
   mirror) provide mirror "$version" ;;
+  elector) provide_elector "$version" ;;
   source)
     unpack "$version"
     echo "$home/source"
@@ -172,5 +201,5 @@ case ${1:-program} in
   versions) printf '%s\n' "${versions[@]}" ;;
   prepare) build "${versions[@]}" ;;
   api) check_api ;;
-  *) fail "unknown argument $1. Use program, follower, mirror, source, versions, prepare or api" ;;
+  *) fail "unknown argument $1. Use program, follower, mirror, elector, source, versions, prepare or api" ;;
 esac

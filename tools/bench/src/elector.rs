@@ -6,6 +6,8 @@
 //!
 //! This is a separate binary because its resident memory is compared with that of the small programs in `tools/rivals`. As a
 //! subcommand of `leasewarden-bench`, it would also load parts of the database drivers and of all benchmarks.
+//!
+//! `hack/released.sh elector` also compiles this file with the library of a release. So it uses no other package of the workspace.
 
 use std::{
     error::Error,
@@ -22,12 +24,17 @@ use leasewarden::{
     election::{DeploymentMode, ElectionEvent, LeaderElectionCoordinator},
     lock::Operation,
 };
-use leasewarden_harness::now;
+use rustix::time::{ClockId, clock_gettime};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Longer than a shutdown takes, even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
+
+#[cfg(target_os = "linux")]
+const CLOCK: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const CLOCK: ClockId = ClockId::Monotonic;
 
 /// Competes for Leases and prints what happens
 #[derive(Debug, Parser)]
@@ -68,6 +75,12 @@ struct Options {
     /// Write the library's warnings to this file
     #[arg(long)]
     log: Option<PathBuf>,
+}
+
+/// Nanoseconds on the clock of `leasewarden_harness::now`.
+fn now() -> i64 {
+    let time = clock_gettime(CLOCK);
+    time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
 
 /// Each line is one write, so what was printed before a SIGKILL is complete.

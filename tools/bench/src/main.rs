@@ -37,6 +37,8 @@ enum Command {
     Controller(election::controller::Options),
     /// Stable leaders on an API server with too little capacity, beside client-go
     Capacity(election::capacity::Options),
+    /// How soon streams are led again after a stall of the API server, beside releases and client-go
+    Stall(election::stall::Options),
     /// Replicas that spread their streams
     Spread {
         /// Print JSON rather than a table
@@ -84,6 +86,7 @@ fn run(cli: Cli) -> Result<(), Error> {
         Command::Rivals(options) => election::run_rivals(&options),
         Command::Controller(options) => election::controller::run(&options),
         Command::Capacity(options) => election::capacity::run(&options),
+        Command::Stall(options) => election::stall::run(&options),
         Command::Spread { json } => election::run_spread(json),
         Command::ChangeStreams(options) => change_streams::run(&options),
         Command::Dashboard(options) => stores::dashboard::run(&options),

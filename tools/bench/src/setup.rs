@@ -3,7 +3,7 @@
 use std::{
     env,
     os::unix::process::CommandExt as _,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
@@ -38,6 +38,19 @@ pub(crate) fn build_rivals(arguments: &[&str]) -> Result<(), Error> {
         .arg("--target-dir")
         .arg(target)
         .args(arguments))
+}
+
+/// Builds `leasewarden-elector` with the library of a release, without optimizations. Returns its path.
+pub(crate) fn build_released_elector(version: &str) -> Result<PathBuf, Error> {
+    let mut script = Command::new(format!("{REPOSITORY}/hack/released.sh"));
+    let output = script
+        .args(["elector", version])
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err(format!("cannot build an elector with release {version}").into());
+    }
+    Ok(Path::new(REPOSITORY).join(String::from_utf8(output.stdout)?.trim_end()))
 }
 
 /// Installs the servers that are not in `PATH`. If an installation fails, only the measurements with that server fail.

@@ -16,6 +16,6 @@ mod spread;
 mod stage;
 
 pub(crate) use limit::follow;
-pub(crate) use rivals::{capacity, controller};
+pub(crate) use rivals::{capacity, controller, stall};
 use run::Comparison;
 pub(crate) use run::{Options, RivalsOptions, run, run_rivals, run_spread};

@@ -98,6 +98,19 @@ impl Side {
         leases: &[String],
         options: &[String],
     ) -> Result<Elector, Error> {
+        let arguments = self.arguments(kubeconfig, namespace, id, leases, options);
+        Ok(Elector::start(&self.program()?, &arguments, false))
+    }
+
+    /// The arguments of such an instance.
+    pub(crate) fn arguments(
+        self,
+        kubeconfig: &Path,
+        namespace: &str,
+        id: &str,
+        leases: &[String],
+        options: &[String],
+    ) -> Vec<String> {
         let mut arguments = vec![
             format!("--kubeconfig={}", kubeconfig.display()),
             format!("--namespace={namespace}"),
@@ -114,7 +127,7 @@ impl Side {
         if self == Self::QuickClientGo {
             arguments.push(format!("--retry-period={:?}", self.period()));
         }
-        Ok(Elector::start(&self.program()?, &arguments, false))
+        arguments
     }
 
     /// Names of Leases that no other measurement uses.

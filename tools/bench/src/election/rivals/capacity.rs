@@ -1,22 +1,19 @@
 //! `make bench ARGS=capacity`: how many of 100 streams keep their leaders, against the capacity of the API server.
 
-use std::{collections::HashMap, path::PathBuf, thread::sleep, time::Duration};
+use std::{path::PathBuf, thread::sleep, time::Duration};
 
 use clap::Args;
-use leasewarden_faultproxy::FaultProxy;
-use leasewarden_harness::{
-    electors::{Elector, What},
-    now,
-};
-use tempfile::NamedTempFile;
+use leasewarden_harness::now;
 
-use super::{compare::join, plot::picture, throttle::Throttle};
+use super::{
+    compare::join,
+    leaders::{Leaders, until_all_led},
+    plot::picture,
+    throttle::Throttle,
+};
 use crate::{
     Error,
-    election::{
-        side::Side,
-        stage::{LIMIT, Stage, seconds},
-    },
+    election::{side::Side, stage::Stage},
     progress, setup,
 };
 
@@ -88,16 +85,11 @@ pub(crate) fn run(options: &Options) -> Result<(), Error> {
 /// Also prints a row of the table.
 fn measure(stage: &Stage, side: Side, throttle: Throttle, capacity: u32) -> Result<Point, Error> {
     let namespace = format!("{side:?}-{throttle:?}-{capacity}").to_lowercase();
-    stage.namespaces(std::slice::from_ref(&namespace))?;
-    let (proxy, kubeconfig) = (
-        FaultProxy::start(&stage.plane.kube_config())?,
-        NamedTempFile::new()?,
-    );
-    throttle.prepare(stage, &proxy, &namespace, kubeconfig.path())?;
+    let (proxy, kubeconfig) = throttle.prepare(stage, &namespace)?;
     let leases = side.leases("capacity", STREAMS);
     let start = |id| side.start(kubeconfig.path(), &namespace, id, &leases, &[]);
     let replicas = [start("a")?, start("b")?, start("c")?];
-    until_all_led(&replicas)?;
+    until_all_led(&replicas, STREAMS)?;
     sleep(side.period());
 
     let began = now();
@@ -105,9 +97,10 @@ fn measure(stage: &Stage, side: Side, throttle: Throttle, capacity: u32) -> Resu
     sleep(SETTLE);
     let settled = now();
     sleep(STABLE);
-    let [kept, stable] = [began, settled].map(|since| led_since(&replicas, since));
+    let leaders = Leaders::of(&replicas);
+    let [kept, stable] = [began, settled].map(|since| leaders.led_throughout(since, now()));
     drop(limit);
-    let recovery = until_all_led(&replicas)?;
+    let recovery = until_all_led(&replicas, STREAMS)?;
     println!(
         "| {} | {} | {capacity} | {stable} | {kept} | {recovery:.1} s |",
         side.name(),
@@ -119,37 +112,6 @@ fn measure(stage: &Stage, side: Side, throttle: Throttle, capacity: u32) -> Resu
         capacity,
         stable,
     })
-}
-
-/// How many streams have had one leader, and no second one, from `since` until now.
-fn led_since(replicas: &[Elector], since: u64) -> usize {
-    let mut events: Vec<_> = replicas.iter().flat_map(Elector::events).collect();
-    events.sort_by_key(|event| event.at);
-    let mut latest = HashMap::new();
-    for event in &events {
-        if event.event == What::Elected {
-            latest.insert(&event.lease, event);
-        } else if event.event == What::Ended
-            && latest
-                .get(&event.lease)
-                .is_some_and(|leader| leader.id == event.id)
-        {
-            latest.remove(&event.lease);
-        }
-    }
-    latest.values().filter(|elected| elected.at <= since).count()
-}
-
-/// Returns the seconds that it has waited.
-fn until_all_led(replicas: &[Elector]) -> Result<f64, Error> {
-    let began = now();
-    while led_since(replicas, now()) < STREAMS {
-        if seconds(began, now()) > LIMIT.as_secs_f64() {
-            return Err("not all streams got a leader in time".into());
-        }
-        sleep(Duration::from_millis(250));
-    }
-    Ok(seconds(began, now()))
 }
 
 fn plot(points: &[Point]) -> String {

@@ -2,7 +2,7 @@
 //!
 //! A measurement that does not work for one library fails only the cells of that library. `compare` chooses the rows, `table` holds
 //! the figures, and `plot` draws them. `trade_off` does both for two of the rows, at several TTLs. `controller` is a benchmark of its own, with `recovery`,
-//! and so is `capacity`, with `throttle`.
+//! and so are `capacity` and `stall`, which share `throttle` and `leaders`.
 
 pub(crate) mod capacity;
 mod compare;
@@ -11,10 +11,12 @@ mod cost;
 mod crash;
 mod handover;
 mod hang;
+mod leaders;
 mod outage;
 mod pairs;
 mod plot;
 mod recovery;
+pub(crate) mod stall;
 mod table;
 mod throttle;
 mod trade_off;

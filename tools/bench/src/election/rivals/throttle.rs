@@ -4,6 +4,7 @@ use std::{path::Path, time::Duration};
 
 use leasewarden_faultproxy::{Fault, FaultProxy, Match, Rule};
 use serde_json::json;
+use tempfile::NamedTempFile;
 use tokio::{net::TcpListener, runtime::Runtime};
 
 use crate::{Error, election::stage::Stage};
@@ -47,8 +48,20 @@ impl Throttle {
         }
     }
 
-    /// Writes the kubeconfig for the replicas.
+    /// Creates the namespace. Returns its proxy, and the kubeconfig for the replicas.
     pub(super) fn prepare(
+        self,
+        stage: &Stage,
+        namespace: &str,
+    ) -> Result<(FaultProxy, NamedTempFile), Error> {
+        stage.namespaces(&[namespace.to_owned()])?;
+        let proxy = FaultProxy::start(&stage.plane.kube_config())?;
+        let kubeconfig = NamedTempFile::new()?;
+        self.write_kubeconfig(stage, &proxy, namespace, kubeconfig.path())?;
+        Ok((proxy, kubeconfig))
+    }
+
+    fn write_kubeconfig(
         self,
         stage: &Stage,
         proxy: &FaultProxy,
