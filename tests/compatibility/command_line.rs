@@ -146,9 +146,11 @@ async fn run_keeps_its_exit_codes_metrics_log_and_variables(release: &Release) {
 
 async fn the_crd_keeps_its_names_fields_and_selectors(release: &Release) {
     compare(release, async |stage| {
-        let crd = stage.output("crd").await.success();
-        // The column shows the same time as before. Its new field has a limit when there is none.
-        let crd = crd.replace(".status.expires", ".status.expirationTime");
+        let mut crd = stage.output("crd").await.success();
+        if !release.is_at_least("0.1.4") {
+            // The column shows the same time as before. Its new field has a limit when there is none.
+            crd = crd.replace(".status.expires", ".status.expirationTime");
+        }
         let crd: serde_json::Value = serde_saphyr::from_str(&crd).unwrap();
         let mut found = facts::values(&crd);
         found.retain(|fact| !fact.contains("/schema/") && !fact.contains("/description = "));

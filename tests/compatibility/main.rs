@@ -4,7 +4,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::pedantic, missing_docs)]
 
-/// Makes a test of each function that takes a `Release`. It gets all chosen releases, those since a version, or those without reports.
+/// Makes a test of each function that takes a `Release`. It gets all chosen releases, those since or before a version, or those without reports.
 macro_rules! with_each_release {
     ($($case:ident),+ $(,)?) => {
         with_each_release! { since "0.1.0": $($case),+ }
@@ -12,6 +12,11 @@ macro_rules! with_each_release {
     (since $oldest:literal: $($case:ident),+ $(,)?) => {$(
         mod $case {
             with_each_release!(@test with_each_release, since($oldest), $case);
+        }
+    )+};
+    (before $version:literal: $($case:ident),+ $(,)?) => {$(
+        mod $case {
+            with_each_release!(@test with_each_release, before($version), $case);
         }
     )+};
     (without_reports: $($case:ident),+ $(,)?) => {$(
@@ -47,6 +52,7 @@ macro_rules! on_each_store {
 mod chart;
 mod checkpoints;
 mod command_line;
+mod expires;
 mod facts;
 mod http;
 mod leases;

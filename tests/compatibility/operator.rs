@@ -21,10 +21,11 @@ with_each_release! {
 }
 
 /// The fields of a status that differ between two Leases with the same content.
-const VARYING: [&str; 5] = [
+const VARYING: [&str; 6] = [
     "leaseUid",
     "leaseResourceVersion",
     "expirationTime",
+    "expires",
     "lastTransitionTime",
     "to",
 ];
@@ -49,6 +50,9 @@ const METRICS_OF_WORK: [&str; 6] = [
     "lag_seconds",
     "alert_labels",
 ];
+
+/// Those that 0.1.4 adds.
+const METRICS_OF_ALERTS: [&str; 1] = ["alert_input"];
 
 /// An operator in a namespace of its own.
 struct Operated {
@@ -90,11 +94,13 @@ impl Operated {
     }
 
     /// The samples of the stream, without the namespace and the time.
-    async fn metrics(&self) -> Facts {
+    async fn metrics(&self, release: &Release) -> Facts {
         let page = self.operator.request("/metrics", "").await.body;
         let page = page.replace(self.readers[0].namespace().name(), "");
         let is_released = |name| {
-            METRICS.contains(&name) || (self.readers[0].has_reports && METRICS_OF_WORK.contains(&name))
+            METRICS.contains(&name)
+                || (release.has_reports() && METRICS_OF_WORK.contains(&name))
+                || (release.is_at_least("0.1.4") && METRICS_OF_ALERTS.contains(&name))
         };
         let samples = page
             .lines()
@@ -156,6 +162,10 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
             (Some(Term("i", 12).held(HOUR)), "LeaseHeld"),
         ]);
     }
+    if release.is_at_least("0.1.4") {
+        let recovering = json!({"failures": 1, "failure": "refused", "finished": 3});
+        steps.push((Some(with_work(Term("j", 13).held(HOUR), recovering)), "LeaseHeld"));
+    }
     steps.push((None, "LeaseNotFound"));
     for side in &both {
         side.status("LeaseNotFound", None).await;
@@ -178,7 +188,7 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         ];
         same(&statuses[0], &statuses[1], &VARYING).expect(reason);
         eventually(("the metrics are the same", reason), async || {
-            let metrics = [released.metrics().await, today.metrics().await];
+            let metrics = [released.metrics(release).await, today.metrics(release).await];
             (!metrics[0].is_empty() && metrics[0] == metrics[1])
                 .then_some(())
                 .ok_or(metrics)

@@ -68,7 +68,8 @@ implement! {
     [Default]: ManualClock, InMemoryLockService, TokenChecker, ChangeStreamLeaderStatus, WorkStatus;
     [Clone + Display]: Ttl, FencingToken, Report;
     [Clone + Ord + Hash + Display + AsRef<str> + FromStr<Err = InvalidInput>]: leasewarden::StreamName, leasewarden::InstanceId;
-    [Error]: ClusterError, ConnectError, FollowError;
+    [Error]: ClusterError, ConnectError, FollowError, ControllerError;
+    [From<Unfinished>]: ControllerError;
     [From<LeadershipLost> + From<mongodb::error::Error>]: FollowError;
     [Error + Clone + Eq]: InvalidInput, leasewarden::LockError, NotHeld, CoordinatorError, Unfinished, StaleToken, LeadershipLost;
     [From<InvalidInput>]: LockError, CoordinatorError;
@@ -107,7 +108,7 @@ fields! {
         observed_generation: Option<i64>, lease_name: Option<String>, holder_identity: Option<String>, acquire_time: Option<Time>,
         lease_duration_seconds: Option<i32>, lease_transitions: Option<i32>, expiration_time: Option<Time>, fencing_token: Option<i64>,
         lease_uid: Option<String>, lease_resource_version: Option<String>, history: Vec<PastLeader>, conditions: Vec<Condition>,
-        work: Option<WorkStatus>
+        work: Option<WorkStatus>, expires: Option<String>
     }
     PastLeader {
         holder_identity: String, lease_transitions: Option<i32>, fencing_token: Option<i64>, from: Option<Time>, to: Option<Time>, ended: Ended,
@@ -387,6 +388,32 @@ fn campaigns(elector: LeaderElector, election: &Election, stream: &StreamName) {
         Leader::Other(name) => name,
         Leader::ThisProcess | Leader::Unknown => String::new(),
     };
+}
+
+fn leader_flags(election: &Election, stream: &StreamName, once: String) {
+    yields::<Option<&str>>(election.if_leader(|| async { stream.as_str() }));
+    // The work may outlive the borrow of the election, and consume what it has captured.
+    yields::<Result<Option<String>, _>>(tokio::spawn(election.if_leader(|| async { once })));
+}
+
+fn controllers(election: &Election, stream: &StreamName) {
+    /// The bounds of kube's `Controller::run`.
+    fn reconciles<F>(_: impl FnMut(Arc<u8>, Arc<()>) -> F + Send + 'static)
+    where
+        F: Future<Output = Result<u8, String>> + Send + 'static,
+    {
+    }
+
+    reconciles(election.gate(|_: Arc<u8>, _: Arc<()>| async { any::<Result<u8, String>>() }, 0));
+    yields::<Result<(), ControllerError>>(election.run_until_shutdown(|| async { _ = stream.as_str() }));
+    yields::<Result<Result<(), ControllerError>, _>>(tokio::spawn(election.run_until_shutdown(|| async {})));
+    let _ = [
+        ControllerError::ControllerEnded,
+        ControllerError::Panicked(String::new()),
+        ControllerError::Blocked,
+        ControllerError::Signals(any::<std::io::Error>()),
+        ControllerError::Unfinished(any::<Unfinished>()),
+    ];
 }
 
 fn fallible_work(coordinator: &LeaderElectionCoordinator, leadership: Leadership, stream: &StreamName) {

@@ -34,6 +34,11 @@ impl Release {
         Self::matching(|release| release.is_at_least(version))
     }
 
+    /// Those of [`all`](Self::all) that are older than this version. Panics if there is none.
+    pub fn before(version: &str) -> Vec<Self> {
+        Self::matching(|release| !release.is_at_least(version))
+    }
+
     /// Those of [`all`](Self::all) whose replicas, server and clients know neither outcomes nor a watchdog. Panics if there is none.
     pub fn without_reports() -> Vec<Self> {
         Self::matching(|release| !release.has_reports())
