@@ -381,10 +381,23 @@ async fn w13_the_rules_work_with_the_operator_of_an_earlier_release() {
             let after_hold = Lock(Expired, FINISHED, "Idle");
             for rests in [40, 600] {
                 let job = [Lead(RUNNING_JOB, 20), Finish(after_hold, rests)];
-                stories
-                    .add(&format!("a job rests for {rests} s"), &job, None)
-                    .await;
+                let name = format!("a job rests for {rests} s");
+                stories.add(&name, &job, None).await;
+                if release.is_at_least("0.1.4") {
+                    // CI leaves out 0.1.2 and 0.1.3, and only their jobs need the rules that stand in for this metric.
+                    let mut scrapes = stories.scrapes(&job, 0).await;
+                    for scrape in &mut scrapes {
+                        scrape.0.retain(|line| !line.contains("stream_alert_input"));
+                    }
+                    stories
+                        .replay
+                        .case(&format!("{name}, without alert inputs"), &scrapes, None);
+                }
             }
+        }
+        if release.is_at_least("0.1.4") {
+            let alert = Alert::failing(10, "Failures in a row: 4. Cause: panicked");
+            stories.add("fails", &[Then(FAILED, FOREVER)], Some(&alert)).await;
         }
         stories.replay.check();
     }
