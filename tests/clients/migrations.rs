@@ -8,7 +8,7 @@ use std::{cell::Cell, process::Command};
 
 use futures_util::future::join_all;
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::{Namespace, Process, Signal, command, output};
+use leasewarden_harness::{Namespace, Process, Release, Signal, command, output};
 
 use crate::client::{Client, LONG, Program, installed, java};
 
@@ -116,8 +116,29 @@ async fn starts_only_after_a_whole_migration(app: App<'_>) {
 }
 
 fn script(language: &'static str, program: &'static str, mode: &str) -> impl Fn(&str, u64) -> Command {
-    let client = Client::new(language, program, None);
+    script_of(Client::new(language, program, None), mode)
+}
+
+fn script_of(client: Client, mode: &str) -> impl Fn(&str, u64) -> Command {
     move |url, ttl_ms| client.command(url, mode, "schema", ttl_ms)
+}
+
+async fn java_app(release: Option<&Release>) -> impl Fn(&str, u64) -> Command {
+    let (folder, classes) = (installed("java", release), tempfile::tempdir().unwrap());
+    let mut javac = command("javac");
+    javac.args(["-cp", "leasewarden.jar", "Migration.java", "-d"]);
+    output(javac.arg(classes.path()).current_dir(&folder))
+        .await
+        .success();
+    move |url, ttl_ms| {
+        let mut app = java(
+            &[folder.join("leasewarden.jar"), classes.path().into()],
+            "Migration",
+        );
+        app.args(["plain", "schema", &ttl_ms.to_string()])
+            .env("LEASEWARDEN_URL", url);
+        app
+    }
 }
 
 #[tokio::test]
@@ -143,22 +164,29 @@ async fn node_starts_only_after_a_whole_migration() {
 
 #[tokio::test]
 async fn java_starts_only_after_a_whole_migration() {
-    let (folder, classes) = (installed("java", None), tempfile::tempdir().unwrap());
-    let mut javac = command("javac");
-    javac.args(["-cp", "leasewarden.jar", "Migration.java", "-d"]);
-    output(javac.arg(classes.path()).current_dir(&folder))
-        .await
-        .success();
-    starts_only_after_a_whole_migration(&|url, ttl_ms| {
-        let mut app = java(
-            &[folder.join("leasewarden.jar"), classes.path().into()],
-            "Migration",
-        );
-        app.args(["plain", "schema", &ttl_ms.to_string()])
-            .env("LEASEWARDEN_URL", url);
-        app
-    })
-    .await;
+    starts_only_after_a_whole_migration(&java_app(None).await).await;
+}
+
+/// Only the cases that depend on what the server says: the client must wait, is refused, or must stop.
+#[tokio::test]
+async fn the_plain_locks_of_an_earlier_release_work() {
+    for release in Release::since("0.1.4") {
+        let script =
+            |language, program, mode| script_of(Client::new(language, program, Some(&release)), mode);
+        let apps: [App<'_>; 4] = [
+            &script("python", "migration.py", "plain"),
+            &script("python", "migration.py", "asyncio"),
+            &script("node", "migration.mjs", "plain"),
+            &java_app(Some(&release)).await,
+        ];
+        println!("with {release:?}");
+        // They mostly wait, and none of their locks can expire meanwhile.
+        join_all(apps.map(async |app| {
+            the_others_wait_and_say_so_or_never_begin(app).await;
+            the_next_replica_migrates(app, Event::SigtermToServer, "interrupted").await;
+        }))
+        .await;
+    }
 }
 
 #[tokio::test]
