@@ -1,6 +1,9 @@
 //! A network that can deliver requests late, and that keeps what it has carried.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use leasewarden::{LockError, LockService, StreamName, Ttl};
 use tokio::{
@@ -10,6 +13,7 @@ use tokio::{
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
     sync::watch,
+    time::sleep,
 };
 
 use crate::{eventually, instance, orders};
@@ -18,6 +22,7 @@ use crate::{eventually, instance, orders};
 #[derive(Default)]
 struct Gate {
     is_cut: watch::Sender<bool>,
+    latency: Mutex<Option<Duration>>,
     /// The next request with this text waits for `true`.
     late: Mutex<Option<(String, watch::Receiver<bool>)>>,
 }
@@ -79,6 +84,12 @@ impl Network {
         self.requests.is_cut.send_replace(is_cut);
     }
 
+    /// Makes each round trip this much longer.
+    #[cfg(all(feature = "cli", target_os = "linux"))]
+    pub(crate) fn slow_down(&self, latency: Duration) {
+        *self.requests.latency.lock().unwrap() = Some(latency);
+    }
+
     /// Keeps the next request about this stream, and all after it on its connection, until the returned sender sends `true`. Delaying the
     /// present connections would not do, because a driver may open a new one for any request.
     pub(crate) fn delay(&self, stream: &StreamName) -> watch::Sender<bool> {
@@ -108,6 +119,10 @@ async fn forward(
         {
             return;
         }
+        let latency = *gate.latency.lock().unwrap();
+        if let Some(latency) = latency {
+            sleep(latency).await;
+        }
         if gate.is_cut.subscribe().wait_for(|is_cut| !is_cut).await.is_err()
             || to.write_all(&buffer[..length]).await.is_err()
         {
@@ -129,6 +144,6 @@ pub(crate) async fn keeps_its_lock_after_a_late_release(locks: &impl LockService
     for _ in 0..20 {
         let renewed = locks.renew(&orders(), &a, ttl).await;
         assert_eq!(renewed.map(|grant| grant.token), Ok(acquired.token));
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        sleep(Duration::from_millis(10)).await;
     }
 }

@@ -46,7 +46,7 @@ const WATCH_WAIT: Duration = Duration::from_secs(30);
 const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The defaults of `maxPoolSize`, `maxConnecting` and `maxIdleTimeMS`. The driver has 10 connections and opens two at a time, which is too
-/// slow for jobs that are due at once.
+/// slow for jobs that are due at once on a distant server. `pool.rs` decides how much of this is used.
 const POOL_SIZE: u32 = 100;
 const CONNECTING: u32 = 50;
 const IDLE: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ pub(crate) struct Connection {
     pub(super) standbys: Arc<Standbys>,
     /// The driver's view of the servers.
     pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
-    pub(super) turns: Turns,
+    pub(super) turns: Arc<Turns>,
     store: OnceCell<Store>,
     first_login: OnceCell<()>,
 }
@@ -71,13 +71,13 @@ pub(crate) struct Store {
 
 impl Connection {
     pub(super) fn new(mut url: ConnectionString) -> Self {
-        url.max_connecting.get_or_insert(CONNECTING);
+        let max_connecting = *url.max_connecting.get_or_insert(CONNECTING);
+        let pool_size = *url
+            .max_pool_size
+            .get_or_insert(POOL_SIZE.max(url.min_pool_size.unwrap_or(0)));
         url.max_idle_time.get_or_insert(IDLE);
         Self {
-            turns: Turns::new(
-                *url.max_pool_size
-                    .get_or_insert(POOL_SIZE.max(url.min_pool_size.unwrap_or(0))),
-            ),
+            turns: Arc::new(Turns::new(pool_size, max_connecting)),
             url,
             standbys: Arc::new(Standbys::new()),
             topology: watch::Sender::new(None),
@@ -101,7 +101,7 @@ impl Connection {
         self.turns.of_call().await.ok_or_else(|| self.silence())
     }
 
-    pub(super) async fn turn_to_acquire(&self) -> Result<Turn, LockError> {
+    pub(super) async fn turns_to_acquire(&self) -> Result<(Turn, Turn), LockError> {
         self.turns.of_acquisition().await.ok_or_else(|| self.silence())
     }
 
@@ -124,7 +124,7 @@ impl Connection {
         Ok(answer)
     }
 
-    /// The driver hashes the password for each new connection until one has logged in. Fifty at once could block our thread for seconds.
+    /// The driver hashes the password for each new connection until one has logged in. Several at once could block our thread for long.
     async fn log_in(&self, store: &Store) -> Result<(), Error> {
         if self.url.credential.is_some() {
             let ping = async || store.database.run_command(doc! { "ping": 1 }).await.map(drop);
@@ -174,6 +174,8 @@ impl Store {
                 topology.send_replace(Some(change.new_description));
             }
         }));
+        let turns = Arc::clone(&connection.turns);
+        options.cmap_event_handler = Some(EventHandler::callback(move |event| turns.observe(event)));
         let client = Client::with_options(options).map_err(|error| match &*error.kind {
             ErrorKind::Io(error) => LockError::ActionRequired(format!(
                 "cannot use MongoDB: cannot read the file of tlsCertificateKeyFile: {error}"

@@ -7,6 +7,7 @@
 mod connection;
 pub(crate) mod error;
 mod notes;
+mod pool;
 pub(crate) mod record;
 mod service;
 mod standbys;

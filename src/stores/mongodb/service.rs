@@ -105,8 +105,7 @@ impl MongoLockService {
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
-        let turn_to_acquire = self.connection.turn_to_acquire().await?;
-        let turn = self.connection.turn().await?;
+        let (turn_to_acquire, turn) = self.connection.turns_to_acquire().await?;
         // Only now, so that the wait does not shorten the grant.
         let (service, claim) = (self.clone(), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));

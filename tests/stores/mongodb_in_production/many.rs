@@ -7,14 +7,15 @@ use futures_util::{
     future::{join_all, try_join_all},
     stream::FuturesUnordered,
 };
-use leasewarden::{LockService, StreamName, Ttl, stores::MongoLockService};
+use leasewarden::{LeaderElector, LockError, LockService, StreamName, Ttl, stores::MongoLockService};
 use leasewarden_harness::{Process, SecuredMongo, Store, http::Request, within};
 use mongodb::{
     Client,
-    bson::{DateTime, doc},
+    bson::{DateTime, Document, doc},
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::support::long;
 use crate::{Mongo, eventually, instance, network::Network};
 
 fn streams(count: usize) -> Vec<StreamName> {
@@ -158,4 +159,61 @@ async fn fifty_streams_that_start_at_once_with_a_password_all_get_their_locks() 
         .await;
     let acquire = |stream| locks.try_acquire(stream, &me, Ttl::DEFAULT);
     try_join_all(streams.iter().map(acquire)).await.unwrap();
+}
+
+/// As small clusters of Atlas reportedly do, the server admits 15 new connections a second, and lets the others wait.
+fn admit_slowly() -> Document {
+    doc! {
+        "setParameter": 1,
+        "ingressConnectionEstablishmentRatePerSec": 15,
+        "ingressConnectionEstablishmentBurstCapacitySecs": 1.0,
+        "ingressConnectionEstablishmentMaxQueueDepth": 10_000,
+        "ingressConnectionEstablishmentRateLimiterEnabled": true,
+    }
+}
+
+/// Three replicas try the same 40 locks at once. No call may fail, and each lock gets one holder.
+async fn three_replicas_compete(url: &str) {
+    let replicas = ["a", "b", "c"].map(|name| (MongoLockService::new(url).unwrap(), instance(name)));
+    let streams = streams(40);
+    let mut calls = Vec::new();
+    for (locks, me) in &replicas {
+        calls.extend(streams.iter().map(|stream| locks.try_acquire(stream, me, long())));
+    }
+    let answers = join_all(calls).await;
+    let granted = answers.iter().flatten().count();
+    let errors = answers.into_iter().filter_map(Result::err);
+    let failures: Vec<_> = errors
+        .filter(|error| !matches!(error, LockError::Held { .. }))
+        .collect();
+    assert_eq!((failures.len(), granted), (0, 40), "{:?}", failures.first());
+}
+
+#[tokio::test]
+async fn three_replicas_get_forty_locks_from_a_server_that_admits_connections_slowly() {
+    let mongo = Mongo::replica_set().await;
+    mongo.members[0].run_command(admit_slowly()).await.unwrap();
+    three_replicas_compete(&mongo.url).await;
+}
+
+#[tokio::test]
+async fn three_replicas_with_a_password_get_forty_locks_from_a_server_that_admits_connections_slowly() {
+    let mongo = SecuredMongo::replica_set().await;
+    let rights = doc! { "resource": { "db": "", "collection": "" }, "actions": ["find", "insert", "update"] };
+    let url = mongo.user("least", &[rights]).await;
+    mongo.admin(admit_slowly()).await;
+    three_replicas_compete(&url).await;
+}
+
+#[tokio::test]
+async fn forty_jobs_far_from_the_server_all_run() {
+    let mongo = Mongo::start_with(&[]).await;
+    let network = Network::to(mongo.members[0].port).await;
+    network.slow_down(Duration::from_millis(400));
+    let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
+    let elector = LeaderElector::new(MongoLockService::new(&url).unwrap());
+    let jobs = try_join_all((0..40).map(|n| elector.try_lead(format!("job{n}"))));
+    // `serve` gives the store this long for a job without a minimum hold.
+    let leaderships = timeout(Duration::from_secs(5), jobs).await;
+    leaderships.expect("all jobs begin in time").unwrap();
 }
