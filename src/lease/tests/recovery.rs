@@ -1,0 +1,118 @@
+//! After an outage, all streams get a leader again, and free locks are taken, even if the server stays slow.
+//!
+//! Tokio wakes tasks in a random order that a test cannot seed. So a seed repeats a story, but not its exact course.
+
+use std::{ops::Range, thread, time::Duration};
+
+use tokio::runtime::Builder;
+
+use super::{
+    process::SECOND,
+    replicas::{Recovery, play},
+    story::{Kind, Outage, Story},
+};
+
+const QUICK_ENOUGH: Duration = Duration::from_secs(30);
+const NEVER_LONGER: Duration = Duration::from_secs(180);
+const TTL: Duration = Duration::from_secs(15);
+
+/// Returns how many recoveries were quick enough, and have run all their jobs. Prints the stories of the others.
+fn quick_recoveries(seeds: Range<u64>, longest_request: Duration) -> usize {
+    let recover = |seed| {
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build();
+        (
+            seed,
+            runtime
+                .unwrap()
+                .block_on(play(Story::random(seed, longest_request))),
+        )
+    };
+    let half =
+        |first| -> Vec<(u64, Recovery)> { seeds.clone().skip(first).step_by(2).map(recover).collect() };
+    let mut all = thread::scope(|scope| {
+        let (other, mut own) = (scope.spawn(|| half(1)), half(0));
+        own.extend(other.join().unwrap());
+        own
+    });
+    all.sort_by_key(|(_, recovery)| recovery.took);
+    let (quick, slow): (Vec<_>, Vec<_>) = all
+        .iter()
+        .partition(|(_, recovery)| recovery.took <= QUICK_ENOUGH && recovery.skipped_jobs.is_empty());
+    for (seed, recovery) in slow {
+        println!("seed {seed} {recovery}");
+    }
+    let (median, (seed, slowest)) = (all[all.len() / 2].1.took, &all[all.len() - 1]);
+    println!(
+        "requests of up to {longest_request:?}: {} of {} are quick enough, median {median:.1?}, longest {:.1?}",
+        quick.len(),
+        all.len(),
+        slowest.took
+    );
+    assert!(slowest.took <= NEVER_LONGER, "seed {seed} {slowest}");
+    quick.len()
+}
+
+#[test]
+fn no_random_recovery_takes_over_three_minutes() {
+    quick_recoveries(0..6, SECOND * 2);
+    quick_recoveries(6..12, SECOND * 4);
+}
+
+#[test]
+#[ignore = "takes minutes even if it is optimized: make test-recovery"]
+fn of_500_with_requests_of_up_to_two_seconds_97_percent_are_quick() {
+    assert!(quick_recoveries(0..500, SECOND * 2) >= 485);
+}
+
+#[test]
+#[ignore = "takes minutes even if it is optimized: make test-recovery"]
+fn of_500_with_requests_of_up_to_four_seconds_90_percent_are_quick() {
+    assert!(quick_recoveries(500..1000, SECOND * 4) >= 450);
+}
+
+/// One outage of so many `seconds`. After a quick second, each request takes `latency`.
+fn story(streams: usize, replicas: usize, kind: Kind, seconds: u32, latency: Duration) -> Story {
+    let outage = Outage {
+        kind,
+        begin: SECOND * 8,
+        end: SECOND * (8 + seconds),
+        quick: SECOND,
+        latency: (latency, latency),
+    };
+    Story {
+        streams,
+        replicas,
+        ttls: vec![TTL],
+        outages: vec![outage],
+        ..Story::default()
+    }
+}
+
+async fn recovers_within(limit: Duration, story: Story) {
+    let recovery = play(story).await;
+    assert!(
+        recovery.took <= limit && recovery.skipped_jobs.is_empty(),
+        "{recovery}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn if_requests_take_a_second_after_a_stall_all_streams_are_led_and_all_jobs_run() {
+    let story = Story {
+        job_hold: Some(Duration::ZERO),
+        ..story(60, 2, Kind::Stall, 28, SECOND)
+    };
+    recovers_within(TTL, story).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn if_every_tenth_request_is_refused_after_a_restart_all_streams_are_led() {
+    let story = Story {
+        refuses: true,
+        ..story(100, 1, Kind::Restart(502, 0), 20, SECOND / 10)
+    };
+    recovers_within(TTL, story).await;
+}
