@@ -46,7 +46,7 @@ endif
 
 CHECK_QUICK := fmt-check lint-scripts spelling links dependencies
 CHECK_COMPILED := clippy docs released-api lint-clients
-RELEASE_CHECK := test-release test-1.32 test-bare recording-check released-api features consumer package lint-rivals oldest-rust \
+RELEASE_CHECK := test-release test-recovery test-1.32 test-bare recording-check released-api features consumer package lint-rivals oldest-rust \
   other-systems install-check dist dist-check e2e-release
 
 help:
@@ -198,6 +198,11 @@ test-1.18 test-1.32:
 
 test-release:
 	@hack/test.sh release $(ARGS)
+
+# A thousand stories need an optimized library. In the profile `dev`, the dependencies are not compiled again.
+test-recovery:
+	LEASEWARDEN_TEST_RECOVERIES=500 cargo test $(WORKSPACE) --config profile.dev.package.leasewarden.opt-level=2 --lib -- \
+	  --nocapture lease::tests::recovery::leaders_come_back_
 
 test-bare:
 	hack/bare.sh make demo test

@@ -173,7 +173,8 @@ portable_tests() { # what the others need, how to get it
     ulimit -Sn hard 2>/dev/null || ulimit -Sn 10240
     cargo test --no-run "${cargo[@]}" --lib --test={contract,telemetry,stores}
     logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={contract,telemetry} -- \
-        --skip={lease::model::{server,walk},placement::tests::{moves,spreading},stores::work::tests}:: --skip=lease::tests::overload::{also,after}_
+        --skip={lease::model::{server,walk},placement::tests::{moves,spreading},stores::work::tests}:: \
+        --skip=lease::tests::{overload::also,overload::after,recovery::leaders}_
     logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=sqlite::{others::,many::three_services_}
     echo "This ran only $ran. The other tests need $1. To run them, $2" >>"$work/notes"
     skipped='the others'

@@ -9,7 +9,7 @@ use tokio::{
 
 use super::instance::Instance;
 use crate::{
-    lock::{Grant, LockError, LockRequest, Moment, NotHeld, Operation, Ttl, WorkReport},
+    lock::{Grant, LockError, LockRequest, Moment, NotHeld, Operation, Ttl, WorkReport, send},
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
@@ -119,7 +119,7 @@ impl Instance {
             grace_period: Duration::ZERO,
             ..self.request(operation, report)
         };
-        self.elector.locks.lock_request(request).await
+        send(&*self.elector.locks, request).await
     }
 }
 

@@ -25,7 +25,7 @@ use super::{
 use crate::{
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, NotHeld, Operation, Outcome,
-        StreamName, WorkReport,
+        StreamName, WorkReport, send,
     },
     placement::Seat,
     support::{
@@ -252,7 +252,7 @@ impl Instance {
             let began = Instant::now();
             let answer = tokio::select! {
                 biased;
-                answer = self.elector.locks.lock_request(self.request(Operation::Release, report.clone())) => answer,
+                answer = send(&*self.elector.locks, self.request(Operation::Release, report.clone())) => answer,
                 () = clock.sleep_until(expired) => return,
             };
             self.report_request(Operation::Release, began, answer.as_ref().err());

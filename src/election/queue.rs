@@ -14,7 +14,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{lock::StreamName, support::mutex::lock};
+use crate::{
+    lock::StreamName,
+    support::{mutex::lock, request_log::log_wait},
+};
 
 /// This process learns of its own release first, and could win forever. So after this many wins in a row, over this time, it yields.
 const STREAK_WINS: u32 = 4;
@@ -68,6 +71,12 @@ impl<'a> Waiter<'a> {
             front
         } else {
             let queue = self.queue();
+            if queue.front.try_lock().is_err() {
+                log_wait(
+                    self.stream,
+                    "another caller in this process is first in line for the lock",
+                );
+            }
             select! {
                 front = queue.front.lock_owned() => self.front.insert(front),
                 () = queue.failure.notified() => return,
@@ -81,14 +90,20 @@ impl<'a> Waiter<'a> {
         else {
             **front = None;
             if has_asked {
+                log_wait(self.stream, "the lock is held");
                 changed.await;
             }
             return;
         };
+        log_wait(self.stream, "the previous caller in this process has the lock");
         released.run_until_cancelled(changed).await;
         let is_long = *wins >= STREAK_WINS && began.elapsed() >= STREAK_TIME;
         // The store may tell of the release before its reply arrives.
         if is_long && timeout(YIELD, released.cancelled()).await.is_ok() {
+            log_wait(
+                self.stream,
+                "this process has won several times in a row, so other replicas get a head start",
+            );
             sleep(YIELD).await;
             **front = None;
         } else if let Some(streak) = &mut **front {

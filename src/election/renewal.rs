@@ -16,7 +16,7 @@ use super::{
     work::{Ending, Work},
 };
 use crate::{
-    lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted},
+    lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted, send},
     support::{log::emit, telemetry::ELECTION},
 };
 
@@ -223,7 +223,7 @@ impl Instance {
                 // A request that was sent during an outage may never get a reply.
                 Err(LockError::Unknown(format!("the lock service did not answer within {:.1?}", began.elapsed())))
             }
-            answer = self.elector.locks.lock_request(self.request(Operation::Renew, report)) => granted(answer),
+            answer = send(&*self.elector.locks, self.request(Operation::Renew, report)) => granted(answer),
         };
         self.report_request(Operation::Renew, began, answer.as_ref().err());
         Some(answer)

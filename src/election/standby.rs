@@ -14,12 +14,13 @@ use super::{
     schedule::{bounded, last_try},
 };
 use crate::{
-    lock::{Grant, LockError, Moment, Operation, WorkReport, granted},
+    lock::{Grant, LockError, LockRequest, Moment, Operation, WorkReport, granted, send},
     placement::Seat,
     support::{
         last_logged::{LOG_AGAIN, LastLogged},
         log::emit,
         mutex::lock,
+        request_log::log_wait,
         telemetry::ELECTION,
     },
 };
@@ -63,7 +64,16 @@ impl Instance {
                     () = clock.sleep_until(deadline) => {}
                 }
             }
-            match Box::pin(self.ask(&waiter, deadline, too_late, was_refused, &mut logged)).await {
+            let mut answer = Box::pin(self.ask(&waiter, deadline, too_late, was_refused, &mut logged)).await;
+            if answer.as_ref().is_ok_and(|grant| self.is_half_over(grant)) {
+                log_wait(
+                    &self.stream,
+                    "the lock was granted late, and is acquired again before the work begins",
+                );
+                // Only once, because on a slow store each grant is like that.
+                answer = Box::pin(self.ask(&waiter, deadline, too_late, was_refused, &mut logged)).await;
+            }
+            match answer {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
                     self.log_standby(&mut logged, &error);
                 }
@@ -71,6 +81,12 @@ impl Instance {
             }
             has_asked = true;
         }
+    }
+
+    /// Whether a first renewal that is as slow as the acquisition would be too late. The work would then begin, and lose its lock.
+    fn is_half_over(&self, grant: &Grant) -> bool {
+        let now = self.clock().now();
+        last_try(grant, self.elector.ttl, self.elector.grace_period).since(now) < now.since(grant.sent)
     }
 
     async fn wait_for_turn(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
@@ -82,6 +98,10 @@ impl Instance {
             .await;
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
         if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forgotten) {
+            log_wait(
+                &self.stream,
+                "its work has stalled in this process, so other replicas get a head start",
+            );
             // The head start must not be over before the lock is free.
             let expiry = self.clock().sleep_until(stall.expires);
             stall.released.run_until_cancelled(expiry).await;
@@ -114,6 +134,7 @@ impl Instance {
         was_refused: &mut bool,
         logged: &mut Logged,
     ) -> Result<Grant, LockError> {
+        let began = Instant::now();
         let limit = deadline.max(self.clock().now() + self.elector.patience);
         // It has a limit of its own, so that a closed connection does not keep a refusal out of the log.
         let mut logged_action = Logged::default();
@@ -126,12 +147,11 @@ impl Instance {
                     watchdog: self.elector.watchdog,
                     ..WorkReport::default()
                 };
-                let answer = granted(
-                    self.elector
-                        .locks
-                        .lock_request(self.request(Operation::Acquire, report))
-                        .await,
-                );
+                let request = LockRequest {
+                    may_wait: !self.elector.tries_once && limit == Moment::NEVER,
+                    ..self.request(Operation::Acquire, report)
+                };
+                let answer = granted(send(&*self.elector.locks, request).await);
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
                 let error = match answer {
                     Ok(grant)
@@ -168,9 +188,14 @@ impl Instance {
                 } else {
                     self.log_standby(logged, &error);
                 }
-                standing = Some(error.after(standing.take()));
                 failures += 1;
-                sleep(self.pause(failures)).await;
+                let pause = self.pause(failures);
+                log_wait(
+                    &self.stream,
+                    format_args!("the last try has failed. The next one is in {pause:.1?}: {error}"),
+                );
+                standing = Some(error.after(standing.take()));
+                sleep(pause).await;
             }
         };
         select! {
@@ -178,8 +203,12 @@ impl Instance {
             answer = tries => return answer,
             () = self.clock().sleep_until(limit.max(too_late)) => {}
         }
-        let silence = "the store does not respond. `leasewarden doctor` looks for the reason";
-        Err(standing.unwrap_or_else(|| LockError::Unknown(silence.to_owned())))
+        Err(standing.unwrap_or_else(|| {
+            LockError::Unknown(format!(
+                "the store does not respond, or needs more than {:.0?} for a lock. `leasewarden doctor` looks for the reason",
+                began.elapsed()
+            ))
+        }))
     }
 
     /// Logs why a standby does not lead: once for each holder, and every 30 s for a problem that lasts.

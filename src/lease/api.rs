@@ -27,15 +27,15 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{
-    slow::SlowWrites,
-    window::{Window, return_after},
-    wire::Lease,
-};
+use super::{admission::Admission, slow::SlowWrites, wire::Lease};
 use crate::{
     cluster::Patience,
     lock::{LockError, chain},
-    support::retry_after::Pauses,
+    support::{
+        request_log::{RequestLog, Subject},
+        retry_after::Pauses,
+        runtime::return_after,
+    },
 };
 
 /// The longest body that is read. etcd stores no object beyond 1.5 MiB, so a longer body does not come from an API server.
@@ -62,7 +62,7 @@ pub(super) struct Api {
     pub(super) client: kube::Client,
     pub(super) namespace: String,
     pub(super) slow: Mutex<SlowWrites>,
-    pub(super) window: Window,
+    pub(super) admission: Arc<Admission>,
     copy_budget: Arc<Semaphore>,
     /// Whether the latest reply came from a copy. Then a broken connection makes writes slow, and not a queue.
     copies_help: AtomicBool,
@@ -80,20 +80,18 @@ impl Api {
             client,
             namespace: namespace.to_owned(),
             slow: Mutex::default(),
-            window: Window::new(),
+            admission: Admission::new(),
             copy_budget: Arc::new(Semaphore::new(COPY_BUDGET)),
             copies_help: AtomicBool::new(false),
             pauses: Pauses::default(),
         }
     }
 
-    fn is_busy(&self) -> bool {
-        !self.copies_help.load(Relaxed) && self.window.is_busy()
-    }
-
-    /// Whether a write with this time `limit` would only lengthen the server's queue.
-    pub(super) fn is_too_late(&self, limit: Duration) -> bool {
-        self.is_busy() && limit < self.window.least_latency()
+    pub(super) fn queue_time(&self) -> Option<Duration> {
+        if self.copies_help.load(Relaxed) {
+            return None;
+        }
+        self.admission.queue_time()
     }
 
     pub(super) async fn get(&self, name: &str, limit: Duration) -> Reply {
@@ -157,7 +155,7 @@ impl Api {
                 // The semaphore is never closed.
                 permit = &mut budget, if charge.permit.is_none() => charge.permit = permit.ok(),
                 () = &mut next, if charge.permit.is_some() && copies.len() < COPIES => {
-                    if self.pauses.end(name).is_none() && !self.is_busy() {
+                    if self.pauses.end(name).is_none() && self.queue_time().is_none() {
                         copies.push(send(false));
                     }
                     next.as_mut().reset(Instant::now() + again);
@@ -184,11 +182,17 @@ impl Api {
 
     async fn send_copy(&self, name: &str, request: &Request<Vec<u8>>) -> Reply {
         let method = request.method();
+        let log = RequestLog::begin(Subject::Lease, name, method.as_str());
         let request = request.clone().map(Body::from);
         let reply = match self.client.send(request).await {
             Ok(reply) => reply,
-            Err(error) => return unknown(format!("the request to the API server failed: {}", chain(&error))),
+            Err(error) => {
+                let error = chain(&error);
+                log.end(&error);
+                return unknown(format!("the request to the API server failed: {error}"));
+            }
         };
+        log.end(reply.status());
         self.pauses.note(name, &reply);
         let (head, body) = reply.into_parts();
         let body = match Limited::new(body, BODY_MAX).collect().await {

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use tokio::sync::{Semaphore, watch::Sender};
+use tokio::sync::watch::Sender;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
     error::ConnectError,
     name::{Naming, is_namespace},
     notes::NoteLeases,
-    service::{ACQUISITIONS, LeaseLockService},
+    service::LeaseLockService,
     watch::watch,
 };
 use crate::{
@@ -68,7 +68,6 @@ impl LeaseLockService {
                 .into(),
             clock,
             streams: Arc::default(),
-            acquisitions: Arc::new(Semaphore::new(ACQUISITIONS)),
             is_watch_forbidden: Arc::default(),
             watch: None,
         };

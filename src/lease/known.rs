@@ -11,7 +11,7 @@
 //!   ([`Grant::new`]).
 //! * A contender takes the lock only after it has seen the Lease unchanged for the whole TTL, or if the clocks of the API server and
 //!   the nodes prove that the lock has expired ([`evidence`](super::evidence)). The end of a minimum hold needs less proof, because no
-//!   work runs.
+//!   work runs. A process does not wait for a lock that it has lost and begun to release.
 
 use std::time::{Duration, SystemTime};
 
@@ -158,6 +158,8 @@ pub(crate) struct Known {
     /// The highest resourceVersion seen. Older versions of the Lease are ignored.
     version: u64,
     deleted: Vec<DeletedHolder>,
+    /// See [`releasing`](Self::releasing).
+    lost: Option<(InstanceId, FencingToken)>,
 }
 
 impl Known {
@@ -174,6 +176,7 @@ impl Known {
             stale: true,
             version: 0,
             deleted: Vec::new(),
+            lost: None,
         }
     }
 
@@ -303,6 +306,16 @@ impl Known {
         others.max_by_key(|deleted| deleted.until)
     }
 
+    /// Learns that `own` begins a release, and so has stopped acting. Returns whether it has lost its lock. Then this process does not wait
+    /// for that lock, even if the server applies an old renewal after a stall. Any other lock waits for its release, which has the outcome.
+    pub(crate) fn releasing(&mut self, own: &InstanceState, now: Moment) -> bool {
+        let lost = own.grant.as_ref().filter(|grant| now >= grant.valid_until);
+        if let Some(token) = lost.and_then(|grant| grant.token) {
+            self.lost = Some((own.id.clone(), token));
+        }
+        lost.is_some()
+    }
+
     /// `id` has stopped acting, so nobody has to wait for it.
     pub(crate) fn stopped(&mut self, id: &InstanceId) {
         self.deleted.retain(|deleted| deleted.id != id.as_str());
@@ -362,8 +375,10 @@ impl Known {
             if is_same_write(&write.body, lease) {
                 return Step::Done(Ok(Some(grant.clone())));
             }
-            // If a write got no reply, send the same write again, so that at most one copy can be applied.
-            if write.body.version() == self.version {
+            // If a write got no reply, send the same write again, so that at most one copy can be applied. But its grant
+            // counts from the first copy, so an old acquisition is replaced by a new one for the same version.
+            let is_old = operation == Operation::Acquire && now.since(grant.sent) > own.ttl.as_duration() / 5;
+            if write.body.version() == self.version && !is_old {
                 return Step::Write(write.clone());
             }
         }
@@ -464,6 +479,12 @@ impl Known {
 
     /// When a contender may take the lock.
     pub(super) fn expires(&self) -> Moment {
+        if let (Some((id, token)), Some(lease)) = (&self.lost, &self.lease)
+            && lease.holder() == id.as_str()
+            && lease.shown_token() == Some(*token)
+        {
+            return self.since;
+        }
         self.observed_expiry.min(self.proven_expiry)
     }
 

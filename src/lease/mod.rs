@@ -19,7 +19,7 @@
 // | `twin` | keeps a stream from having a leader on its exact Lease and another on its derived one |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
 // | `by_name` | watches single Leases, if a Role permits no more |
-// | `admission`, `window`, `ramp` | decide when a call may begin, so that a busy API server gets no more load |
+// | `admission` | decides when a call may begin: with `window` for renewals, and with `overload` for acquisitions |
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
 // | `notes` | keeps the notes of replicas in Leases of their own |
 // | `permissions` | asks which permissions are missing |
@@ -40,8 +40,8 @@ pub(crate) mod mark;
 mod model;
 mod name;
 mod notes;
+mod overload;
 mod permissions;
-pub(crate) mod ramp;
 mod read;
 mod service;
 mod slow;

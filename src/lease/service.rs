@@ -11,29 +11,28 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    admission::{Call, wait_out},
+    admission::{Call, Permit, wait_out},
     api::Api,
     by_name::NamedWatches,
     known::{InstanceState, Step},
-    mark::{self, MarkHash},
+    mark,
     name::Naming,
     notes::NoteLeases,
     slow::warn_if_slow,
     stream::StreamState,
-    window::Slot,
     wire::Lease,
     write,
 };
-use crate::lock::{
-    Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
-    Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
+use crate::{
+    lock::{
+        Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
+        Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
+    },
+    support::request_log::log_wait,
 };
 
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.
@@ -42,13 +41,11 @@ const STEPS: usize = 16;
 /// Asking for a lock's record takes no longer than this.
 const READ_MAX: Duration = Duration::from_secs(10);
 
-/// The time limit of a call. Only a renewal may take longer, if the lock is still valid for longer. Without this limit, and with a
+/// The time limit of a call. Only a renewal may take longer, if the lock is still valid for longer. Without the maximum, and with a
 /// TTL of an hour, a few calls that get no reply could keep all others from acquiring for an hour.
-const CALL_MAX: Duration = Duration::from_secs(60);
-
-/// How many calls may acquire at once. If a program starts a thousand streams, more calls would only wait in the API server.
-/// This does not limit renewals.
-pub(super) const ACQUISITIONS: usize = 32;
+fn call_limit(ttl: Ttl) -> Duration {
+    ttl.holder_share().min(Duration::from_secs(60))
+}
 
 /// How often a standby asks if it has no permission to watch.
 pub(super) const POLL: Duration = Duration::from_secs(1);
@@ -59,9 +56,10 @@ struct Request {
     /// A release has none.
     ttl: Option<Ttl>,
     grace_period: Duration,
-    container: Option<MarkHash>,
+    crash_takeover: bool,
     report: Option<WorkReport>,
     replaces: Option<FencingToken>,
+    may_wait: bool,
 }
 
 /// Locks on Kubernetes: one `coordination.k8s.io/v1` Lease for each stream.
@@ -89,7 +87,6 @@ pub struct LeaseLockService {
     pub(super) clock: Arc<dyn Clock>,
     /// By the names of their Leases.
     pub(super) streams: Arc<Mutex<HashMap<Arc<str>, Arc<StreamState>>>>,
-    pub(super) acquisitions: Arc<Semaphore>,
     /// True while this process has no permission to watch all Leases.
     pub(super) is_watch_forbidden: Arc<AtomicBool>,
     pub(super) watch_down_since: tokio::sync::watch::Sender<Option<tokio::time::Instant>>,
@@ -119,7 +116,6 @@ impl LeaseLockService {
     fn start_call(
         &self,
         request: &LockRequest<'_>,
-        container: Option<MarkHash>,
     ) -> impl Future<Output = Result<Option<Grant>, LockError>> + use<> {
         let (service, stream, id) = (
             self.clone(),
@@ -131,9 +127,10 @@ impl LeaseLockService {
             operation: request.operation,
             ttl: (!is_release).then_some(request.ttl),
             grace_period: request.grace_period,
-            container,
+            crash_takeover: request.crash_takeover,
             report: request.report.clone(),
             replaces: request.replaces,
+            may_wait: request.may_wait,
         };
         self.spawn(async move {
             let grant = service.ask(&stream, &id, call).await?;
@@ -149,17 +146,7 @@ lock_service!(
     impl LockService for LeaseLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             self.naming.check(request.stream.as_str())?;
-            if request.operation != Operation::Acquire {
-                return self.start_call(&request, None).await;
-            }
-            // Wait here, before the call needs memory, because thousands of streams may start at once. The semaphore is never
-            // closed.
-            let _turn = self.acquisitions.acquire().await;
-            let mut container = None;
-            if request.crash_takeover {
-                container = self.spawn(async { Ok(mark::of_this_container().await) }).await?;
-            }
-            self.start_call(&request, container).await
+            self.start_call(&request).await
         }
 
         async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
@@ -181,8 +168,8 @@ lock_service!(
         ///
         /// After a release, a single standby writes at once. If there are many, a standby that has already lost a race for the lock first
         /// waits for a random time, and writes nothing if another one was quicker.
-        async fn changed(&self, stream: &StreamName, instance: &InstanceId, held: bool) {
-            let stream = self.stream(stream);
+        async fn changed(&self, name: &StreamName, instance: &InstanceId, held: bool) {
+            let stream = self.stream(name);
             let poll = self.clock.now() + POLL;
             let mut backoff = Duration::ZERO;
             loop {
@@ -209,6 +196,7 @@ lock_service!(
                         () = self.clock.sleep_until(due) => {}
                     }
                 } else if !backoff.is_zero() && !held {
+                    log_wait(name, "this process has lost an earlier race for the lock, and backs off");
                     sleep(random_below(std::mem::take(&mut backoff))).await;
                 } else {
                     return;
@@ -243,13 +231,16 @@ impl LeaseLockService {
             .unconfirmed
             .as_ref()
             .is_some_and(|write| write.grant.is_none());
+        if operation == Operation::Release && stream.known().releasing(&own, started) {
+            stream.changes.notify_waiters();
+        }
         own.begin(operation, request.ttl);
         if operation == Operation::Acquire {
-            own.container = request.container;
+            own.container = None;
             self.announce(stream);
         }
         (own.report, own.replaces) = (request.report, request.replaces);
-        let limit = own.ttl.holder_share().min(CALL_MAX);
+        let limit = call_limit(own.ttl);
         let (call, left) = match (operation, held_until) {
             (Operation::Release, Some(_)) => (Call::Handover, limit),
             // The first try has ended the grant, but the standbys still wait.
@@ -257,23 +248,27 @@ impl LeaseLockService {
                 (Call::Handover, limit)
             }
             (_, Some(end)) => (
-                Call::Renewal(own.ttl),
+                Call::Renewal,
                 end.since(started).saturating_sub(request.grace_period),
             ),
+            (Operation::Acquire, None) if !request.may_wait => (Call::Job, limit),
             (_, None) => (Call::Acquisition, limit),
         };
         let pause = || self.api.pauses.end(&stream.lease);
-        let mut slot = self.api.window.admit(call, pause(), left).await?;
+        let name = stream.known().stream().clone();
+        let admission = &self.api.admission;
+        let mut permit = admission.admit(call, &name, own.ttl, pause(), left).await?;
+        if operation == Operation::Acquire && request.crash_takeover {
+            // Only now, because thousands at once would run into its time limit.
+            own.container = Box::pin(mark::of_this_container()).await;
+        }
         let deadline = match (operation, held_until) {
             (Operation::Renew, Some(end)) => end,
             _ => self.clock.now() + limit,
         };
-        let answer = self
-            .run_steps(stream, &mut own, operation, deadline, &mut slot)
-            .await;
-        if matches!(answer, Err(LockError::Unknown(_))) {
-            self.api.window.failed(slot, pause().is_some());
-        }
+        // Boxed, because thousands of calls may wait for their permits.
+        let answer = Box::pin(self.run_steps(stream, &mut own, operation, deadline, &mut permit)).await;
+        permit.end(&answer, pause().is_some());
         answer
     }
 
@@ -283,8 +278,8 @@ impl LeaseLockService {
         stream: &StreamState,
         own: &mut InstanceState,
         operation: Operation,
-        deadline: Moment,
-        slot: &mut Slot,
+        mut deadline: Moment,
+        permit: &mut Permit,
     ) -> Result<Option<Grant>, LockError> {
         let mut is_fresh = false;
         let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
@@ -311,7 +306,7 @@ impl LeaseLockService {
                 own.last_twin_token = Box::pin(self.check_twin(twin, &own.id, limit)).await?;
                 continue;
             }
-            let is_read = matches!(step, Step::Read);
+            let (is_read, is_write) = (matches!(step, Step::Read), matches!(step, Step::Write(_)));
             let sent = Instant::now();
             let reply = match step {
                 Step::Done(answer) => {
@@ -330,7 +325,8 @@ impl LeaseLockService {
                     let lease = write::free(&stream.lease, self.namespace(), stream.known().stream(), wall);
                     self.api.create(&lease, limit).await?
                 }
-                Step::Write(_) if operation == Operation::Renew && self.api.is_too_late(limit) => {
+                // This write would only lengthen the server's queue.
+                Step::Write(_) if operation == Operation::Renew && self.api.queue_time() > Some(limit) => {
                     return Err(LockError::Unknown(
                         "the API server needs longer for a write than the lock has left".to_owned(),
                     ));
@@ -338,15 +334,15 @@ impl LeaseLockService {
                 Step::Write(write) => {
                     // Pin the future here. If it were passed by value, it would take up its memory twice.
                     let reply = pin!(self.api.update(own.sending(write), limit));
-                    let reply = warn_if_slow(&self.api, &stream.lease, reply).await?;
-                    // Releases do not go through the window.
-                    if reply.is_some() && operation != Operation::Release {
-                        self.api.window.written(slot, sent.elapsed());
-                    }
-                    reply
+                    warn_if_slow(&self.api, &stream.lease, reply).await?
                 }
             };
-            slot.answered(sent.elapsed());
+            let has_written = is_write && reply.is_some();
+            permit.answered(sent.elapsed(), has_written);
+            if has_written && operation == Operation::Acquire {
+                // If this write has come too late, the next one needs a whole time limit.
+                deadline = self.clock.now() + call_limit(own.ttl);
+            }
             is_fresh = match reply {
                 Some(lease) => {
                     self.learn(stream, *lease, Some(version))?;

@@ -6,7 +6,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::api::Api;
 use crate::support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE};
@@ -25,14 +25,14 @@ pub(super) struct SlowWrites {
 
 /// Waits for the reply to a write. If it is slow, this logs a warning.
 pub(super) async fn warn_if_slow<T>(api: &Api, lease: &str, reply: impl Future<Output = T>) -> T {
-    let quick_read = lock(&api.slow).quick_read.take_if(|(read, _)| read == lease);
+    // A last try that is cut off early leaves it for the next write.
+    let take_quick_read = || lock(&api.slow).quick_read.take_if(|(read, _)| read == lease);
     let mut reply = pin!(reply);
-    tokio::select! {
-        biased;
-        reply = &mut reply => return reply,
-        () = sleep(SLOW) => {}
+    if let Ok(reply) = timeout(SLOW, &mut reply).await {
+        take_quick_read();
+        return reply;
     }
-    if let Some((lease, took)) = quick_read {
+    if let Some((lease, took)) = take_quick_read() {
         emit(move || {
             tracing::warn!(
                 target: LEASE, lease,
@@ -42,7 +42,7 @@ pub(super) async fn warn_if_slow<T>(api: &Api, lease: &str, reply: impl Future<O
             );
         });
     // An overload has a warning of its own.
-    } else if !api.window.is_overloaded(EVERY) && lock(&api.slow).warned.is_due((), EVERY) {
+    } else if !api.admission.is_overloaded() && lock(&api.slow).warned.is_due((), EVERY) {
         let (name, began) = (lease.to_owned(), Instant::now());
         emit(
             move || tracing::warn!(target: LEASE, lease = name, "the API server has not answered for {SLOW:?}"),

@@ -27,6 +27,7 @@ use crate::{
         last_logged::{LOG_AGAIN, LastLogged},
         log::emit,
         mutex::lock,
+        request_log::{Subject, logged},
         retry_after::obeying_retry_after,
         telemetry::LEASE,
     },
@@ -152,7 +153,8 @@ async fn list_and_watch(
         params.continue_token.clone_from(next_page);
         params.field_selector.clone_from(&field_selector);
         let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
-        let list: ObjectList<Lease> = within(ANSWER, client.request(request)).await?;
+        let list = within(ANSWER, client.request::<ObjectList<Lease>>(request));
+        let list = logged(Subject::Lease, "*", "LIST", list).await?;
         *next_page = list.metadata.continue_.filter(|token| !token.is_empty());
         let is_last = next_page.is_none();
         *version = is_last.then(|| list.metadata.resource_version.unwrap_or_default());
@@ -172,8 +174,8 @@ async fn list_and_watch(
         let request = leases
             .watch(&params, version.as_deref().unwrap_or_default())
             .map_err(kube::Error::BuildRequest)?;
-        let events = within(ANSWER, client.request_events::<Lease>(request)).await?;
-        let mut events = std::pin::pin!(events);
+        let events = within(ANSWER, client.request_events::<Lease>(request));
+        let mut events = std::pin::pin!(logged(Subject::Lease, "*", "WATCH", events).await?);
         // Silence is an error, so a list follows. The next watch may be silent too, as behind a proxy that buffers replies.
         while let Some(event) = within(SILENCE, events.try_next()).await? {
             match event {

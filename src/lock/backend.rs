@@ -122,7 +122,7 @@ macro_rules! lock_service {
 
             async fn try_acquire(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
                 let request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
-                $crate::lock::granted(self.lock_request(request).await)
+                $crate::lock::granted($crate::lock::send(self, request).await)
             }
 
             async fn try_acquire_with_crash_takeover(
@@ -133,17 +133,17 @@ macro_rules! lock_service {
             ) -> Result<Grant, LockError> {
                 let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
                 request.crash_takeover = true;
-                $crate::lock::granted(self.lock_request(request).await)
+                $crate::lock::granted($crate::lock::send(self, request).await)
             }
 
             async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
                 let request = LockRequest::new(Operation::Renew, stream, instance, ttl);
-                $crate::lock::granted(self.lock_request(request).await)
+                $crate::lock::granted($crate::lock::send(self, request).await)
             }
 
             async fn release(&self, stream: &StreamName, instance: &InstanceId) -> Result<(), LockError> {
                 let request = LockRequest::new(Operation::Release, stream, instance, Ttl::DEFAULT);
-                self.lock_request(request).await.map(drop)
+                $crate::lock::send(self, request).await.map(drop)
             }
 
             fn notes(&self) -> Option<$crate::lock::Notes> {

@@ -35,8 +35,8 @@ pub(crate) use holder::{
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use phase::{Phase, Vacancy};
-pub(crate) use request::granted;
 pub use request::{LockRequest, Operation};
+pub(crate) use request::{granted, send};
 pub use service::{Grant, LockService, LockState};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
 pub(crate) use work::{Message, Outcome, WorkProblem, WorkRecord, WorkReport};

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::{
     error::LockError,
-    service::Grant,
+    service::{Grant, LockService},
     types::{FencingToken, InstanceId, StreamName, Ttl},
     work::WorkReport,
 };
+use crate::support::request_log::{self, Subject, logged};
 
 /// A request for [`LockService::lock_request`](super::LockService::lock_request). Later versions may add fields.
 ///
@@ -46,6 +49,8 @@ pub struct LockRequest<'a> {
     /// An acquisition also succeeds while the holder with this token has the lock. That holder must do no work: it is a pause or a
     /// minimum hold. A release before the acquisition would let a standby start in between.
     pub(crate) replaces: Option<FencingToken>,
+    /// Whether the caller waits for the lock without a limit, as a service does. A busy store may hold back only such an acquisition.
+    pub(crate) may_wait: bool,
 }
 
 impl<'a> LockRequest<'a> {
@@ -60,8 +65,31 @@ impl<'a> LockRequest<'a> {
             crash_takeover: false,
             report: None,
             replaces: None,
+            may_wait: false,
         }
     }
+}
+
+/// Calls [`LockService::lock_request`], and logs that at the level `debug`.
+pub(crate) fn send<'a>(
+    locks: &'a dyn LockService,
+    request: LockRequest<'a>,
+) -> BoxFuture<'a, Result<Option<Grant>, LockError>> {
+    if !request_log::is_enabled() {
+        return locks.lock_request(request);
+    }
+    let operation = match request.operation {
+        Operation::Acquire => "acquire",
+        Operation::Renew => "renew",
+        Operation::Release => "release",
+    };
+    let stream = request.stream.as_str();
+    Box::pin(logged(
+        Subject::Stream,
+        stream,
+        operation,
+        locks.lock_request(request),
+    ))
 }
 
 /// The answer to an acquisition or a renewal, which must have a grant.
@@ -73,7 +101,7 @@ pub(crate) fn granted(answer: Result<Option<Grant>, LockError>) -> Result<Grant,
     })
 }
 
-/// A method of [`LockService`](super::LockService) that changes a lock.
+/// A method of [`LockService`] that changes a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Operation {

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     lock::{FencingToken, InstanceId, Notes, StreamName, Ttl},
-    support::mutex::lock,
+    support::{mutex::lock, request_log::log_wait},
 };
 
 /// A replica claims only when it has lacked its share for this long, or for two TTLs if that is shorter. In a rolling update, a new one gets
@@ -135,6 +135,11 @@ impl Seat {
         let store = &exchange.store;
         while !head_start().is_zero() {
             if store.looks_free(stream, instance).await {
+                let cause = format!(
+                    "another replica or a pause is next in line, with a head start of {:.1?}",
+                    head_start()
+                );
+                log_wait(stream, cause);
                 let mut views = exchange.views.subscribe();
                 select! {
                     () = sleep(head_start()) => {}
@@ -144,6 +149,10 @@ impl Seat {
                     return;
                 }
             }
+            log_wait(
+                stream,
+                "the lock is held or paused, and this replica is not next in line",
+            );
             store.changed(stream, instance, false).await;
         }
     }

@@ -4,6 +4,7 @@ pub(crate) mod backoff;
 pub(crate) mod last_logged;
 pub(crate) mod log;
 pub(crate) mod mutex;
+pub(crate) mod request_log;
 pub(crate) mod retry_after;
 pub(crate) mod runtime;
 pub(crate) mod shell;

@@ -71,6 +71,17 @@ pub(crate) fn wait_for<T: Send + 'static>(task: impl Future<Output = T> + Send +
     }
 }
 
+/// Gives a permit back only after this time, unless the runtime has ended.
+pub(crate) fn return_after(permit: impl Send + 'static, time: Duration) {
+    let Ok(runtime) = Handle::try_current() else {
+        return;
+    };
+    runtime.spawn(async move {
+        tokio::time::sleep(time).await;
+        drop(permit);
+    });
+}
+
 /// kube and its HTTP stack would log on this thread, and a subscriber may block. So they log nothing here. Our own events go
 /// through [`emit`](crate::support::log::emit).
 fn silence_dependencies() {

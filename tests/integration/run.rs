@@ -3,6 +3,7 @@
 mod acquiring;
 mod exit_codes;
 mod job_control;
+mod log;
 mod outage;
 mod outcomes;
 mod outlives;

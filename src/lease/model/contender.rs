@@ -149,6 +149,11 @@ impl World {
         if self.bounds.holds {
             self.set_hints(n, wish);
         }
+        if operation == Operation::Release {
+            let process = self.contenders[n].process;
+            let now = self.now(process);
+            self.known[process].releasing(&self.contenders[n].own, now);
+        }
         let keeps_grant = self.is_off(Rule::GrantEndsBeforeRelease);
         let keeps_guard = self.is_off(Rule::ReleaseAfterWork);
         let contender = &mut *self.contenders[n];

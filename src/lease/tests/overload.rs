@@ -8,7 +8,7 @@ use std::{
 
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -117,13 +117,19 @@ async fn compete(elector: LeaderElector, stream: usize, led: Arc<Mutex<HashMap<u
 
 /// The streams that keep their leaders for a minute, after the `load` has lasted for two. Checks that all are led a TTL after its end.
 ///
-/// It is the median of three minutes, because Tokio wakes tasks in a random order that a test cannot seed.
+/// It is the median of several minutes, because Tokio wakes tasks in a random order that a test cannot seed.
 async fn stable_after(outage: u32, load: Load) -> usize {
     let cluster = Cluster::new(100, 3);
     cluster.run(Load::Healthy, 6).await;
     cluster.run(Load::Down, outage).await;
     cluster.run(load, 120).await;
-    let mut stable = [0; 3];
+    // With a quarter of the capacity, the queue of the first collapse takes a minute to drain, and a second one may follow. An uneven
+    // queue makes the count vary.
+    let minutes = match load {
+        Load::Queues(5) | Load::Reorders(10) => 7,
+        _ => 3,
+    };
+    let mut stable = vec![0; minutes];
     for minute in &mut stable {
         sleep(SECOND * 60).await;
         *minute = cluster.stable(60);
@@ -132,7 +138,7 @@ async fn stable_after(outage: u32, load: Load) -> usize {
     stable.sort_unstable();
     cluster.run(Load::Healthy, 15).await;
     assert_eq!(cluster.stable(0), 100, "{load:?}");
-    stable[1]
+    stable[minutes / 2]
 }
 
 /// Each write per second carries five streams, and four of them must keep their leaders.
@@ -166,7 +172,8 @@ async fn also_after_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn also_if_reads_are_quick_or_the_excess_is_rejected() {
     carries_what_fits(0, Load::QueuesWrites, &[10]).await;
-    carries_what_fits(0, Load::Rejects, &[10]).await;
+    // Refusals alone must not hold back much, because a server that restarts sends them too. So the count varies around 43.
+    assert!(stable_after(0, Load::Rejects(10)).await >= 30);
 }
 
 #[tokio::test(start_paused = true)]
@@ -216,7 +223,7 @@ async fn a_refused_release_is_repeated_while_acquisitions_wait() {
     let leadership = process.lead(HOUR).await.unwrap();
     cluster.run(Load::Down, 30).await;
     cluster.run(Load::Queues(4), 60).await;
-    let refusal = process.acquire("job", 15).await.unwrap_err().to_string();
+    let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
     assert!(refusal.contains("too busy"), "{refusal}");
     let (id, orders) = (
         InstanceId::new(leadership.instance()).unwrap(),
@@ -226,4 +233,73 @@ async fn a_refused_release_is_repeated_while_acquisitions_wait() {
     process.locks.release(orders, &id).await.unwrap_err();
     cluster.run(Load::Webhook(4000, 4000), 0).await;
     process.locks.release(orders, &id).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_overload_a_server_that_stays_slow_gets_all_streams_back() {
+    for millis in [1000, 2000, 4000] {
+        let cluster = Cluster::new(40, 1);
+        cluster.run(Load::Healthy, 3).await;
+        cluster.run(Load::Queues(4), 150).await;
+        assert!((16..40).contains(&cluster.stable(0)));
+        cluster.run(Load::Webhook(millis, millis), 170).await;
+        assert_eq!(cluster.stable(0), 40, "{millis}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_outage_a_webhook_that_makes_each_write_late_gets_all_streams_back() {
+    let (cluster, webhook) = (Cluster::new(40, 1), Load::Webhook(5500, 5500));
+    cluster.run(Load::Healthy, 3).await;
+    for (load, seconds) in [
+        (webhook, 30),
+        (Load::Down, 20),
+        (Load::Healthy, 1),
+        (Load::Down, 20),
+        (webhook, 120),
+    ] {
+        cluster.run(load, seconds).await;
+    }
+    assert_eq!(cluster.stable(0), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overload_holds_back_a_service_and_says_so_but_lets_a_job_run() {
+    let cluster = Cluster::new(40, 1);
+    let process = &cluster.processes[0];
+    cluster.run(Load::Healthy, 3).await;
+    cluster.run(Load::Queues(4), 150).await;
+    cluster.run(Load::Webhook(2000, 2000), 5).await;
+    let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
+    assert!(refusal.contains("not sent: this process holds back"), "{refusal}");
+    let elector = LeaderElector::new(process.locks.clone());
+    let jobs = async { tokio::join!(elector.try_lead("job"), process.acquire("raw", 15)) };
+    let (job, raw) = timeout(SECOND * 7, jobs).await.unwrap();
+    assert!(job.is_ok() && raw.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_that_begins_with_a_few_late_writes_is_no_overload() {
+    let cluster = Cluster::new(40, 1);
+    cluster.run(Load::Healthy, 20).await;
+    cluster.run(Load::Webhook(5000, 5000), 2).await;
+    cluster.run(Load::Silent, 28).await;
+    cluster.run(Load::Webhook(2000, 2000), 30).await;
+    assert_eq!(cluster.stable(0), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
+    for stall in [5, 20] {
+        let (cluster, webhook) = (Cluster::new(10, 1), Load::Webhook(5000, 5000));
+        for (load, seconds) in [
+            (Load::Healthy, 3),
+            (webhook, 40),
+            (Load::Silent, stall),
+            (webhook, 30),
+        ] {
+            cluster.run(load, seconds).await;
+        }
+        assert_eq!(cluster.stable(0), 10, "{stall}");
+    }
 }

@@ -23,7 +23,10 @@ use crate::{
     LeaderElector, Leadership, LeaseLockService,
     cluster::Pool,
     lease::Naming,
-    lock::{Clock, Grant, InstanceId, LockError, LockService, Moment, StreamName, TokioClock, Ttl},
+    lock::{
+        Clock, Grant, InstanceId, LockError, LockRequest, LockService, Moment, Operation, StreamName,
+        TokioClock, Ttl,
+    },
     support::mutex::lock,
 };
 
@@ -130,6 +133,16 @@ impl Process {
         self.locks
             .try_acquire(&stream(name), &self.id, Ttl::from_secs(ttl).unwrap())
             .await
+    }
+
+    /// One try of a caller that waits without a limit.
+    pub(super) async fn acquire_as_service(&self, name: &str) -> Result<Option<Grant>, LockError> {
+        let stream = stream(name);
+        let request = LockRequest {
+            may_wait: true,
+            ..LockRequest::new(Operation::Acquire, &stream, &self.id, Ttl::DEFAULT)
+        };
+        self.locks.lock_request(request).await
     }
 
     pub(super) async fn renew(&self, name: &str, ttl: u64) -> Result<Grant, LockError> {

@@ -2,7 +2,7 @@
 //!
 //! Tokio wakes tasks in a random order that a test cannot seed. So a seed repeats a story, but not its exact course.
 
-use std::{ops::Range, thread, time::Duration};
+use std::{env, ops::Range, thread, time::Duration};
 
 use tokio::runtime::Builder;
 
@@ -55,22 +55,17 @@ fn quick_recoveries(seeds: Range<u64>, longest_request: Duration) -> usize {
     quick.len()
 }
 
+/// A few stories show that none takes over three minutes. `make test-recovery` plays enough of them to count the quick ones.
 #[test]
-fn no_random_recovery_takes_over_three_minutes() {
-    quick_recoveries(0..6, SECOND * 2);
-    quick_recoveries(6..12, SECOND * 4);
-}
-
-#[test]
-#[ignore = "takes minutes even if it is optimized: make test-recovery"]
-fn of_500_with_requests_of_up_to_two_seconds_97_percent_are_quick() {
-    assert!(quick_recoveries(0..500, SECOND * 2) >= 485);
-}
-
-#[test]
-#[ignore = "takes minutes even if it is optimized: make test-recovery"]
-fn of_500_with_requests_of_up_to_four_seconds_90_percent_are_quick() {
-    assert!(quick_recoveries(500..1000, SECOND * 4) >= 450);
+fn leaders_come_back_after_random_outages() {
+    let count = env::var("LEASEWARDEN_TEST_RECOVERIES").map_or(4, |count| count.parse().unwrap());
+    for (seeds, seconds, percent) in [(0..count, 2, 97), (count..count * 2, 4, 90)] {
+        let quick = quick_recoveries(seeds, SECOND * seconds) as u64;
+        assert!(
+            count < 100 || quick * 100 >= count * percent,
+            "{quick} of {count}"
+        );
+    }
 }
 
 /// One outage of so many `seconds`. After a quick second, each request takes `latency`.
@@ -115,4 +110,23 @@ async fn if_every_tenth_request_is_refused_after_a_restart_all_streams_are_led()
         ..story(100, 1, Kind::Restart(502, 0), 20, SECOND / 10)
     };
     recovers_within(TTL, story).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_spike_the_backlog_of_short_locks_clears_within_seconds() {
+    let story = Story {
+        plain_locks: 20,
+        spike: Some((SECOND * 4, SECOND * 4)),
+        ..story(5, 1, Kind::Stall, 0, SECOND / 10)
+    };
+    recovers_within(SECOND * 5, story).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn if_requests_always_take_three_seconds_a_spike_holds_nothing_back() {
+    let story = Story {
+        spike: Some((SECOND * 8, SECOND * 10)),
+        ..story(60, 1, Kind::Stall, 0, SECOND * 3)
+    };
+    recovers_within(QUICK_ENOUGH, story).await;
 }

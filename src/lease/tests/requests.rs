@@ -139,3 +139,23 @@ async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
     leadership.release().await;
     assert_eq!(leads_after(standby).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn work_does_not_begin_on_a_grant_that_a_stall_has_nearly_used_up() {
+    let (a, mut first) = (process(), Some(SECOND * 23 / 2));
+    a.disturb(move |sent| (sent.verb == "update").then(|| Fault::Queued(first.take().unwrap_or(SECOND * 3))));
+    let leadership = a.lead(15).await.unwrap();
+    sleep(SECOND * 60).await;
+    assert!(leadership.is_valid());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_writes_repeat_an_acquisition_only_once() {
+    for (seconds, most) in [(6, 1), (7, 3), (10, 3)] {
+        let a = process();
+        a.disturb(move |sent| (sent.verb == "update").then_some(Fault::Queued(SECOND * seconds)));
+        // The repetition takes two writes if the first grant ends before its reply.
+        let waited = leads_after(a.lead(15)).await;
+        assert!(waited <= u64::from(seconds * most), "{seconds}: {waited}");
+    }
+}

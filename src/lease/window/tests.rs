@@ -9,15 +9,14 @@ use tokio::{
 
 use super::*;
 use crate::{
-    lease::service::ACQUISITIONS,
-    lock::{Ttl, random_below},
+    lease::admission::{Admission, Call},
+    lock::{LockError, StreamName, Ttl, random_below},
 };
 
 const PHASE: Duration = Duration::from_secs(30);
 
 struct Simulation {
-    window: Window,
-    acquisitions: Semaphore,
+    admission: Arc<Admission>,
     /// The writes per second, and the least and longest delay of each in milliseconds.
     server: Mutex<(u32, u64, u64)>,
     busy_until: Mutex<Instant>,
@@ -26,35 +25,39 @@ struct Simulation {
 }
 
 impl Simulation {
-    /// Returns when the write was sent.
-    async fn write(&self, mut slot: Slot) -> Instant {
+    /// Returns when the write was sent, if it has succeeded within the `limit`.
+    async fn write(&self, call: Call, limit: Duration) -> Option<Instant> {
+        let (stream, due) = (StreamName::new("s").unwrap(), Instant::now());
+        let admitted = self.admission.admit(call, &stream, Ttl::DEFAULT, None, limit);
+        let mut permit = admitted.await.ok()?;
+        // The last try cuts off a renewal that is still under way.
+        let end = match call {
+            Call::Renewal => due + limit.saturating_sub(Ttl::DEFAULT.last_reply_margin()),
+            _ => Instant::now() + limit,
+        };
         let (sent, (capacity, least, most)) = (Instant::now(), *lock(&self.server));
         let done = sent.max(*lock(&self.busy_until)) + Duration::from_secs(1) / capacity;
         *lock(&self.busy_until) = done;
-        sleep_until(done + Duration::from_millis(fastrand::u64(least..=most))).await;
-        self.window.written(&mut slot, sent.elapsed());
-        sent
+        let reply = sleep_until(done + Duration::from_millis(fastrand::u64(least..=most)));
+        timeout_at(end, reply).await.ok()?;
+        permit.answered(sent.elapsed(), true);
+        permit.end(&Ok::<_, LockError>(()), false);
+        Some(sent)
     }
 
     async fn stream(self: Arc<Self>) {
         let (ttl, share) = (Ttl::DEFAULT.as_duration(), Ttl::DEFAULT.holder_share());
-        // The last try cuts off a renewal that is still under way.
-        let share = share.saturating_sub(ttl / 30);
         loop {
-            let turn = self.acquisitions.acquire().await;
-            let Ok(slot) = self.window.admit_acquisition(share).await else {
+            let mut renewed = self.write(Call::Acquisition, share).await;
+            if renewed.is_none() {
                 continue;
-            };
-            let mut renewed = Ok(self.write(slot).await);
-            drop(turn);
+            }
             self.led.fetch_add(1, Relaxed);
-            while let Ok(sent) = renewed {
+            while let Some(sent) = renewed {
                 sleep_until(sent + ttl * 3 / 10 + random_below(ttl / 15)).await;
-                let slot = self
-                    .window
-                    .admit_renewal(share.saturating_sub(sent.elapsed()))
+                renewed = self
+                    .write(Call::Renewal, share.saturating_sub(sent.elapsed()))
                     .await;
-                renewed = timeout_at(sent + share, self.write(slot)).await;
             }
             self.led.fetch_sub(1, Relaxed);
             self.lost.fetch_add(1, Relaxed);
@@ -67,8 +70,7 @@ impl Simulation {
 async fn led_and_lost(servers: &[(u32, u64, u64)]) -> (u32, u32) {
     fastrand::seed(1);
     let simulation = Arc::new(Simulation {
-        window: Window::new(),
-        acquisitions: Semaphore::new(ACQUISITIONS),
+        admission: Admission::new(),
         server: Mutex::default(),
         busy_until: Mutex::new(Instant::now()),
         led: AtomicU32::new(0),
@@ -98,7 +100,8 @@ async fn streams_that_need_one_and_a_half_times_the_capacity_are_all_kept() {
 #[tokio::test(start_paused = true)]
 async fn with_a_third_of_the_capacity_as_many_streams_as_fit_stay_led() {
     let busy = (50, 5, 5);
-    for servers in [&[busy, busy][..], &[HEALTHY, busy, busy, busy, busy]] {
+    // A start on a busy server loses locks once, because only that tells it from a slow one.
+    for servers in [&[busy; 5][..], &[HEALTHY, busy, busy, busy, busy, busy]] {
         let (led, lost) = led_and_lost(servers).await;
         assert!(led >= 250 && lost == 0, "{servers:?}: {led} led, {lost} lost");
     }

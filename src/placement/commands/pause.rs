@@ -10,7 +10,7 @@ use tokio::{
 use super::{CLEAN_UP, Command, POLL_INTERVAL, persist, refusal};
 use crate::lock::{
     InstanceId, LockError, LockRequest, LockState, NOTE_LIFE, Operation, Ttl, is_declared_pause,
-    pause_holder, pause_reason,
+    pause_holder, pause_reason, send,
 };
 
 const UNCERTAIN: &str = "may be paused or not. `leasewarden status` shows which";
@@ -66,7 +66,7 @@ impl Command {
         let stream = self.stream.clone();
         let mut request = LockRequest::new(Operation::Acquire, &stream, holder, length);
         loop {
-            let other = match self.locks.lock_request(request.clone()).await {
+            let other = match send(&*self.locks, request.clone()).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.is_definite() => self.locks.lock_state(&stream).await,
                 Err(error) => Err(error),

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
     election::RECOVERY,
-    lock::{LockRequest, Operation, Outcome, WorkReport, granted},
+    lock::{LockRequest, Operation, Outcome, WorkReport, granted, send},
 };
 
 /// The instance that asks for a lock, and its TTL.
@@ -122,7 +122,7 @@ impl App {
             report: reports.report(so_far.is_some_and(|tenure| self.now().since(tenure.began) >= RECOVERY)),
             ..LockRequest::new(operation, stream, &instance, ttl(claim.ttl_ms)?)
         };
-        let grant = granted(self.locks.lock_request(request).await).inspect_err(|error| {
+        let grant = granted(send(&*self.locks, request).await).inspect_err(|error| {
             if error.is_definite() {
                 self.held.end_work(stream, instance.as_str());
             }
@@ -202,7 +202,7 @@ pub(super) async fn end(
             app.now() + request.ttl.as_duration(),
         );
     }
-    let answer = app.locks.lock_request(request).await;
+    let answer = send(&*app.locks, request).await;
     if answer
         .as_ref()
         .map_or_else(LockError::is_definite, Option::is_none)

@@ -21,7 +21,7 @@ use crate::{
         Operation, StreamName, SystemClock, Ttl, WorkReport, lock_service, pause_reason,
     },
     stores::{StoredLock, micros, work::Entry},
-    support::{runtime::runtime, telemetry::LOCK},
+    support::{request_log::log_wait, runtime::runtime, telemetry::LOCK},
 };
 
 /// Keeps locks in MongoDB, version 4.4 or later, in the same records as FlowWarden. Cheap to clone.
@@ -105,6 +105,9 @@ impl MongoLockService {
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
+        if self.connection.turns.are_all_taken() {
+            log_wait(request.stream, "all connections to MongoDB are in use");
+        }
         let (turn_to_acquire, turn) = self.connection.turns_to_acquire().await?;
         // Only now, so that the wait does not shorten the grant.
         let (service, claim) = (self.clone(), self.claim(request));

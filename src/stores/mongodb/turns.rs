@@ -18,11 +18,14 @@ use std::{
 use mongodb::event::cmap::CmapEvent;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{connection::LIMIT, pool::Pool};
-use crate::support::{mutex::lock, runtime::runtime};
+use crate::support::{
+    mutex::lock,
+    runtime::{return_after, runtime},
+};
 
 /// After timeouts, only so many acquisitions run at once, for this long. On a busy server, fifty would all run out of time again.
 const ACQUISITIONS_MIN: u16 = 5;
@@ -72,13 +75,14 @@ impl Turns {
         .await
     }
 
+    pub(super) fn are_all_taken(&self) -> bool {
+        self.calls.available_permits() == 0 || self.acquisitions.available_permits() == 0
+    }
+
     /// Ends the turn of an acquisition that got no answer.
     pub(super) fn withhold(&self, turn: Turn) {
         if let Ok(spare) = Arc::clone(&self.spare).try_acquire_owned() {
-            tokio::spawn(async move {
-                sleep(BACKOFF).await;
-                drop((spare, turn));
-            });
+            return_after((spare, turn), BACKOFF);
         }
     }
 
@@ -106,7 +110,7 @@ impl Turns {
         pool.observe(event, Instant::now());
         self.calls.add_permits(pool.calls().saturating_sub(before));
         let surplus = before.saturating_sub(pool.calls());
-        // Turns that are in use go when their calls have ended.
+        // Turns that are in use go when their calls, and those that already wait, have ended.
         for _ in self.calls.forget_permits(surplus)..surplus {
             let calls = Arc::clone(&self.calls);
             runtime().spawn(async move { take(&calls).await.map(Turn::forget) });
@@ -121,6 +125,7 @@ async fn take(turns: &Arc<Semaphore>) -> Option<Turn> {
 #[cfg(test)]
 mod tests {
     use futures_util::{FutureExt, future::join_all};
+    use tokio::time::sleep;
 
     use super::{super::pool::tests::about, *};
 

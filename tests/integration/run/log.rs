@@ -1,0 +1,37 @@
+//! The debug log shows why a lock is not taken.
+
+use super::*;
+
+#[tokio::test]
+async fn the_debug_log_has_each_request_and_the_cause_of_each_wait_but_no_credentials() {
+    let place = Place::new("run-log").await;
+    let locks = place.ns.locks();
+    granted(&locks, "orders", "other", secs(3600)).await;
+    let mut run = place.script(&["--ttl=1h", "--log=trace", "--log-format=json"], "true");
+    run.logs("waiting, because the lock is held").await;
+    release(&locks, "orders", "other").await;
+    assert_eq!(run.code().await, Some(0));
+
+    let events = run.events();
+    let has = |(subject, operation, result): (&str, &str, &str)| {
+        events.iter().any(|line| {
+            line[subject] == "orders"
+                && line["operation"] == operation
+                && line["duration_ms"].is_u64()
+                && line["result"].as_str().unwrap().starts_with(result)
+        })
+    };
+    for request in [
+        ("stream", "acquire", "held by other"),
+        ("stream", "acquire", "ok"),
+        ("stream", "release", "ok"),
+        ("lease", "GET", "200"),
+        ("lease", "PUT", "200"),
+    ] {
+        assert!(has(request), "{request:?}: {}", run.stderr());
+    }
+    // The test's user has a client key. The last one is the beginning of that in a kubeconfig.
+    for secret in ["PRIVATE KEY", "Bearer", "LS0tLS1CRUdJTi"] {
+        assert!(!run.stderr().contains(secret), "{secret}");
+    }
+}
