@@ -8,6 +8,7 @@ use std::{
 use futures_util::future::{BoxFuture, Shared};
 use kube::{Resource, ResourceExt, api::PostParams, runtime::reflector::Store};
 use tokio::time::Instant;
+use tracing::Instrument;
 
 use super::{
     change,
@@ -106,7 +107,16 @@ fn job<K: Resource<DynamicType = ()> + Clone + 'static>(
         let Some(stored) = store.get(&object) else {
             return Again::Never;
         };
-        let (again, is_ok) = match reconcile(scope, &stored).await {
+        let span = tracing::debug_span!(target: targets::OPERATOR_RECONCILE, "reconcile", %object);
+        let reconciled = reconcile(scope, &stored).instrument(span.clone()).await;
+        let _entered = span.enter();
+        tracing::debug!(
+            target: targets::OPERATOR_RECONCILE,
+            duration_ms = i64::try_from(begun.elapsed().as_millis()).ok(),
+            error = reconciled.as_ref().err().map(|error| crate::lock::chain(error)),
+            "reconciled"
+        );
+        let (again, is_ok) = match reconciled {
             Ok(delay) => (delay.map_or(Again::Never, Again::After), true),
             // It is not an error if the object or its namespace is gone, or if somebody else was faster.
             Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {

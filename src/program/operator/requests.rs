@@ -137,12 +137,13 @@ impl Requests {
                 self.report(&action, problem);
             }
         };
+        let began = Instant::now();
         let reply = connection.send(request).await.inspect_err(|error| {
-            self.count(&action, "error".to_owned());
+            self.count(&action, began, "error".to_owned());
             let problem = Problem::Passing(format!("cannot {action}: {}", chain(&**error)));
             report(Some(problem));
         })?;
-        self.count(&action, reply.status().as_u16().to_string());
+        self.count(&action, began, reply.status().as_u16().to_string());
         if reply.status().is_success() {
             report(None);
             return Ok(reply);
@@ -177,7 +178,14 @@ impl Requests {
         !denials.contains_key(&key) && denials.insert(key, Instant::now()).is_none()
     }
 
-    fn count(&self, action: &Action, code: String) {
+    fn count(&self, action: &Action, began: Instant, code: String) {
+        tracing::debug!(
+            target: targets::OPERATOR_REQUESTS,
+            operation = %action,
+            duration_ms = i64::try_from(began.elapsed().as_millis()).ok(),
+            result = code,
+            "API request"
+        );
         let labels = [
             ("verb", action.verb.to_owned()),
             ("resource", action.resource.clone()),

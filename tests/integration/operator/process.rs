@@ -27,6 +27,25 @@ async fn it_stops_cleanly_on_sigterm_and_sigint() {
 }
 
 #[tokio::test]
+async fn the_debug_log_shows_a_write_in_the_span_of_its_reconcile() {
+    let mut stage = Stage::new("spans").await;
+    stage.instance("a").acquire("orders", LIMIT).await;
+    stage.holder_is("orders", Some("a")).await;
+    let is_write = |line: &Value| {
+        let span = &line["spans"][0];
+        line["operation"]
+            .to_string()
+            .contains("changestreamleaders/status")
+            && line["duration_ms"].is_u64()
+            && line["result"] == "200"
+            && span["name"] == "reconcile"
+            && span["object"].to_string().contains("orders")
+    };
+    let operator = &*stage.operator();
+    eventually("it is logged", async || operator.events().iter().any(is_write)).await;
+}
+
+#[tokio::test]
 async fn a_stop_waits_for_statuses_and_events() {
     const MOMENT: Duration = Duration::from_millis(500);
     let mut stage = Stage::empty("last-writes").await;
