@@ -11,7 +11,7 @@
 //!   ([`Grant::new`]).
 //! * A contender takes the lock only after it has seen the Lease unchanged for the whole TTL, or if the clocks of the API server and
 //!   the nodes prove that the lock has expired ([`evidence`](super::evidence)). The end of a minimum hold needs less proof, because no
-//!   work runs. A process does not wait for a lock that it has lost and begun to release.
+//!   work runs. If a process has begun to release a lock, it waits only for the end of its own grant.
 
 use std::time::{Duration, SystemTime};
 
@@ -159,7 +159,7 @@ pub(crate) struct Known {
     version: u64,
     deleted: Vec<DeletedHolder>,
     /// See [`releasing`](Self::releasing).
-    lost: Option<(InstanceId, FencingToken)>,
+    released: Option<(InstanceId, FencingToken, Moment)>,
 }
 
 impl Known {
@@ -176,7 +176,7 @@ impl Known {
             stale: true,
             version: 0,
             deleted: Vec::new(),
-            lost: None,
+            released: None,
         }
     }
 
@@ -306,14 +306,14 @@ impl Known {
         others.max_by_key(|deleted| deleted.until)
     }
 
-    /// Learns that `own` begins a release, and so has stopped acting. Returns whether it has lost its lock. Then this process does not wait
-    /// for that lock, even if the server applies an old renewal after a stall. Any other lock waits for its release, which has the outcome.
-    pub(crate) fn releasing(&mut self, own: &InstanceState, now: Moment) -> bool {
-        let lost = own.grant.as_ref().filter(|grant| now >= grant.valid_until);
-        if let Some(token) = lost.and_then(|grant| grant.token) {
-            self.lost = Some((own.id.clone(), token));
+    /// Learns that `own` begins a release, and so has stopped acting. For this process, that lock then expires with the grant, even if the
+    /// server applies an old renewal after a stall. Until then, contenders wait for the release, because it has the work's outcome.
+    pub(crate) fn releasing(&mut self, own: &InstanceState) {
+        if let Some(grant) = &own.grant
+            && let Some(token) = grant.token
+        {
+            self.released = Some((own.id.clone(), token, grant.valid_until));
         }
-        lost.is_some()
     }
 
     /// `id` has stopped acting, so nobody has to wait for it.
@@ -479,11 +479,11 @@ impl Known {
 
     /// When a contender may take the lock.
     pub(super) fn expires(&self) -> Moment {
-        if let (Some((id, token)), Some(lease)) = (&self.lost, &self.lease)
+        if let (Some((id, token, valid_until)), Some(lease)) = (&self.released, &self.lease)
             && lease.holder() == id.as_str()
             && lease.shown_token() == Some(*token)
         {
-            return self.since;
+            return *valid_until;
         }
         self.observed_expiry.min(self.proven_expiry)
     }

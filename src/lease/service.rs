@@ -231,7 +231,8 @@ impl LeaseLockService {
             .unconfirmed
             .as_ref()
             .is_some_and(|write| write.grant.is_none());
-        if operation == Operation::Release && stream.known().releasing(&own, started) {
+        if operation == Operation::Release {
+            stream.known().releasing(&own);
             stream.changes.notify_waiters();
         }
         own.begin(operation, request.ttl);

@@ -151,8 +151,7 @@ impl World {
         }
         if operation == Operation::Release {
             let process = self.contenders[n].process;
-            let now = self.now(process);
-            self.known[process].releasing(&self.contenders[n].own, now);
+            self.known[process].releasing(&self.contenders[n].own);
         }
         let keeps_grant = self.is_off(Rule::GrantEndsBeforeRelease);
         let keeps_guard = self.is_off(Rule::ReleaseAfterWork);

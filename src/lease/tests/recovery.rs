@@ -104,6 +104,17 @@ async fn if_requests_take_a_second_after_a_stall_all_streams_are_led_and_all_job
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_renewal_that_is_applied_after_a_long_stall_does_not_delay_its_own_process() {
+    for grace_period in [Duration::ZERO, SECOND / 10, TTL / 4] {
+        let story = Story {
+            grace_period,
+            ..story(5, 1, Kind::Stall, 40, SECOND)
+        };
+        recovers_within(TTL / 2, story).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn if_every_tenth_request_is_refused_after_a_restart_all_streams_are_led() {
     let story = Story {
         refuses: true,

@@ -10,7 +10,7 @@ use std::{
 use futures_util::future::join_all;
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -19,7 +19,7 @@ use super::{
     server::Server,
     story::Story,
 };
-use crate::{LeaderElector, LockError, Ttl, support::mutex::lock};
+use crate::{LeaderElector, Leadership, LockError, Ttl, support::mutex::lock};
 
 /// A stream has recovered once it has kept a leader for this long. After a shorter leadership, its wait goes on.
 const KEPT: Duration = Duration::from_secs(15);
@@ -104,7 +104,13 @@ impl Stage {
             let (name, board) = (format!("s{n}"), Arc::clone(&self.board));
             lock(&board).wanted.entry(name.clone()).or_insert(began);
             let elector = elector.clone().ttl(Ttl::new(*ttl).unwrap());
-            lock(&self.tasks).spawn(compete(elector, name, stop.clone(), board));
+            lock(&self.tasks).spawn(compete(
+                elector,
+                name,
+                self.story.grace_period,
+                stop.clone(),
+                board,
+            ));
         }
         lock(&self.replicas).push(Replica { elector, stop });
     }
@@ -176,13 +182,28 @@ impl Stage {
     }
 }
 
-async fn compete(elector: LeaderElector, name: String, stop: CancellationToken, board: Arc<Mutex<Board>>) {
+async fn compete(
+    elector: LeaderElector,
+    name: String,
+    grace_period: Duration,
+    stop: CancellationToken,
+    board: Arc<Mutex<Board>>,
+) {
+    let elector = elector.grace_period(grace_period);
     while let Some(leadership) = stop.run_until_cancelled(elector.lead(&name)).await {
         let leadership = leadership.unwrap();
         lock(&board).elected(&name);
-        stop.run_until_cancelled(leadership.lost()).await;
-        lock(&board).ended(&name, leadership.is_valid());
+        let lost = stop
+            .run_until_cancelled(nearly_lost(&leadership, grace_period))
+            .await;
+        lock(&board).ended(&name, lost.is_none());
         leadership.release().await;
+    }
+}
+
+async fn nearly_lost(leadership: &Leadership, grace_period: Duration) {
+    while leadership.remaining() > grace_period {
+        let _ = timeout(leadership.remaining() - grace_period, leadership.lost()).await;
     }
 }
 

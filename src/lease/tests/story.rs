@@ -24,6 +24,8 @@ pub(super) struct Story {
     pub(super) rolling_update: Option<Duration>,
     /// Once all streams are led again, requests take the second time, for the first.
     pub(super) spike: Option<(Duration, Duration)>,
+    /// A leader that cannot renew stops and releases this long before its grant ends, as `run` and the clients of `serve` do.
+    pub(super) grace_period: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -95,6 +97,7 @@ impl Story {
                 let length = between(rng, SECOND * 2, SECOND * 8);
                 (length, between(rng, SECOND * 3, SECOND * 10))
             }),
+            grace_period: SECOND / 2 * u32::from(rng.bool()),
         }
     }
 
@@ -103,7 +106,7 @@ impl Story {
         self.outages.last().map_or(Duration::ZERO, |outage| outage.end)
     }
 
-    /// What becomes of the `nth` request, which is `sent` at this time.
+    /// Decides how the server treats the `nth` request, which is `sent` at this time.
     pub(super) fn fault(&self, nth: u64, sent: Duration) -> Fault {
         let latest = |at: Duration| self.outages.iter().rfind(|outage| outage.begin <= at);
         let latency = |at: Duration| match latest(at) {
