@@ -324,7 +324,8 @@ impl LeaseLockService {
                 Step::Read => self.api.get(&stream.lease, limit).await?,
                 Step::Create => {
                     let lease = write::free(&stream.lease, self.namespace(), stream.known().stream(), wall);
-                    self.api.create(&lease, limit).await?
+                    let reply = pin!(self.api.create(&lease, limit));
+                    warn_if_slow(&self.api, &stream.lease, reply).await?
                 }
                 // This write would only lengthen the server's queue.
                 Step::Write(_) if operation == Operation::Renew && self.api.queue_time() > Some(limit) => {

@@ -35,3 +35,14 @@ async fn the_debug_log_has_each_request_and_the_cause_of_each_wait_but_no_creden
         assert!(!run.stderr().contains(secret), "{secret}");
     }
 }
+
+#[tokio::test]
+async fn a_slow_write_is_logged_even_before_the_lease_exists() {
+    let mut place = Place::new("run-log-create").await;
+    let proxy = place.ns.behind_proxy();
+    let webhook = proxy.rule(Match::post("/leases"), Fault::Hold);
+    let mut run = place.script(&["--ttl=1h"], "true");
+    run.logs("the API server has not answered for 2s").await;
+    webhook.release();
+    assert_eq!(run.code().await, Some(0));
+}
