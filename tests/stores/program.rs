@@ -55,6 +55,20 @@ async fn programs_of_one_user_share_a_file() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
+async fn the_debug_log_has_the_polls_of_a_standby_on_mongodb() {
+    let (mongo, home) = (crate::Mongo::start().await, tempfile::tempdir().unwrap());
+    let start = || {
+        let mut run = leasewarden(home.path(), &["run", "orders", "--ttl=1h", "--log=debug"]);
+        run.args(["--store", &mongo.url, "--", "sh", "-c", "echo; exec sleep 1000"]);
+        leasewarden_harness::Process::start(&mut run)
+    };
+    let mut leader = start();
+    leader.line().await;
+    start().logs(r#"operation="poll""#).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
 async fn programs_share_redis() {
     let server = crate::Redis::start("").await;
     replaces_a_killed_leader(&server.url()).await;

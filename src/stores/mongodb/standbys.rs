@@ -20,7 +20,11 @@ use super::{
 };
 use crate::{
     lock::StreamName,
-    support::{mutex::lock, runtime::runtime},
+    support::{
+        mutex::lock,
+        request_log::{Subject, logged},
+        runtime::runtime,
+    },
 };
 
 const POLL: Duration = Duration::from_secs(1);
@@ -86,8 +90,8 @@ async fn poll(connection: Weak<Connection>) {
         };
         for streams in connection.standbys.streams().chunks(BATCH.into()) {
             // After an error, all locks look free. So each standby asks for itself, and reports what is wrong.
-            let mut held = connection
-                .call(|store| read_holders(store, streams))
+            let read = connection.call(|store| read_holders(store, streams));
+            let mut held = logged(Subject::Stream, "*", "poll", read)
                 .await
                 .unwrap_or_default();
             for stream in streams {
