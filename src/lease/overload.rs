@@ -71,14 +71,14 @@ impl Overload {
 
 impl Detector {
     pub(super) fn is_overloaded(&mut self) -> bool {
+        self.overload().is_some()
+    }
+
+    /// Ends an overload that is over, so that it needs no timer.
+    fn overload(&mut self) -> Option<&mut Overload> {
         if self.overload.take_if(|overload| overload.is_over()).is_some() {
             emit(|| tracing::info!(target: LEASE, "this process no longer holds back acquisitions"));
         }
-        self.overload.is_some()
-    }
-
-    fn overload(&mut self) -> Option<&mut Overload> {
-        self.is_overloaded();
         self.overload.as_mut()
     }
 

@@ -135,11 +135,13 @@ impl Seat {
         let store = &exchange.store;
         while !head_start().is_zero() {
             if store.looks_free(stream, instance).await {
-                let cause = format!(
-                    "another replica or a pause is next in line, with a head start of {:.1?}",
-                    head_start()
+                let time = head_start();
+                log_wait(
+                    stream,
+                    format_args!(
+                        "another replica or a pause is next in line, with a head start of {time:.1?}"
+                    ),
                 );
-                log_wait(stream, cause);
                 let mut views = exchange.views.subscribe();
                 select! {
                     () = sleep(head_start()) => {}

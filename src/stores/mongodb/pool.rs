@@ -16,7 +16,7 @@ const CONNECTING_MIN: usize = 2;
 /// Forty jobs that are 0.4 s from the server open their connections at once.
 const ROUND_TRIP_PER_CONNECTING: Duration = Duration::from_millis(10);
 
-/// What the driver's events say about its connections.
+/// The driver's connections, as its events describe them.
 pub(super) struct Pool {
     /// The driver numbers the connections of each server.
     open: HashMap<(ServerAddress, u32), Usage>,
