@@ -72,7 +72,7 @@ pub(super) struct Api {
 
 /// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed. An error
 /// is either [`LockError::Unknown`], which proves nothing, or [`LockError::ActionRequired`].
-type Reply = Result<Option<Box<Lease>>, LockError>;
+pub(super) type Reply = Result<Option<Box<Lease>>, LockError>;
 
 impl Api {
     pub(super) fn new(client: kube::Client, namespace: &str) -> Self {
@@ -126,10 +126,7 @@ impl Api {
         request: Result<Request<Vec<u8>>, RequestError>,
         limit: Duration,
     ) -> Reply {
-        let mut request = match request {
-            Ok(request) => request,
-            Err(error) => return unknown(error.to_string()),
-        };
+        let mut request = request.map_err(|error| LockError::Unknown(error.to_string()))?;
         let again = (limit / 4).min(AGAIN_MAX);
         // A little less, so that the connection is overdue when the next copy is sent.
         request.extensions_mut().insert(Patience(again * 9 / 10));
@@ -174,7 +171,8 @@ impl Api {
                 },
                 () = &mut end => {
                     let silence = LockError::Unknown(format!("the API server did not answer within {limit:.1?}"));
-                    return Err(silence.after(failure));
+                    // The error of an earlier copy says more. It may name a webhook, for example.
+                    return Err(failure.unwrap_or(silence));
                 }
             }
         }

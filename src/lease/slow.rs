@@ -8,7 +8,7 @@ use std::{pin::pin, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::api::Api;
+use super::api::{Api, Reply};
 use crate::support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE};
 
 /// A write that takes longer than this is slow.
@@ -24,13 +24,12 @@ pub(super) struct SlowWrites {
 }
 
 /// Waits for the reply to a write. If it is slow, this logs a warning.
-pub(super) async fn warn_if_slow<T>(api: &Api, lease: &str, reply: impl Future<Output = T>) -> T {
-    // A last try that is cut off early leaves it for the next write.
+pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Output = Reply>) -> Reply {
     let take_quick_read = || lock(&api.slow).quick_read.take_if(|(read, _)| read == lease);
     let mut reply = pin!(reply);
     if let Ok(reply) = timeout(SLOW, &mut reply).await {
-        take_quick_read();
-        return reply;
+        // A last try that runs out of time early leaves it for the next write.
+        return reply.inspect(|_| drop(take_quick_read()));
     }
     if let Some((lease, took)) = take_quick_read() {
         emit(move || {

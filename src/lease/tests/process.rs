@@ -37,6 +37,8 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) enum Fault {
     /// The reply has this status code, and a `Retry-After` of so many seconds.
     Refuse(u16, u64),
+    /// The reply has this status code, and comes after so many seconds.
+    FailAfter(u16, u64),
     /// The request takes so many seconds to reach the server.
     Late(u64),
     /// The request waits this long in the server, which then handles it even if the client has gone.
@@ -201,7 +203,7 @@ async fn send(
     let is_cut = move || sent.connection < lock(&network).cut;
     let (mut late, mut slow, mut reply) = (0, 0, Response::builder());
     match fault {
-        Some(Fault::Late(seconds)) => late = seconds,
+        Some(Fault::Late(seconds) | Fault::FailAfter(_, seconds)) => late = seconds,
         Some(Fault::SlowBody(seconds)) => slow = seconds,
         Some(Fault::Refuse(_, seconds)) => reply = reply.header("retry-after", seconds),
         None if is_cut() && verb != "watch" => late = HOUR,
@@ -211,7 +213,7 @@ async fn send(
     sleep(Duration::from_secs(late) + Duration::from_millis(1)).await;
     let whole = |(code, body)| (code, stream::iter([body]).boxed());
     let (code, parts) = match fault {
-        Some(Fault::Refuse(code, _)) => whole(failure(code, "Refused", &name)),
+        Some(Fault::Refuse(code, _) | Fault::FailAfter(code, _)) => whole(failure(code, "Refused", &name)),
         _ if verb == "watch" => (200, server.watch(query)),
         _ if verb == "list" => whole((200, server.list(query))),
         Some(Fault::Queued(time)) => {

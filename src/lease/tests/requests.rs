@@ -159,3 +159,11 @@ async fn slow_writes_repeat_an_acquisition_only_once() {
         assert!(waited <= u64::from(seconds * most), "{seconds}: {waited}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_error_of_a_dead_webhook_is_reported_although_later_copies_have_no_answer_yet() {
+    let a = process();
+    a.fail("update", 4, Fault::FailAfter(500, 10));
+    let error = a.acquire("orders", 15).await.unwrap_err().to_string();
+    assert!(error.contains("500"), "{error}");
+}
