@@ -199,9 +199,9 @@ test-1.18 test-1.32:
 test-release:
 	@hack/test.sh release $(ARGS)
 
-# A thousand stories need an optimized library. In the profile `dev`, the dependencies are not compiled again.
+# So many stories need an optimized library. In the profile `dev`, the dependencies are not compiled again.
 test-recovery:
-	LEASEWARDEN_TEST_RECOVERIES=500 cargo test $(WORKSPACE) --config profile.dev.package.leasewarden.opt-level=2 --lib -- \
+	LEASEWARDEN_TEST_RECOVERIES=500 cargo test $(WORKSPACE) --config profile.dev.package.leasewarden.opt-level=1 --lib -- \
 	  --nocapture lease::tests::recovery::leaders_come_back_
 
 test-bare:
