@@ -26,6 +26,9 @@ use crate::{
 const AT_ONCE: usize = 32;
 const FULL: &str = "this process has as many acquisitions under way as it sends at once";
 
+/// A process with up to so many streams could not relieve the server, so its timeouts hold nothing back.
+const FEW: usize = 16;
+
 /// How long a call keeps its slot after the API server has asked for a pause. So refusals slow down the other streams too.
 const REFUSED: Duration = Duration::from_secs(1);
 
@@ -71,6 +74,7 @@ impl Admission {
         ttl: Ttl,
         pause: Option<Instant>,
         mut limit: Duration,
+        streams: usize,
     ) -> Result<Permit, LockError> {
         if pause.is_some() {
             log_wait(stream, "the API server has asked for a pause (Retry-After)");
@@ -79,7 +83,9 @@ impl Admission {
             // At that point, an elector cuts off the call for its last try.
             let end = Instant::now() + limit.saturating_sub(ttl.last_reply_margin());
             if let Some(pause) = pause {
-                sleep_until(pause.min(end.checked_sub(last_try(ttl)).unwrap_or(end))).await;
+                // This long before its deadline, a renewal is sent even during a pause.
+                let last_try = Duration::from_secs(1).clamp(ttl.as_duration() / 15, ttl.as_duration() / 4);
+                sleep_until(pause.min(end.checked_sub(last_try).unwrap_or(end))).await;
             }
             limit = end.saturating_duration_since(Instant::now());
         } else {
@@ -104,14 +110,14 @@ impl Admission {
             ttl: ttl.as_duration(),
             due,
             // The caller's own timer may end the call a moment before its limit.
-            times_out: Some(due + limit * 9 / 10),
+            times_out: (streams > FEW).then(|| due + limit * 9 / 10),
             slot,
         })
     }
 
     /// Waits for as long as the queue moves. Fails if acquisitions are held back after `limit`, so that the caller learns why.
     async fn acquisition_slot(&self, stream: &StreamName, limit: Duration) -> Result<Slot, LockError> {
-        let holds_back = || lock(&self.detector).holds_back(self.acquisitions.available_permits() == AT_ONCE);
+        let holds_back = || lock(&self.detector).holds_back(AT_ONCE - self.acquisitions.available_permits());
         if let Some(cause) = holds_back().or((self.acquisitions.available_permits() == 0).then_some(FULL)) {
             log_wait(stream, cause);
         }
@@ -161,18 +167,17 @@ pub(super) struct Permit {
 
 impl Permit {
     /// Learns that one request of the call has an answer.
-    pub(super) fn answered(&mut self, mut latency: Duration, has_written: bool) {
+    pub(super) fn answered(&mut self, sent: Instant, has_written: bool) {
         let admission = &self.admission;
-        match self.call {
-            Call::Renewal if has_written => {
-                admission.window.written(&mut self.slot, latency);
-                // The window turns the server's queue into our own.
-                latency = self.due.elapsed();
-            }
-            Call::Job | Call::Acquisition if has_written => admission.window.written(&mut None, latency),
-            _ => {}
+        let (mut due, latency) = (sent, sent.elapsed());
+        if has_written && self.call == Call::Renewal {
+            admission.window.written(&mut self.slot, latency);
+            // The window turns the server's queue into our own.
+            due = self.due;
+        } else if has_written && self.call != Call::Handover {
+            admission.window.written(&mut None, latency);
         }
-        lock(&admission.detector).answered(latency, self.ttl, has_written);
+        lock(&admission.detector).answered(due, sent, self.ttl, has_written);
         admission.changed.notify_waiters();
     }
 
@@ -191,7 +196,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        lock(&self.admission.detector).ended(self.times_out.is_some_and(|at| Instant::now() >= at));
+        lock(&self.admission.detector).ended(self.due, self.times_out.is_some_and(|at| Instant::now() >= at));
         self.slot = None;
         self.admission.changed.notify_waiters();
     }
@@ -210,12 +215,6 @@ pub(super) async fn wait_out(pause: Option<Instant>, limit: Duration) -> Result<
     Ok(())
 }
 
-/// This long before its deadline, a renewal is sent even during a pause.
-fn last_try(ttl: Ttl) -> Duration {
-    let ttl = ttl.as_duration();
-    Duration::from_secs(1).clamp(ttl / 15, ttl / 4)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -225,7 +224,7 @@ mod tests {
         let (begun, left) = (Instant::now(), Duration::from_secs(8));
         let stream = StreamName::new("orders").unwrap();
         Admission::new()
-            .admit(Call::Renewal, &stream, Ttl::DEFAULT, Some(begun + left), left)
+            .admit(Call::Renewal, &stream, Ttl::DEFAULT, Some(begun + left), left, 1)
             .await
             .unwrap();
         assert_eq!(begun.elapsed(), Duration::from_millis(6500));

@@ -32,7 +32,7 @@ use crate::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, LockService, LockState, Moment,
         Operation, StreamName, Ttl, WorkReport, lock_service, random_below,
     },
-    support::request_log::log_wait,
+    support::{mutex::lock, request_log::log_wait},
 };
 
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.
@@ -227,10 +227,7 @@ impl LeaseLockService {
             .as_ref()
             .map(|grant| grant.valid_until)
             .filter(|end| started < *end);
-        let was_releasing = own
-            .unconfirmed
-            .as_ref()
-            .is_some_and(|write| write.grant.is_none());
+        let was_releasing = matches!(&own.unconfirmed, Some(write) if write.grant.is_none());
         if operation == Operation::Release {
             stream.known().releasing(&own);
             stream.changes.notify_waiters();
@@ -257,8 +254,10 @@ impl LeaseLockService {
         };
         let pause = || self.api.pauses.end(&stream.lease);
         let name = stream.known().stream().clone();
+        let streams = lock(&self.streams).len();
         let admission = &self.api.admission;
-        let mut permit = admission.admit(call, &name, own.ttl, pause(), left).await?;
+        let admitted = admission.admit(call, &name, own.ttl, pause(), left, streams);
+        let mut permit = admitted.await?;
         if operation == Operation::Acquire && request.crash_takeover {
             // Only now, because thousands at once would run into its time limit.
             own.container = Box::pin(mark::of_this_container()).await;
@@ -340,7 +339,7 @@ impl LeaseLockService {
                 }
             };
             let has_written = is_write && reply.is_some();
-            permit.answered(sent.elapsed(), has_written);
+            permit.answered(sent, has_written);
             if has_written && operation == Operation::Acquire {
                 // If this write has come too late, the next one needs a whole time limit.
                 deadline = self.clock.now() + call_limit(own.ttl);

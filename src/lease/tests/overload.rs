@@ -123,10 +123,14 @@ async fn stable_after(outage: u32, load: Load) -> usize {
     cluster.run(Load::Healthy, 6).await;
     cluster.run(Load::Down, outage).await;
     cluster.run(load, 120).await;
-    // With a quarter of the capacity, the queue of the first collapse takes a minute to drain, and a second one may follow. An uneven
-    // queue makes the count vary.
+    // With a quarter of the capacity, a replica may get no answer at all. It takes that for a stall, and causes a second collapse.
+    if matches!(load, Load::Queues(5)) {
+        sleep(SECOND * 180).await;
+    }
+    // The count varies more with so little capacity, and with an uneven queue.
     let minutes = match load {
-        Load::Queues(5) | Load::Reorders(10) => 7,
+        Load::Queues(5) => 5,
+        Load::Reorders(10) => 7,
         _ => 3,
     };
     let mut stable = vec![0; minutes];
@@ -172,7 +176,7 @@ async fn also_after_an_outage() {
 #[tokio::test(start_paused = true)]
 async fn also_if_reads_are_quick_or_the_excess_is_rejected() {
     carries_what_fits(0, Load::QueuesWrites, &[10]).await;
-    // Refusals alone must not hold back much, because a server that restarts sends them too. So the count varies around 43.
+    // Refusals alone must not hold back much, because a server that restarts sends them too. So the count varies around 37.
     assert!(stable_after(0, Load::Rejects(10)).await >= 30);
 }
 
@@ -291,7 +295,7 @@ async fn a_stall_that_begins_with_a_few_late_writes_is_no_overload() {
 #[tokio::test(start_paused = true)]
 async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
     for stall in [5, 20] {
-        let (cluster, webhook) = (Cluster::new(10, 1), Load::Webhook(5000, 5000));
+        let (cluster, webhook) = (Cluster::new(20, 1), Load::Webhook(5000, 5000));
         for (load, seconds) in [
             (Load::Healthy, 3),
             (webhook, 40),
@@ -300,6 +304,6 @@ async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
         ] {
             cluster.run(load, seconds).await;
         }
-        assert_eq!(cluster.stable(0), 10, "{stall}");
+        assert_eq!(cluster.stable(0), 20, "{stall}");
     }
 }

@@ -17,18 +17,13 @@ const NEVER_LONGER: Duration = Duration::from_secs(180);
 const TTL: Duration = Duration::from_secs(15);
 
 /// Returns how many recoveries were quick enough, and have run all their jobs. Prints the stories of the others.
-fn quick_recoveries(seeds: Range<u64>, longest_request: Duration) -> usize {
+fn quick_recoveries(what: &str, seeds: Range<u64>, story: fn(u64) -> Story) -> usize {
     let recover = |seed| {
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build();
-        (
-            seed,
-            runtime
-                .unwrap()
-                .block_on(play(Story::random(seed, longest_request))),
-        )
+        (seed, runtime.unwrap().block_on(play(story(seed))))
     };
     let half =
         |first| -> Vec<(u64, Recovery)> { seeds.clone().skip(first).step_by(2).map(recover).collect() };
@@ -46,7 +41,7 @@ fn quick_recoveries(seeds: Range<u64>, longest_request: Duration) -> usize {
     }
     let (median, (seed, slowest)) = (all[all.len() / 2].1.took, &all[all.len() - 1]);
     println!(
-        "requests of up to {longest_request:?}: {} of {} are quick enough, median {median:.1?}, longest {:.1?}",
+        "{what}: {} of {} are quick enough, median {median:.1?}, longest {:.1?}",
         quick.len(),
         all.len(),
         slowest.took
@@ -59,13 +54,23 @@ fn quick_recoveries(seeds: Range<u64>, longest_request: Duration) -> usize {
 #[test]
 fn leaders_come_back_after_random_outages() {
     let count = env::var("LEASEWARDEN_TEST_RECOVERIES").map_or(4, |count| count.parse().unwrap());
-    for (seeds, seconds, percent) in [(0..count, 2, 97), (count..count * 2, 4, 90)] {
-        let quick = quick_recoveries(seeds, SECOND * seconds) as u64;
+    let check = |what, seeds: Range<u64>, percent, story: fn(u64) -> Story| {
+        let count = seeds.end - seeds.start;
+        let quick = quick_recoveries(what, seeds, story) as u64;
         assert!(
             count < 100 || quick * 100 >= count * percent,
             "{quick} of {count}"
         );
-    }
+    };
+    check("requests of up to 2 s", 0..count, 97, |seed| {
+        Story::random(seed, SECOND * 2)
+    });
+    check("up to 4 s", count..count * 2, 90, |seed| {
+        Story::random(seed, SECOND * 4)
+    });
+    check("up to 2 s, with a slow spell", 0..count.div_ceil(5), 90, |seed| {
+        Story::with_slow_spell(seed, SECOND * 2)
+    });
 }
 
 /// One outage of so many `seconds`. After a quick second, each request takes `latency`.
@@ -140,4 +145,21 @@ async fn if_requests_always_take_three_seconds_a_spike_holds_nothing_back() {
         ..story(60, 1, Kind::Stall, 0, SECOND * 3)
     };
     recovers_within(QUICK_ENOUGH, story).await;
+}
+
+/// A minute of slow requests, which no quick second follows.
+fn slow_spell(streams: usize, latency: Duration) -> Story {
+    let mut story = story(streams, 2, Kind::SlowSpell, 60, latency);
+    story.outages[0].quick = Duration::ZERO;
+    story
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_spell_that_looks_like_an_overload_is_soon_forgotten() {
+    recovers_within(QUICK_ENOUGH * 3 / 2, slow_spell(40, SECOND * 2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_spell_holds_nothing_back_in_a_process_with_few_streams() {
+    recovers_within(QUICK_ENOUGH, slow_spell(16, SECOND * 3)).await;
 }

@@ -45,6 +45,8 @@ pub(super) enum Kind {
     Stall,
     /// Requests fail with this status code, and a `Retry-After` of so many seconds.
     Restart(u16, u64),
+    /// Requests take between 5 and 10 s, as with a slow disk. Some succeed and some are too late, just as in an overload.
+    SlowSpell,
 }
 
 const QUICK: Duration = Duration::from_millis(5);
@@ -101,6 +103,14 @@ impl Story {
         }
     }
 
+    /// The same, but one of its outages is a slow spell.
+    pub(super) fn with_slow_spell(seed: u64, longest: Duration) -> Self {
+        let mut story = Self::random(seed, longest);
+        let nth = usize::try_from(seed).unwrap() % story.outages.len();
+        story.outages[nth].kind = Kind::SlowSpell;
+        story
+    }
+
     /// When the last outage ends.
     pub(super) fn end(&self) -> Duration {
         self.outages.last().map_or(Duration::ZERO, |outage| outage.end)
@@ -120,6 +130,7 @@ impl Story {
             Some(outage) if sent < outage.end => match outage.kind {
                 Kind::Stall => Fault::Queued((outage.end + latency(outage.end)).saturating_sub(sent)),
                 Kind::Restart(code, pause) => Fault::Refuse(code, pause),
+                Kind::SlowSpell => Fault::Queued(between(&mut Rng::new(), SECOND * 5, SECOND * 10)),
             },
             Some(_) if self.refuses && nth.is_multiple_of(10) => Fault::Refuse(429, 1),
             _ => Fault::Queued(done.saturating_sub(sent)),

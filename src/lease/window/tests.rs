@@ -28,7 +28,9 @@ impl Simulation {
     /// Returns when the write was sent, if it has succeeded within the `limit`.
     async fn write(&self, call: Call, limit: Duration) -> Option<Instant> {
         let (stream, due) = (StreamName::new("s").unwrap(), Instant::now());
-        let admitted = self.admission.admit(call, &stream, Ttl::DEFAULT, None, limit);
+        let admitted = self
+            .admission
+            .admit(call, &stream, Ttl::DEFAULT, None, limit, usize::MAX);
         let mut permit = admitted.await.ok()?;
         // The last try cuts off a renewal that is still under way.
         let end = match call {
@@ -40,7 +42,7 @@ impl Simulation {
         *lock(&self.busy_until) = done;
         let reply = sleep_until(done + Duration::from_millis(fastrand::u64(least..=most)));
         timeout_at(end, reply).await.ok()?;
-        permit.answered(sent.elapsed(), true);
+        permit.answered(sent, true);
         permit.end(&Ok::<_, LockError>(()), false);
         Some(sent)
     }
