@@ -203,7 +203,11 @@ async fn compete(
 
 async fn nearly_lost(leadership: &Leadership, grace_period: Duration) {
     while leadership.remaining() > grace_period {
-        let _ = timeout(leadership.remaining() - grace_period, leadership.lost()).await;
+        let _ = timeout(
+            leadership.remaining().saturating_sub(grace_period),
+            leadership.lost(),
+        )
+        .await;
     }
 }
 
