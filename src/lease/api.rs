@@ -216,12 +216,8 @@ impl Api {
                 _ => unusable(code, body),
             };
         }
-        let status = match serde_json::from_slice::<Answer>(body) {
-            Ok(Answer {
-                kind: Some(kind),
-                status,
-            }) if kind == "Status" => status,
-            _ => return unusable(code, body),
+        let Ok(Answer::Status(status)) = serde_json::from_slice(body) else {
+            return unusable(code, body);
         };
         let message = &status.message;
         match code {
@@ -299,10 +295,9 @@ fn body(lease: &Lease) -> Vec<u8> {
 }
 
 #[derive(Deserialize)]
-struct Answer {
-    kind: Option<String>,
-    #[serde(flatten)]
-    status: Status,
+#[serde(tag = "kind")]
+enum Answer {
+    Status(Status),
 }
 
 fn is_not_found(status: &Status, name: &str) -> bool {

@@ -55,12 +55,11 @@ impl LeaseLockService {
         naming: Naming,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let namespace = client.default_namespace().to_owned();
         let down_since = Sender::new(None);
         let mut service = Self {
             server: server.into(),
             watch_down_since: down_since.clone(),
-            api: Api::new(client.clone(), &namespace).into(),
+            api: Api::new(client.clone(), client.default_namespace()).into(),
             notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
             naming,
             announced: Arc::default(),
@@ -72,9 +71,7 @@ impl LeaseLockService {
             watch: None,
         };
         let watcher = service.clone();
-        let watching = watch(client, namespace, None, down_since, move |update| {
-            watcher.apply(update);
-        });
+        let watching = watch(client, None, down_since, move |update| watcher.apply(update));
         let watching = service.clock.runtime().spawn(watching);
         service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));
         service

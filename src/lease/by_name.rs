@@ -69,7 +69,6 @@ impl NamedWatches {
         );
         let watching = self.clock.runtime().spawn(async move {
             let _place = place;
-            let namespace = this.client.default_namespace().to_owned();
             let apply = |update| {
                 if let Some(stream) = stream.upgrade() {
                     this.apply(&stream, update);
@@ -83,13 +82,7 @@ impl NamedWatches {
                 }
             };
             tokio::join!(
-                watch(
-                    this.client.clone(),
-                    namespace,
-                    Some(&name),
-                    this.down_since.clone(),
-                    apply
-                ),
+                watch(this.client.clone(), Some(&name), this.down_since.clone(), apply),
                 end_when_unused
             );
         });

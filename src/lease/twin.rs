@@ -117,12 +117,7 @@ impl LeaseLockService {
             seen.next_look = now + POLL;
             return Err(error.clone());
         }
-        Ok(seen
-            .known
-            .lease
-            .as_ref()
-            .map(Lease::token)
-            .and_then(Result::ok)
-            .flatten())
+        let lease = seen.known.lease.as_ref();
+        Ok(lease.and_then(|lease| lease.token().ok().flatten()))
     }
 }

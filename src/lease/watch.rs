@@ -77,7 +77,6 @@ const FORBIDDEN_PAUSE: Duration = Duration::from_secs(60);
 /// Watches until it is dropped: all Leases, or only the one with this `name`. `down_since` has the start of a present outage.
 pub(super) async fn watch(
     client: Client,
-    namespace: String,
     name: Option<&str>,
     down_since: Sender<Option<Instant>>,
     tell: impl Fn(Update) + Send + Sync,
@@ -88,6 +87,7 @@ pub(super) async fn watch(
         down_since.send_if_modified(|since| since.take().is_some());
         tell(update);
     };
+    let namespace = client.default_namespace().to_owned();
     let client = obeying_retry_after(client);
     let fields = name.map(|name| format!("metadata.name={name}"));
     let mut position = Position::default();
@@ -226,13 +226,7 @@ mod tests {
                     .unwrap())
             });
             let (down_since, seen) = tokio::sync::watch::channel(None);
-            let watching = watch(
-                Client::new(server, "ns"),
-                "ns".to_owned(),
-                None,
-                down_since.clone(),
-                drop,
-            );
+            let watching = watch(Client::new(server, "ns"), None, down_since.clone(), drop);
             timeout(Duration::from_secs(120), watching).await.unwrap_err();
             assert_eq!(seen.has_changed().unwrap(), is_outage, "{list}");
         }
