@@ -2,13 +2,16 @@
 //!
 //! Each lock adds renewals. If every lost lock were acquired again at once, an overloaded server would renew none in time. But a server
 //! that is merely slow looks the same, and there, holding back only leaves streams without a leader. So latency alone changes nothing.
-//! An overload begins when it has done harm, is confirmed by a probe, and ends by itself. `docs/dev/protocol.md` has the rules.
+//! An overload begins when it has done harm, and ends by itself. `docs/dev/protocol.md` has the rules.
 
-use std::time::Duration;
+use std::{cmp::min_by_key, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::support::{log::emit, telemetry::LEASE};
+use crate::{
+    lock::Ttl,
+    support::{log::emit, telemetry::LEASE},
+};
 
 /// A stall or a spike makes writes late for a shorter time than this. A queue that does not drain makes them late for longer.
 const SUSTAINED: Duration = Duration::from_secs(10);
@@ -20,17 +23,31 @@ const COOL_DOWN: Duration = Duration::from_secs(60);
 const LONGEST: Duration = Duration::from_secs(600);
 /// So many acquisitions at once make a queue show before the new locks are more than the server can carry.
 const PROBES: usize = 8;
-const QUICK: Duration = Duration::from_millis(2500);
 
 const NO_ANSWER: &str = "this process holds back acquisitions while the API server does not answer";
 const OVERLOAD: &str = "this process holds back acquisitions, as the API server has been too busy to renew its locks in time. A longer TTL needs fewer renewals";
 
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Latency {
+    /// Up to 200 ms, so the server has no queue.
+    #[default]
+    Idle,
+    /// Up to half a [`ROUND`], which leaves room for the renewals of new locks.
+    Quick,
+    Slow,
+    /// A renewal that takes so long ends after the next one is due. A refused write counts as late too.
+    Late,
+}
+
 #[derive(Default)]
 pub(super) struct Detector {
-    /// Whether each of the last writes was late or refused.
-    recent: [bool; 4],
-    /// Since when at least half of those have been.
-    slow_since: Option<Instant>,
+    /// Decides for all locks what is late, so that one with too short a TTL cannot hold back the others.
+    /// It is the shortest TTL so far that is at least the default, or else the longest.
+    ttl: Duration,
+    /// The last writes, the latest one first.
+    recent: [Latency; 4],
+    /// Since when at least half of those have been late.
+    late_since: Option<Instant>,
     /// When the last write or late answer has arrived.
     last_write: Option<Instant>,
     /// Whether the latest call to end has timed out, and no answer has come since.
@@ -39,39 +56,16 @@ pub(super) struct Detector {
 }
 
 struct Overload {
-    /// When the overload or its latest probe began.
     began: Instant,
-    timed_out: Instant,
-    phase: Phase,
-}
-
-enum Phase {
-    /// The server's queue gets time to drain. Behind a very slow admission webhook, it never seems to.
-    Draining { was_quick: bool },
-    /// Two writes in a row were [`QUICK`]. If the server has only had a slow spell, they stay so while the load returns.
-    Probing,
-    /// Writes got slow again. These are the times when a write was last late, and when one has last waited in a queue.
-    Confirmed { late: Instant, queued: Instant },
-}
-
-impl Overload {
-    fn is_over(&self) -> bool {
-        let end = match self.phase {
-            Phase::Confirmed { queued, .. } => (queued + COOL_DOWN).min(self.began + LONGEST),
-            _ => (self.timed_out + COOL_DOWN).min(self.began + COOL_DOWN * 2),
-        };
-        Instant::now() >= end
-    }
-
-    /// Learns of a slow or failed call that was `due` at this time. Silence confirms nothing, because it may be another stall.
-    fn trouble(&mut self, due: Instant, has_answer: bool) {
-        let (late, queued) = (Instant::now(), Instant::now());
-        self.phase = match (&self.phase, has_answer) {
-            (Phase::Probing, _) if due < self.began => return,
-            (Phase::Probing, true) | (Phase::Confirmed { .. }, _) => Phase::Confirmed { late, queued },
-            _ => Phase::Draining { was_quick: false },
-        };
-    }
+    /// The least latency of three writes in a row since the last timeout.
+    best: Latency,
+    best_since: Instant,
+    /// Whether writes have got slower than that as the load has returned. After a mere slow spell of the server, they do not.
+    is_confirmed: bool,
+    /// When a call has last timed out. Once the overload is confirmed, a late write counts too.
+    trouble: Instant,
+    /// The latest trouble, or the latest delay in the minute after it. Later on, a delay is the server's own.
+    sign: Instant,
 }
 
 impl Detector {
@@ -81,7 +75,8 @@ impl Detector {
 
     /// Ends an overload that is over, so that it needs no timer.
     fn overload(&mut self) -> Option<&mut Overload> {
-        if self.overload.take_if(|overload| overload.is_over()).is_some() {
+        let is_over = |it: &mut Overload| it.sign.elapsed() >= COOL_DOWN || it.began.elapsed() >= LONGEST;
+        if self.overload.take_if(is_over).is_some() {
             emit(|| tracing::info!(target: LEASE, "this process no longer holds back acquisitions"));
         }
         self.overload.as_mut()
@@ -89,9 +84,10 @@ impl Detector {
 
     /// Says why no acquisition may begin now, while so many others are `under_way`.
     pub(super) fn holds_back(&mut self, under_way: usize) -> Option<&'static str> {
-        let limit = match self.overload().map(|overload| &overload.phase) {
-            Some(Phase::Probing) => PROBES,
-            Some(Phase::Confirmed { queued, .. }) if queued.elapsed() < ROUND => 0,
+        let is_idle = self.recent[0] == Latency::Idle;
+        let limit = match self.overload() {
+            Some(overload) if overload.is_confirmed && overload.sign.elapsed() < ROUND && !is_idle => 0,
+            Some(overload) if !overload.is_confirmed && overload.best == Latency::Quick => PROBES,
             Some(_) => 1,
             None => return (under_way > 0 && self.awaits_answer).then_some(NO_ANSWER),
         };
@@ -101,43 +97,29 @@ impl Detector {
     /// Learns that a request for a lock with this `ttl` has an answer. It was `due` before it was `sent` if it has waited in the window.
     pub(super) fn answered(&mut self, due: Instant, sent: Instant, ttl: Duration, has_written: bool) {
         self.awaits_answer = false;
-        let now = Instant::now();
-        // A renewal that takes longer ends after the next one is due.
-        let is_late = now - due > ttl * 3 / 10;
-        // A quick read or conflict may have passed the queue of the writes.
-        if !is_late && !has_written {
-            return;
-        }
+        let default = Ttl::DEFAULT.as_duration();
+        self.ttl = min_by_key(self.ttl, ttl, |ttl| (*ttl < default, ttl.abs_diff(default)));
+        let latency = match sent.elapsed() {
+            _ if due.elapsed() > self.ttl * 3 / 10 => Latency::Late,
+            // A quick read or conflict may have passed the queue of the writes.
+            _ if !has_written => return,
+            took if took > ROUND / 2 => Latency::Slow,
+            took if took > Duration::from_millis(200) => Latency::Quick,
+            _ => Latency::Idle,
+        };
         if !self.has_written_within(SUSTAINED) {
-            self.recent = Default::default();
+            self.recent = [Latency::Slow; 4];
         }
-        self.last_write = Some(now);
-        self.record(is_late);
-        let Some(overload) = self.overload() else { return };
-        match &mut overload.phase {
-            _ if is_late => overload.trouble(due, true),
-            // A queue must be noticed early, because the renewals of the latest locks have yet to come. But if no write has been late for
-            // a long time, the delay is the server's own.
-            Phase::Confirmed { late, queued } => {
-                if now - due > ttl / 10 && now - *late < COOL_DOWN {
-                    *queued = now;
-                }
-            }
-            _ if now - sent > QUICK => overload.trouble(due, true),
-            Phase::Draining { was_quick: true } => (overload.phase, overload.began) = (Phase::Probing, now),
-            Phase::Draining { was_quick } => *was_quick = true,
-            Phase::Probing => {}
-        }
+        self.last_write = Some(Instant::now());
+        self.record(latency);
+        self.learn(due);
     }
 
     /// Learns that the server has asked for a pause. Returns whether it accepts other writes, because otherwise it may just be restarting.
     pub(super) fn refused(&mut self) -> bool {
         let is_load = self.has_written_within(Duration::from_secs(1));
-        if is_load
-            && self.record(true) >= 3
-            && let Some(overload) = self.overload()
-        {
-            overload.trouble(Instant::now(), true);
+        if is_load && self.record(Latency::Late) >= 3 {
+            self.learn(Instant::now());
         }
         is_load
     }
@@ -150,22 +132,50 @@ impl Detector {
         }
         let now = Instant::now();
         // A server that has long been slow without harm has had another problem, such as a stall. An overload will do harm again.
-        if self.slow_since.is_some_and(|since| now - since > SUSTAINED * 2) {
-            self.slow_since = Some(now);
+        if self.late_since.is_some_and(|since| now - since > SUSTAINED * 2) {
+            self.late_since = Some(now);
         }
         // If a queue keeps growing, the answers cease. But the few late ones before a stall are no queue.
-        let slow = self.slow_since.zip(self.last_write);
-        let is_slow = slow.is_some_and(|(since, last)| now - since >= SUSTAINED && last >= since + ROUND / 2);
+        let late = self.late_since.zip(self.last_write);
+        let is_sustained =
+            late.is_some_and(|(since, last)| now - since >= SUSTAINED && last >= since + ROUND / 2);
         if let Some(overload) = self.overload() {
-            overload.trouble(due, false);
-            overload.timed_out = now;
-        } else if is_slow {
+            // Silence confirms nothing, because it may be another stall.
+            if due >= overload.best_since {
+                overload.best = Latency::Late;
+            }
+            if late.is_some() {
+                (overload.trouble, overload.sign) = (now, now);
+            }
+        } else if is_sustained {
             self.overload = Some(Overload {
                 began: now,
-                timed_out: now,
-                phase: Phase::Draining { was_quick: false },
+                best: Latency::Late,
+                best_since: now,
+                is_confirmed: false,
+                trouble: now,
+                sign: now,
             });
             emit(|| tracing::warn!(target: LEASE, "{OVERLOAD}"));
+        }
+    }
+
+    /// Applies the latest write, which was `due` at this time, to an overload.
+    fn learn(&mut self, due: Instant) {
+        let [latest, second, third, _] = self.recent;
+        let Some(overload) = self.overload() else { return };
+        let now = Instant::now();
+        overload.is_confirmed |= latest > overload.best && due >= overload.best_since;
+        let reached = latest.max(second).max(third).max(Latency::Quick);
+        if reached < overload.best {
+            (overload.best, overload.best_since) = (reached, now);
+        }
+        if overload.is_confirmed && latest == Latency::Late {
+            overload.trouble = now;
+        }
+        let is_delayed = latest == Latency::Late || overload.is_confirmed && latest == Latency::Slow;
+        if is_delayed && now - overload.trouble < COOL_DOWN {
+            overload.sign = now;
         }
     }
 
@@ -173,12 +183,12 @@ impl Detector {
         self.last_write.is_some_and(|at| at.elapsed() < time)
     }
 
-    /// Returns how many of the last writes were late or refused. One can be chance.
-    fn record(&mut self, is_late: bool) -> usize {
+    /// Returns how many of the last writes were late. One can be chance.
+    fn record(&mut self, latency: Latency) -> usize {
         self.recent.rotate_right(1);
-        self.recent[0] = is_late;
-        let late = self.recent.iter().filter(|is_late| **is_late).count();
-        self.slow_since = (late >= 2).then(|| self.slow_since.unwrap_or_else(Instant::now));
+        self.recent[0] = latency;
+        let late = self.recent.iter().filter(|it| **it == Latency::Late).count();
+        self.late_since = (late >= 2).then(|| self.late_since.unwrap_or_else(Instant::now));
         late
     }
 }

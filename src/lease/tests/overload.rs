@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     process::{Fault, HOUR, Process, SECOND},
-    server::Server,
+    server::{SEATS, Server},
 };
 use crate::{InstanceId, LeaderElector, LockService, support::mutex::lock};
 
@@ -26,7 +26,9 @@ enum Load {
     Queues(u32),
     /// The same for writes alone.
     QueuesWrites(u32),
-    /// As with priority and fairness: three requests run at once, and those that wait overtake each other.
+    /// As with priority and fairness: reads wait too but cost little, and a request whose client has gone costs nothing.
+    Seats(u32),
+    /// Three requests run at once, and those that wait overtake each other.
     Reorders(u32),
     /// The queue holds the requests of one second, and the others get 429.
     Rejects(u32),
@@ -46,6 +48,8 @@ impl Load {
             Self::Webhook(least, most) => {
                 Some(Fault::Queued(Duration::from_millis(fastrand::u64(least..=most))))
             }
+            Self::Seats(rate) if is_write => Some(Fault::Seated(SECOND * SEATS / rate)),
+            Self::Seats(_) => Some(Fault::Seated(SECOND / 200)),
             Self::Reorders(rate) => {
                 *busy_until = Instant::now() + queue + SECOND / rate;
                 Some(Fault::Queued(
@@ -115,7 +119,7 @@ async fn compete(elector: LeaderElector, stream: usize, led: Arc<Mutex<HashMap<u
     }
 }
 
-/// The streams that keep their leaders for a minute, after the `load` has lasted for two. Checks that all are led a TTL after its end.
+/// The streams that keep their leaders for a minute, after the `load` has lasted for two. Checks that all are led soon after its end.
 ///
 /// It is the median of several minutes, because Tokio wakes tasks in a random order that a test cannot seed.
 async fn stable_after(outage: u32, load: Load) -> usize {
@@ -140,7 +144,7 @@ async fn stable_after(outage: u32, load: Load) -> usize {
     }
     println!("{load:?}: {stable:?} stable");
     stable.sort_unstable();
-    cluster.run(Load::Healthy, 15).await;
+    cluster.run(Load::Healthy, 7).await;
     assert_eq!(cluster.stable(0), 100, "{load:?}");
     stable[minutes / 2]
 }
@@ -166,6 +170,12 @@ async fn also_with_a_quarter_and_with_four_fifths() {
 #[tokio::test(start_paused = true)]
 async fn also_if_requests_overtake_each_other() {
     carries_what_fits(0, Load::Reorders, &[10, 16]).await;
+}
+
+/// So few locks are lost that the queue never drains, and each write stays late.
+#[tokio::test(start_paused = true)]
+async fn also_if_the_overload_is_mild() {
+    carries_what_fits(0, Load::Seats, &[14]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -43,6 +43,8 @@ pub(super) enum Fault {
     Late(u64),
     /// The request waits this long in the server, which then handles it even if the client has gone.
     Queued(Duration),
+    /// The request waits for a seat, and keeps it for this long. It leaves the queue if the client has gone.
+    Seated(Duration),
     /// Each part of the reply's body takes so many seconds.
     SlowBody(u64),
 }
@@ -207,6 +209,14 @@ async fn send(
         Some(Fault::SlowBody(seconds)) => slow = seconds,
         Some(Fault::Refuse(_, seconds)) => reply = reply.header("retry-after", seconds),
         None if is_cut() && verb != "watch" => late = HOUR,
+        Some(Fault::Seated(time)) => {
+            // The server has several queues, so requests overtake each other.
+            if server.seats.available_permits() == 0 {
+                sleep(Duration::from_millis(fastrand::u64(..2000))).await;
+            }
+            let _seat = server.seats.acquire().await;
+            sleep(time).await;
+        }
         Some(Fault::Queued(_)) | None => {}
     }
     // Each request takes some time. Otherwise a loop of requests would keep the paused clock from moving.

@@ -11,13 +11,19 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use serde_json::{Value, json};
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::sleep,
+};
 
 use crate::{
     lease::time::whole_seconds,
     lock::{Clock, TokioClock},
     support::mutex::lock,
 };
+
+/// How many requests priority and fairness runs at once.
+pub(super) const SEATS: u32 = 3;
 
 #[derive(Clone)]
 pub(super) struct Server {
@@ -27,6 +33,7 @@ pub(super) struct Server {
     leases: Arc<Mutex<BTreeMap<String, Value>>>,
     /// The status of an access review, for each verb that it does not allow. Only reviews obey this.
     pub(super) verdicts: watch::Sender<Vec<(&'static str, Value)>>,
+    pub(super) seats: Arc<Semaphore>,
 }
 
 impl Server {
@@ -38,6 +45,7 @@ impl Server {
             events,
             leases: Arc::default(),
             verdicts: watch::Sender::default(),
+            seats: Arc::new(Semaphore::new(SEATS as usize)),
         }
     }
 
