@@ -10,7 +10,6 @@ use super::{
     known::{InstanceState, Known, Step},
     name::{EXACT_NAME, Naming},
     service::{LeaseLockService, POLL},
-    wire::Lease,
 };
 use crate::{
     lock::{FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},

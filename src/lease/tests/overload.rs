@@ -15,7 +15,7 @@ use super::{
     process::{Fault, HOUR, Process, SECOND},
     server::{SEATS, Server},
 };
-use crate::{InstanceId, LeaderElector, LockService, support::mutex::lock};
+use crate::{InstanceId, LeaderElector, LockService, lease::overload::Detector, support::mutex::lock};
 
 #[derive(Debug, Clone, Copy)]
 enum Load {
@@ -316,4 +316,23 @@ async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
         }
         assert_eq!(cluster.stable(0), 20, "{stall}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
+    async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
+        let sent = Instant::now();
+        sleep(SECOND * seconds).await;
+        detector.answered(sent, sent, SECOND * ttl, true);
+    }
+    let mut detector = Detector::default();
+    for _ in 0..4 {
+        write(&mut detector, 15, 6).await;
+    }
+    detector.ended(Instant::now(), true);
+    assert!(detector.is_overloaded());
+    for ttl in [15, 15, 60, 10].repeat(5) {
+        write(&mut detector, ttl, 4).await;
+    }
+    assert!(!detector.is_overloaded());
 }

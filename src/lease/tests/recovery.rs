@@ -163,12 +163,3 @@ async fn a_slow_spell_that_looks_like_an_overload_is_soon_forgotten() {
 async fn a_slow_spell_holds_nothing_back_in_a_process_with_few_streams() {
     recovers_within(QUICK_ENOUGH, slow_spell(16, SECOND * 3)).await;
 }
-
-#[tokio::test(start_paused = true)]
-async fn locks_with_a_short_ttl_do_not_prolong_a_slow_spell() {
-    let story = Story {
-        ttls: vec![SECOND * 10, TTL, TTL, TTL * 4],
-        ..slow_spell(80, SECOND * 7 / 2)
-    };
-    recovers_within(NEVER_LONGER, story).await;
-}
