@@ -4,7 +4,7 @@
 //! that is merely slow looks the same, and there, holding back only leaves streams without a leader. So latency alone changes nothing.
 //! An overload begins when it has done harm, and ends by itself. `docs/dev/protocol.md` has the rules.
 
-use std::{cmp::min_by_key, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
@@ -41,9 +41,8 @@ enum Latency {
 
 #[derive(Default)]
 pub(super) struct Detector {
-    /// Decides for all locks what is late, so that one with too short a TTL cannot hold back the others.
-    /// It is the shortest TTL so far that is at least the default, or else the longest.
-    ttl: Duration,
+    /// The TTLs of the locks that the last answers were for.
+    ttls: VecDeque<Duration>,
     /// The last writes, the latest one first.
     recent: [Latency; 4],
     /// Since when at least half of those have been late.
@@ -97,10 +96,10 @@ impl Detector {
     /// Learns that a request for a lock with this `ttl` has an answer. It was `due` before it was `sent` if it has waited in the window.
     pub(super) fn answered(&mut self, due: Instant, sent: Instant, ttl: Duration, has_written: bool) {
         self.awaits_answer = false;
-        let default = Ttl::DEFAULT.as_duration();
-        self.ttl = min_by_key(self.ttl, ttl, |ttl| (*ttl < default, ttl.abs_diff(default)));
+        self.ttls.truncate(255);
+        self.ttls.push_front(ttl);
         let latency = match sent.elapsed() {
-            _ if due.elapsed() > self.ttl * 3 / 10 => Latency::Late,
+            _ if due.elapsed() > self.usual_ttl() * 3 / 10 => Latency::Late,
             // A quick read or conflict may have passed the queue of the writes.
             _ if !has_written => return,
             took if took > ROUND / 2 => Latency::Slow,
@@ -177,6 +176,14 @@ impl Detector {
         if is_delayed && now - overload.trouble < COOL_DOWN {
             overload.sign = now;
         }
+    }
+
+    /// One TTL decides for all locks what is late, so that those with too short a TTL cannot hold back the others.
+    /// It is the shortest that is at least the default, or else the longest. Skipping a tenth leaves out the odd job or migration.
+    fn usual_ttl(&self) -> Duration {
+        let (mut ttls, default) = (Vec::from(self.ttls.clone()), Ttl::DEFAULT.as_duration());
+        ttls.sort_unstable_by_key(|ttl| (*ttl < default, ttl.abs_diff(default)));
+        ttls.get(ttls.len() / 10).copied().unwrap_or(default)
     }
 
     fn has_written_within(&self, time: Duration) -> bool {

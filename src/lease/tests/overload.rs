@@ -53,7 +53,7 @@ impl Load {
             Self::Reorders(rate) => {
                 *busy_until = Instant::now() + queue + SECOND / rate;
                 Some(Fault::Queued(
-                    queue * fastrand::u32(60..=140) / 100 + SECOND * 3 / rate,
+                    queue * fastrand::u32(60..=140) / 100 + SECOND * SEATS / rate,
                 ))
             }
             Self::Rejects(_) if queue > SECOND => Some(Fault::Refuse(429, 1)),
@@ -318,13 +318,27 @@ async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
     }
 }
 
+async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
+    let sent = Instant::now();
+    sleep(SECOND * seconds).await;
+    detector.answered(sent, sent, SECOND * ttl, true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_or_former_long_ttl_does_not_hide_an_overload() {
+    let mut detector = Detector::default();
+    for ttl in [[60; 300], [5; 300]].concat() {
+        write(&mut detector, ttl, 0).await;
+    }
+    for ttl in [5, 5, 15, 5, 3600, 5, 5, 5] {
+        write(&mut detector, ttl, 2).await;
+    }
+    detector.ended(Instant::now(), true);
+    assert!(detector.is_overloaded());
+}
+
 #[tokio::test(start_paused = true)]
 async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
-    async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
-        let sent = Instant::now();
-        sleep(SECOND * seconds).await;
-        detector.answered(sent, sent, SECOND * ttl, true);
-    }
     let mut detector = Detector::default();
     for _ in 0..4 {
         write(&mut detector, 15, 6).await;
