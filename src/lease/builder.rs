@@ -58,7 +58,6 @@ impl LeaseLockService {
         let down_since = Sender::new(None);
         let mut service = Self {
             server: server.into(),
-            watch_down_since: down_since.clone(),
             api: Api::new(client.clone(), client.default_namespace()).into(),
             notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
             naming,

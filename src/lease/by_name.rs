@@ -31,7 +31,7 @@ pub(super) struct NamedWatches {
     client: kube::Client,
     clock: Arc<dyn Clock>,
     places: Arc<Semaphore>,
-    down_since: Sender<Option<Instant>>,
+    pub(super) down_since: Sender<Option<Instant>>,
     warned: Mutex<LastLogged>,
 }
 

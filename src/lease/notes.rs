@@ -184,7 +184,7 @@ impl Backend for LeaseLockService {
     }
 
     fn watch_down_since(&self) -> watch::Receiver<Option<tokio::time::Instant>> {
-        self.watch_down_since.subscribe()
+        self.named_watches.down_since.subscribe()
     }
 
     /// Sends no request, because all standbys ask this at the moment of a hand-over.

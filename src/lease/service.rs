@@ -89,7 +89,6 @@ pub struct LeaseLockService {
     pub(super) streams: Arc<Mutex<HashMap<Arc<str>, Arc<StreamState>>>>,
     /// True while this process has no permission to watch all Leases.
     pub(super) is_watch_forbidden: Arc<AtomicBool>,
-    pub(super) watch_down_since: tokio::sync::watch::Sender<Option<tokio::time::Instant>>,
     pub(super) named_watches: Arc<NamedWatches>,
     pub(super) notes: Arc<NoteLeases>,
     /// The task that watches. It ends when the last clone is dropped. Its own clone has `None`, because otherwise it would keep itself
