@@ -17,6 +17,8 @@ use crate::{
 const SUSTAINED: Duration = Duration::from_secs(10);
 /// With the default TTL, each lock is renewed once in this time.
 const ROUND: Duration = Duration::from_secs(5);
+/// A write that takes no longer has met no queue, so it is no sign of an overload, however short its TTL is.
+const IDLE: Duration = Duration::from_millis(200);
 /// An overload lasts for this long after its last sign.
 const COOL_DOWN: Duration = Duration::from_secs(60);
 /// If a server gets slow for another reason during an overload, only another try with all locks can show that.
@@ -29,7 +31,6 @@ const OVERLOAD: &str = "this process holds back acquisitions, as the API server 
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Latency {
-    /// Up to 200 ms, so the server has no queue.
     #[default]
     Idle,
     /// Up to half a [`ROUND`], which leaves room for the renewals of new locks.
@@ -99,11 +100,11 @@ impl Detector {
         self.ttls.truncate(255);
         self.ttls.push_front(ttl);
         let latency = match sent.elapsed() {
-            _ if due.elapsed() > self.usual_ttl() * 3 / 10 => Latency::Late,
+            _ if due.elapsed() > IDLE && due.elapsed() > self.usual_ttl() * 3 / 10 => Latency::Late,
             // A quick read or conflict may have passed the queue of the writes.
             _ if !has_written => return,
             took if took > ROUND / 2 => Latency::Slow,
-            took if took > Duration::from_millis(200) => Latency::Quick,
+            took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
         if !self.has_written_within(SUSTAINED) {
