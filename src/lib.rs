@@ -6,35 +6,43 @@
 //!
 //! | you need | use |
 //! |---|---|
-//! | A service: a loop or consumer that runs on one replica. **Most programs are this** | [`LeaderElectionCoordinator`](election::LeaderElectionCoordinator) |
+//! | A service: a loop or consumer that runs on one replica. **Most programs are this** | [`LeaderElectionCoordinator`] |
 //! | A controller: a kube-rs `Controller` with warm standbys | [`Election::run_until_shutdown`] |
 //! | A leader flag: all replicas run, and the leader does extra work | [`Election::if_leader`] |
 //! | A job: one replica runs it, and the others skip it | [`LeaderElector::try_lead`] |
-//! | A plain lock: each replica waits for its turn | [`LeaderElector::lead`] |
+//! | A plain lock: each replica waits until it gets the lock | [`LeaderElector::lead`] |
 //!
-//! The plain lock is the shortest:
+//! This is a whole service:
 //!
 //! ```no_run
-//! use leasewarden::{LeaderElector, Leadership, LeaseLockService};
+//! use leasewarden::{DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService};
 //!
 //! #[tokio::main]
-//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     tracing_subscriber::fmt().init(); // logs who leads, and any problems
-//!     let elector = LeaderElector::new(LeaseLockService::connect().await?);
-//!     let leadership = elector.lead("orders").await?; // waits for the lock
-//!     leadership.run_and_release(work).await??; // fails if the lock is lost, or the work fails
-//!     Ok(())
+//! async fn main() -> anyhow::Result<()> {
+//!     tracing_subscriber::fmt().with_ansi(false).init(); // logs who leads, and any problems
+//!     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
+//!     coordinator.register_fallible("invoices", DeploymentMode::SingleLeader, work)?;
+//!     Ok(coordinator.run_until_shutdown().await?) // hands over on SIGTERM or Ctrl-C
 //! }
 //!
-//! async fn work(leadership: Leadership) -> std::io::Result<()> {
-//!     println!("importing orders, {:?}", leadership.token()); // with the token, a database can reject a former leader
+//! async fn work(leadership: Leadership) -> anyhow::Result<()> {
+//!     while !leadership.is_stop_requested() {
+//!         println!("sent an invoice");
+//!         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+//!     }
 //!     Ok(())
 //! }
 //! ```
 //!
-//! `orders` is the name of a *stream*: work that only one replica may do at a time. Choose any name. Each stream has its own lock
+//! `invoices` is the name of a *stream*: work that only one replica may do at a time. Choose any name. Each stream has its own lock
 //! and its own leader. If the leader crashes, another replica takes over within 15 seconds, or within the [TTL](LeaderElector::ttl)
 //! that you set.
+//!
+//! # The lock
+//!
+//! Each of these APIs runs on the trait [`LockService`], whose [`try_acquire`](LockService::try_acquire), [`renew`](LockService::renew) and
+//! [`release`](LockService::release) you can also call yourself. [`LeaseLockService`] keeps one Kubernetes Lease for each stream, and changes it only
+//! by compare-and-set on its `resourceVersion`. The optional operator mirrors it into a `ChangeStreamLeader`, for `kubectl get csleaders`.
 //!
 //! # Set it up
 //!
@@ -42,11 +50,11 @@
 //!
 //! ```sh
 //! cargo add leasewarden --path ../leasewarden --features latest # with kube 5, leave out the feature
-//! cargo add tokio tracing-subscriber --features tokio/full
+//! cargo add anyhow tokio tracing-subscriber --features tokio/full
 //! ```
 //!
-//! Your Pods need [these permissions](https://github.com/leasewarden/leasewarden/blob/main/docs/permissions.yaml). The library logs
-//! with `tracing`, so install a subscriber to see who leads, and any problems.
+//! Your Pods need [these permissions](https://github.com/leasewarden/leasewarden/blob/main/docs/permissions.yaml). [This
+//! guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust-kubernetes.md) has the probes, a Dockerfile and a manifest.
 //!
 //! # Find what you need
 //!
@@ -132,14 +140,11 @@ pub use kube;
 pub use mongodb;
 
 #[doc(inline)]
-pub use election::{Election, Leader, LeaderElector, Leadership};
+pub use election::{DeploymentMode, Election, Leader, LeaderElectionCoordinator, LeaderElector, Leadership};
 #[doc(inline)]
 pub use lease::LeaseLockService;
 #[doc(inline)]
-pub use lock::{FencingToken, LockError, StreamName, Ttl};
-// Mostly the authors of stores need these, so only the module `lock` lists them.
-#[doc(hidden)]
-pub use lock::{Grant, InstanceId, LockService, LockState};
+pub use lock::{FencingToken, Grant, InstanceId, LockError, LockService, LockState, StreamName, Ttl};
 
 /// Compiles the README's code.
 #[cfg(doctest)]

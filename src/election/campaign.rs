@@ -29,7 +29,6 @@ use super::{
     elector::LeaderElector,
     leader::{self, Leader, Shown},
     leadership::Leadership,
-    permissions::Permissions,
     stream::DeploymentMode,
 };
 use crate::lock::StreamName;
@@ -72,7 +71,6 @@ struct Campaign {
     coordinator: LeaderElectionCoordinator,
     state: watch::Sender<State>,
     leader: watch::Receiver<Leader>,
-    permissions: Permissions,
 }
 
 #[derive(Default)]
@@ -164,7 +162,6 @@ impl LeaderElector {
             coordinator,
             state,
             leader,
-            permissions: Permissions::check(&*self.locks, &stream),
             stream,
         })))
     }
@@ -324,7 +321,7 @@ impl Election {
         shutdown.await
     }
 
-    /// For a liveness probe: whether the thread that renews the locks of this process runs, and no
+    /// For a liveness probe: false if only a restart helps, [as with a coordinator](LeaderElectionCoordinator::is_alive), or if a
     /// [controller](Self::run_until_shutdown) has failed.
     pub fn is_alive(&self) -> bool {
         self.0.coordinator.is_alive() && !self.0.has_failed.load(Relaxed)
@@ -337,9 +334,7 @@ impl Election {
     /// 15 s. After a denial, it is false until you grant what the log names. So a rolling update stops before it has replaced the Pods
     /// that can lead. A permission that you take away later is not noticed here.
     pub fn is_ready(&self) -> bool {
-        // The check backs off, so it may not know yet of a permission with which this process has already won.
-        let may_lead = self.0.permissions.problem().is_none() || self.0.state.borrow().term.is_some();
-        self.0.coordinator.is_ready() && may_lead
+        self.0.coordinator.is_ready()
     }
 }
 

@@ -1,24 +1,26 @@
 //! [`LeaderElectionCoordinator`]: starts and stops the work of a program's streams.
 
+mod probes;
+mod stopping;
+
 use std::{
     collections::BTreeMap,
     fmt,
     future::Future,
-    sync::{Arc, Mutex, MutexGuard, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex, MutexGuard},
     time::{Duration, SystemTime},
 };
 
-use tokio::{
-    runtime::Handle,
-    sync::watch,
-    time::{Instant, timeout},
-};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio::{runtime::Handle, sync::watch};
+use tokio_util::sync::CancellationToken;
 
+pub use self::stopping::Unfinished;
 use super::{
     elector::LeaderElector,
     leadership::Leadership,
-    shutdown::{Shutdown, Working},
+    liveness::Liveness,
+    permissions::Permissions,
+    shutdown::Shutdown,
     stream::{DeploymentMode, RegisteredStream, Role, StreamStatus, WORK_OF},
 };
 use crate::{
@@ -39,27 +41,26 @@ use crate::{
 ///
 /// Work may stop its own stream. Such a call does not wait for that stream, whose lock is released when the work has ended.
 ///
-/// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#shut-down-cleanly) shows how to shut down.
+/// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust-kubernetes.md) takes such a program into a cluster.
 ///
-/// ```
-/// # use leasewarden::{LeaderElector, election::{DeploymentMode, LeaderElectionCoordinator}, lock::InMemoryLockService};
+/// ```no_run
+/// # use leasewarden::{DeploymentMode, LeaderElectionCoordinator, LeaderElector, LeaseLockService};
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(InMemoryLockService::new()));
-/// coordinator.register_fallible("orders", DeploymentMode::SingleLeader, |leadership| async move {
+/// let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
+/// coordinator.register_fallible("invoices", DeploymentMode::SingleLeader, |leadership| async move {
 ///     println!("leading {}", leadership.stream());
 ///     leadership.stop_requested().await;
 ///     std::io::Result::Ok(())
 /// })?;
-/// coordinator.start_all()?;
-/// // … wait for SIGTERM …
-/// coordinator.shutdown(std::time::Duration::from_secs(20)).await?;
+/// coordinator.run_until_shutdown().await?;
 /// # Ok(()) }
 /// ```
 pub struct LeaderElectionCoordinator {
     elector: Arc<LeaderElector>,
     drain_timeout: Option<Duration>,
     streams: Mutex<Registry>,
+    liveness: Arc<Liveness>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
 }
@@ -68,6 +69,8 @@ pub struct LeaderElectionCoordinator {
 struct Registry {
     entries: BTreeMap<StreamName, Entry>,
     shutdown: Arc<Shutdown>,
+    /// The first stream that needs a lock, and its check. A check for each of thousands of streams would slow down the start.
+    permissions: Option<(StreamName, Permissions)>,
 }
 
 struct Entry {
@@ -108,36 +111,24 @@ pub enum CoordinatorError {
     /// There is no Tokio runtime to run the work on.
     #[error("there is no Tokio runtime here. Start streams inside one")]
     NoRuntime,
-}
-
-/// Some streams did not stop within the limit of [`shutdown`](LeaderElectionCoordinator::shutdown). Exit anyway: their locks then
-/// expire.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("these streams did not stop in time, and their locks will expire once this process has exited: {}", list(.streams))]
-#[non_exhaustive]
-pub struct Unfinished {
-    /// Their names.
-    pub streams: Vec<StreamName>,
-}
-
-fn list(streams: &[StreamName]) -> String {
-    streams
-        .iter()
-        .map(StreamName::as_str)
-        .collect::<Vec<_>>()
-        .join(", ")
+    /// The operating system refused a signal handler, for this reason.
+    #[error("cannot listen for SIGTERM and Ctrl-C: {0}. Call `start_all` and `shutdown` instead")]
+    Signals(String),
+    /// Some streams did not stop in time.
+    #[error(transparent)]
+    Unfinished(#[from] Unfinished),
 }
 
 impl LeaderElectionCoordinator {
     /// Creates a coordinator without streams. All its streams use the locks, the TTL and the name of `elector`.
     pub fn new(mut elector: LeaderElector) -> Self {
-        // Only the releases of these streams pace a shutdown. `wait` completes whenever a closed tracker is empty.
-        elector.releases = TaskTracker::new();
-        elector.releases.close();
+        // A shutdown concerns only the releases of these streams.
+        elector.releases = Arc::default();
         Self {
             drain_timeout: elector.drain_timeout,
             elector: Arc::new(elector.obeying_claims()),
             streams: Mutex::default(),
+            liveness: Arc::default(),
             leaving: Arc::default(),
         }
     }
@@ -193,6 +184,10 @@ impl LeaderElectionCoordinator {
         if streams.entries.contains_key(&name) {
             return Err(CoordinatorError::Duplicate(name));
         }
+        // Not at the stream's start: a probe that comes in between would let the rollout go on.
+        if mode == DeploymentMode::SingleLeader && streams.permissions.is_none() {
+            streams.permissions = Some((name.clone(), Permissions::check(&*self.elector.locks, &name)));
+        }
         let status = StreamStatus {
             stream: name.clone(),
             role: Role::Stopped,
@@ -208,6 +203,7 @@ impl LeaderElectionCoordinator {
             elector: Arc::clone(&self.elector),
             drain_timeout: self.drain_timeout,
             shutdown: Arc::clone(&streams.shutdown),
+            liveness: Arc::clone(&self.liveness),
             status: watch::Sender::new(status),
         });
         let run = lock(&self.leaving).remove(&name);
@@ -303,72 +299,6 @@ impl LeaderElectionCoordinator {
         Ok(())
     }
 
-    /// Stops all streams for good, and completes when their locks are released. Call it before your program exits.
-    ///
-    /// The streams that this process leads stop one after another, and each keeps working until its turn comes. So each is without a
-    /// leader only for a moment, even if there are hundreds. The next turn comes when the store has answered the releases so far, or
-    /// earlier if `limit` requires it. Work that is slow to stop delays the others by a tenth of the TTL at most. Work that still runs
-    /// after nine tenths of `limit` is dropped, so that its lock can be released.
-    ///
-    /// Choose a `limit` a few seconds above the [drain timeout](Self::drain_timeout), and add the time of two writes for each stream. If you
-    /// keep the default drain timeout and it does not fit, the last stream may get only a tenth of `limit` to finish. The Pod's
-    /// `terminationGracePeriodSeconds` must cover `limit` and your `preStop` hook.
-    ///
-    /// A standby whose acquisition has no answer waits for 2 s, or for an eighth of the TTL if that is longer. If that acquisition was
-    /// applied and your program exits, the lock stays held until it expires.
-    ///
-    /// # Errors
-    /// [`Unfinished`] if some streams did not stop within `limit`.
-    ///
-    /// # Cancellation
-    /// If you drop the future, the streams still stop.
-    pub async fn shutdown(&self, limit: Duration) -> Result<(), Unfinished> {
-        let (mut runs, mut working) = (Vec::new(), Vec::new());
-        let mut stop_of_caller = None;
-        let shutdown = {
-            let streams = self.streams();
-            streams.shutdown.has_begun.store(true, Relaxed);
-            for (name, Entry { stream, run }) in &streams.entries {
-                let Some(run) = run.clone() else { continue };
-                // The run is asked to stop when this is dropped: at once for a standby, and below if its work runs.
-                let stop = run.stop.clone().drop_guard();
-                if self.is_called_by(name.as_str()) {
-                    stop_of_caller = Some(stop);
-                } else if matches!(stream.status.borrow().role, Role::Leader | Role::AllInstances) {
-                    working.push(Working {
-                        stop,
-                        stopped: run.stopped.clone(),
-                        drain_timeout: stream.drain_timeout,
-                    });
-                }
-                runs.push((name.clone(), run));
-            }
-            runs.extend(lock(&self.leaving).clone());
-            Arc::clone(&streams.shutdown)
-        };
-        runs.retain(|(name, _)| !self.is_called_by(name.as_str()));
-        let all = async {
-            let ttl = self.elector.ttl.as_duration();
-            let begun = Instant::now();
-            self.elector.leave(limit / 10).await;
-            let left = limit.saturating_sub(begun.elapsed());
-            shutdown
-                .stop_in_turn(working, &self.elector.releases, ttl, left)
-                .await;
-            drop(stop_of_caller);
-            for (_, run) in &runs {
-                run.stopped.cancelled().await;
-            }
-        };
-        let _ = timeout(limit, all).await;
-        runs.retain(|(_, run)| !run.stopped.is_cancelled());
-        if runs.is_empty() {
-            return Ok(());
-        }
-        let streams = runs.into_iter().map(|(name, _)| name).collect();
-        Err(Unfinished { streams })
-    }
-
     /// Returns the status of a stream in this process. `None` if it is not registered.
     pub fn status(&self, stream: impl AsRef<str>) -> Option<StreamStatus> {
         let mut streams = self.streams();
@@ -413,17 +343,6 @@ impl LeaderElectionCoordinator {
     pub async fn leader(&self, stream: impl AsRef<str>) -> Result<Option<LockState>, LockError> {
         let state = self.elector.locks.lock_state(&StreamName::new(stream)?).await?;
         Ok(state.filter(|state| pause_reason(&state.holder).is_none()))
-    }
-
-    /// For a liveness probe: whether the thread that renews the locks of this process runs.
-    pub fn is_alive(&self) -> bool {
-        crate::support::runtime::is_alive()
-    }
-
-    /// For a readiness probe: true until the coordinator is shut down. A standby is ready too. Otherwise a rolling update would
-    /// wait forever.
-    pub fn is_ready(&self) -> bool {
-        !self.streams().shutdown.has_begun.load(Relaxed)
     }
 
     fn start_run(&self, entry: &mut Entry, runtime: &Handle) {
@@ -478,7 +397,7 @@ impl LeaderElectionCoordinator {
 impl Registry {
     /// The runtime to start streams on.
     fn runtime(&self) -> Result<Handle, CoordinatorError> {
-        if self.shutdown.has_begun.load(Relaxed) {
+        if self.shutdown.has_begun() {
             return Err(CoordinatorError::ShutDown);
         }
         Handle::try_current().map_err(|_| CoordinatorError::NoRuntime)

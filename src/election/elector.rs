@@ -10,7 +10,7 @@ use tokio::{
     sync::{oneshot, watch},
     time::timeout,
 };
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     contact::Contact,
@@ -19,6 +19,7 @@ use super::{
     leader::Leader,
     leadership::Leadership,
     queue::Queues,
+    release::Releases,
     standby::Stall,
     warnings::RetryWarnings,
 };
@@ -73,8 +74,7 @@ pub struct LeaderElector {
     pub(super) contact: Option<Arc<Contact>>,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
-    /// The releases that are under way.
-    pub(super) releases: TaskTracker,
+    pub(super) releases: Arc<Releases>,
     /// The latest minimum hold that an outage has kept from the store.
     pub(super) missed_hold: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
 }
@@ -102,7 +102,7 @@ impl LeaderElector {
             leader: None,
             contact: None,
             replica: None,
-            releases: TaskTracker::new(),
+            releases: Arc::default(),
             missed_hold: Arc::default(),
         }
     }
@@ -282,8 +282,14 @@ impl LeaderElector {
         }
     }
 
-    /// Tells the other replicas that this one takes no more streams. It waits for at most `limit` or a second.
+    /// From now on, releases give up soon if this process has lost its permission.
+    pub(crate) fn begin_shutdown(&self) {
+        self.releases.begin_shutdown();
+    }
+
+    /// Begins a shutdown, and tells the other replicas that this one takes no more streams. It waits for at most `limit` or a second.
     pub(crate) async fn leave(&self, limit: Duration) {
+        self.begin_shutdown();
         if let Some(replica) = &self.replica {
             replica.leave(limit).await;
         }

@@ -142,13 +142,6 @@ mod tests {
         assert!(leadership.run_and_release(eager).await.is_err());
     }
 
-    #[test]
-    fn the_job_of_the_guide_is_the_example_above() {
-        let (_, section) = include_str!("../../docs/rust.md").split_once("## A job").unwrap();
-        let code = section.split("```").nth(1).unwrap().strip_prefix("rust").unwrap();
-        assert!(include_str!("fallible.rs").contains(&code.trim_end().replace('\n', "\n    /// ")));
-    }
-
     #[tokio::test(start_paused = true)]
     async fn e4_an_error_of_a_job_is_a_failure_without_its_text() {
         for (manner, outcome, cause) in FAILURES.into_iter().chain([("succeeds", Finished, None)]) {

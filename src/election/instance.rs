@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join;
 use tokio::{
     sync::{oneshot, watch},
-    time::{Instant, sleep},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +25,7 @@ use super::{
 use crate::{
     lock::{
         Clock, FencingToken, Grant, InstanceId, LockError, LockRequest, NotHeld, Operation, Outcome,
-        StreamName, WorkReport, send,
+        StreamName, WorkReport,
     },
     placement::Seat,
     support::{
@@ -240,41 +240,6 @@ impl Instance {
     pub(super) fn pause(&self, failures: u32) -> Duration {
         let ttl = self.ttl();
         backoff(bounded(ttl / 24), bounded(ttl / 6), failures)
-    }
-
-    /// Releases the lock. Tries again until the lock would have expired anyway.
-    pub(super) async fn release(&self, report: &WorkReport, is_held: bool) {
-        let _under_way = self.elector.releases.token();
-        let clock = self.clock();
-        let expired = clock.now() + self.ttl();
-        let mut was_refused = None;
-        for failures in 1.. {
-            let began = Instant::now();
-            let answer = tokio::select! {
-                biased;
-                answer = send(&*self.elector.locks, self.request(Operation::Release, report.clone())) => answer,
-                () = clock.sleep_until(expired) => return,
-            };
-            self.report_request(Operation::Release, began, answer.as_ref().err());
-            match answer {
-                Err(error) if !error.is_definite() && clock.now() < expired => {
-                    let stream = self.stream.clone();
-                    // A time-out must not hide a missing right.
-                    let is_refused = matches!(error, LockError::ActionRequired(_));
-                    let is_news = was_refused.replace(is_refused) != Some(is_refused);
-                    if is_held && is_news {
-                        let what = "could not release the lock, so standbys may wait until it expires";
-                        self.elector.retry_warnings.log(&stream, &error, what);
-                    } else {
-                        emit(
-                            move || tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, trying again"),
-                        );
-                    }
-                    sleep(self.pause(failures)).await;
-                }
-                _ => return,
-            }
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     future::{Future, pending, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, Weak},
     task::Poll,
     time::Duration,
 };
@@ -68,6 +68,19 @@ tokio::task_local! {
 #[derive(Clone)]
 #[must_use = "the lock is released when the last clone of this is dropped"]
 pub struct Leadership(Arc<Shared>);
+
+/// Refers to a [`Leadership`] without keeping its lock.
+pub(super) struct WeakLeadership(Weak<Shared>);
+
+impl WeakLeadership {
+    pub(super) fn upgrade(&self) -> Option<Leadership> {
+        self.0.upgrade().map(Leadership)
+    }
+
+    pub(super) fn clones_exist(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+}
 
 /// Shared by all clones.
 struct Shared {
@@ -346,10 +359,8 @@ impl Leadership {
             .unwrap_or(false)
     }
 
-    /// Tells whether any clone still exists, and is none itself.
-    pub(super) fn clones_exist(&self) -> impl Fn() -> bool + use<> {
-        let clones = Arc::downgrade(&self.0);
-        move || clones.strong_count() > 0
+    pub(super) fn downgrade(&self) -> WeakLeadership {
+        WeakLeadership(Arc::downgrade(&self.0))
     }
 
     /// Waits until a renewal has moved the end of this leadership, and returns the new end. `seen` is the end that the caller knows. If
@@ -388,11 +399,12 @@ impl Leadership {
             return;
         }
         let (released, stream) = (self.0.released.clone(), self.0.stream.clone());
-        let (clones_exist, runtime) = (self.clones_exist(), self.0.locks.clock().runtime());
+        let (weak, runtime) = (self.downgrade(), self.0.locks.clock().runtime());
         drop(self);
         // Not on the caller's runtime, because that may have no timers.
-        let _warning =
-            clones_exist().then(|| AbortOnDropHandle::new(runtime.spawn(warn_of(clones_exist, stream))));
+        let _warning = weak
+            .clones_exist()
+            .then(|| AbortOnDropHandle::new(runtime.spawn(warn_of(weak, stream))));
         released.cancelled().await;
     }
 }
@@ -411,9 +423,9 @@ impl Drop for Shared {
     }
 }
 
-async fn warn_of(clones_exist: impl Fn() -> bool, stream: StreamName) {
+async fn warn_of(leadership: WeakLeadership, stream: StreamName) {
     sleep(CLONE_PATIENCE).await;
-    if clones_exist() {
+    if leadership.clones_exist() {
         emit(move || {
             tracing::warn!(
                 target: ELECTION, %stream,

@@ -7,7 +7,7 @@
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
-// Each call of `lead` is one task, in `instance`, `standby` and `renewal`: it acquires, renews and releases the lock.
+// Each call of `lead` is one task, in `instance`, `standby`, `renewal` and `release`: it acquires, renews and releases the lock.
 
 mod campaign;
 mod contact;
@@ -21,11 +21,14 @@ mod hold;
 mod instance;
 mod leader;
 mod leadership;
+mod liveness;
 mod permissions;
 mod queue;
+mod release;
 mod renewal;
 mod schedule;
 mod shutdown;
+mod signals;
 #[cfg(test)]
 pub(crate) mod simulation;
 mod standby;

@@ -13,7 +13,7 @@ use super::{
     schedule::{first_try, last_try, retry_after},
     stop::Stop,
     validity::LeadershipState,
-    work::{Ending, Work},
+    work::Work,
 };
 use crate::{
     lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted, send},
@@ -122,8 +122,7 @@ impl Instance {
         watchdog: Duration,
     ) -> Option<Moment> {
         let clock = self.clock();
-        work.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
-        work.end(Ending::Stalled);
+        work.stall(clock.now(), watchdog);
         self.let_standbys_go_first();
         state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
         self.report_lost(state, stop);

@@ -3,9 +3,12 @@
 //! A stream has no leader from the end of its work until a standby has acquired its lock. If the store is slow, the streams should
 //! therefore queue here, where they still work, and not in the store.
 
-use std::{sync::atomic::AtomicBool, time::Duration};
+use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::TaskTracker,
@@ -14,8 +17,8 @@ use tokio_util::{
 /// Shared by all streams of a coordinator.
 #[derive(Default)]
 pub(super) struct Shutdown {
-    /// No stream competes again once this is true.
-    pub(super) has_begun: AtomicBool,
+    /// When the latest call of `shutdown` was made, and its limit.
+    call: watch::Sender<Option<(Instant, Duration)>>,
     /// Cancelled when work must be dropped, so that its lock is released within the limit.
     pub(super) cut_off: CancellationToken,
 }
@@ -29,6 +32,22 @@ pub(super) struct Working {
 }
 
 impl Shutdown {
+    pub(super) fn begin(&self, limit: Duration) {
+        self.call.send_replace(Some((Instant::now(), limit)));
+    }
+
+    /// No stream competes again once this is true.
+    pub(super) fn has_begun(&self) -> bool {
+        self.call.borrow().is_some()
+    }
+
+    /// Waits until a shutdown has begun, and returns the rest of its limit.
+    pub(super) async fn begun(&self) -> Duration {
+        let _ = self.call.subscribe().wait_for(Option::is_some).await;
+        let call = *self.call.borrow();
+        call.map_or(Duration::ZERO, |(at, limit)| limit.saturating_sub(at.elapsed()))
+    }
+
     /// Asks the streams to stop, each when no more `releases` are under way. Hand-overs overlap only as far as `limit` requires.
     pub(super) async fn stop_in_turn(
         &self,

@@ -34,8 +34,10 @@ pub(crate) enum Outage {
     Waits,
     /// It is never answered.
     Vanishes,
-    /// It is refused, as with an expired token.
+    /// It is refused until a person acts.
     Refuses,
+    /// It is refused, because the Role is gone.
+    Forbids,
 }
 
 impl Outage {
@@ -130,7 +132,10 @@ impl Store {
         };
         match outage.filter(|(_, end)| Instant::now() < *end) {
             Some((Outage::Fails, _)) => return Err(LockError::Unknown("503".to_owned())),
-            Some((Outage::Refuses, _)) => return Err(LockError::ActionRequired("401".to_owned())),
+            Some((Outage::Refuses, _)) => return Err(LockError::ActionRequired("refused".to_owned())),
+            Some((Outage::Forbids, _)) => {
+                return Err(LockError::ActionRequired(LockError::FORBIDDEN.to_owned()));
+            }
             Some((Outage::Waits, end)) => sleep_until(end).await,
             Some((Outage::Vanishes, _)) => pending().await,
             None => {}

@@ -4,7 +4,7 @@ use std::{
     any::Any,
     future::{Future, pending},
     pin::{Pin, pin},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -15,7 +15,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
+    elector::LeaderElector, leadership::Leadership, liveness::Liveness, shutdown::Shutdown, stop::StopReason,
     validity::LeadershipLost,
 };
 use crate::{
@@ -106,6 +106,7 @@ pub(super) struct RegisteredStream {
     /// `None` stands for the TTL.
     pub(super) drain_timeout: Option<Duration>,
     pub(super) shutdown: Arc<Shutdown>,
+    pub(super) liveness: Arc<Liveness>,
     pub(super) status: watch::Sender<StreamStatus>,
 }
 
@@ -130,6 +131,10 @@ impl RegisteredStream {
             };
             self.set_role(role, leadership.token());
             leadership.work().set_drain_timeout(self.drain_timeout());
+            if let (Role::Leader, Some(watchdog)) = (role, self.elector.watchdog) {
+                let limit = watchdog.max(ttl()).max(self.drain_timeout());
+                self.liveness.watch(&leadership, watchdog, limit);
+            }
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;
             if matches!(end, WorkEnd::Panicked(_)) {
@@ -146,6 +151,7 @@ impl RegisteredStream {
                 self.set_role(Role::Standby, None);
             }
             Box::pin(self.release(leadership)).await;
+            self.liveness.forget(&self.name);
             if ended_by_itself {
                 failures = failures.saturating_add(1);
                 Box::pin(stop.run_until_cancelled(sleep(backoff(ttl() / 15, ttl() * 4, failures)))).await;
@@ -160,10 +166,10 @@ impl RegisteredStream {
 
     /// The release waits for all clones of the leadership. This process does not compete meanwhile, so the status must say why.
     async fn release(&self, leadership: Leadership) {
-        let clones_exist = leadership.clones_exist();
+        let weak = leadership.downgrade();
         let mut release = pin!(leadership.release());
         if timeout(self.drain_timeout(), &mut release).await.is_err() {
-            if clones_exist() {
+            if weak.clones_exist() {
                 self.show_lingering_work();
             }
             release.await;
@@ -181,7 +187,7 @@ impl RegisteredStream {
 
     /// Returns `None` once the stream is stopped, or if the coordinator was shut down.
     async fn wait_to_lead(&self, stop: &CancellationToken) -> Option<Leadership> {
-        while !stop.is_cancelled() && !self.shutdown.has_begun.load(Relaxed) {
+        while !stop.is_cancelled() && !self.shutdown.has_begun() {
             match self.compete(stop).await? {
                 Ok(leadership) => return Some(leadership),
                 Err(problem) => self.status.send_modify(|status| status.problem = Some(problem)),

@@ -77,6 +77,8 @@ struct Facts {
     suspected: Option<(Moment, &'static str)>,
     /// Since when the work has had some problem, and the latest one.
     problem: Option<(Moment, &'static str)>,
+    /// When the watchdog ended the leadership. Later progress does not bring that back.
+    stalled: Option<Moment>,
     /// When the work was asked to stop for a move or a pause.
     moved: Option<Moment>,
     /// The lag when it was last known, and that time. It grows while the work does not get on.
@@ -106,12 +108,20 @@ impl Work {
         self.began + Duration::from_nanos(self.progress.load(Relaxed))
     }
 
-    /// When the work stalls without further progress. Never, once it has ended.
+    /// When the work has stalled, or will without further progress. Never, once it has ended in another way.
     pub(super) fn stalls_at(&self, watchdog: Duration) -> Moment {
-        if self.has_ended() {
-            return Moment::NEVER;
+        let facts = lock(&self.facts);
+        match facts.stalled {
+            Some(stalled) => stalled,
+            None if facts.has_ended => Moment::NEVER,
+            None => self.last_progress() + watchdog,
         }
-        self.last_progress() + watchdog
+    }
+
+    pub(super) fn stall(&self, now: Moment, watchdog: Duration) {
+        lock(&self.facts).stalled = Some(now);
+        self.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
+        self.end(Ending::Stalled);
     }
 
     pub(super) fn has_ended(&self) -> bool {

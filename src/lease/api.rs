@@ -227,7 +227,8 @@ impl Api {
                 LockError::ActionRequired(self.missing_permission(method, message)),
             ),
             StatusCode::UNAUTHORIZED => Err(LockError::ActionRequired(format!(
-                "the API server rejected this program's credentials (401): {message}"
+                "{}: {message}",
+                LockError::UNAUTHORIZED
             ))),
             StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
                 unusable(code, message.as_bytes())
@@ -248,7 +249,8 @@ impl Api {
             _ => "update",
         };
         format!(
-            "missing permission (403): {verb} leases.coordination.k8s.io in namespace {namespace}. {} ({message})",
+            "{}: {verb} leases.coordination.k8s.io in namespace {namespace}. {} ({message})",
+            LockError::FORBIDDEN,
             how_to_grant(namespace)
         )
     }

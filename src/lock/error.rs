@@ -74,6 +74,15 @@ pub enum NotHeld {
 }
 
 impl LockError {
+    /// The texts for a 401 and a 403 begin like this. A variant of their own would break programs that match `ActionRequired`.
+    pub(crate) const UNAUTHORIZED: &str = "the API server rejected this program's credentials (401)";
+    pub(crate) const FORBIDDEN: &str = "missing permission (403)";
+
+    /// Whether the API server has rejected this program's credentials, or a permission is missing.
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self, Self::ActionRequired(text) if text.starts_with(Self::UNAUTHORIZED) || text.starts_with(Self::FORBIDDEN))
+    }
+
     /// Whether this is [`Held`](Self::Held) or [`NotHeld`](Self::NotHeld). They say for certain that the instance does not hold the
     /// lock. Only such an error ends a leadership.
     pub fn is_definite(&self) -> bool {

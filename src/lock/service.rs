@@ -168,7 +168,8 @@ pub trait LockService: Send + Sync {
 
     /// Where replicas leave notes for each other. [Spreading, transfers and
     /// pauses](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) need that. If your service wraps another one, pass the
-    /// call on. The default is `None`, and leader election works without notes.
+    /// call on, **unless it changes the names of streams**: this library also reads locks through the result, by the names that it knows. The
+    /// default is `None`, and leader election works without notes.
     fn notes(&self) -> Option<Notes> {
         None
     }

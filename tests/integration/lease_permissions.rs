@@ -3,7 +3,7 @@
 use k8s_openapi::api::rbac::v1::Role;
 use kube::api::{Patch, PatchParams};
 use leasewarden::{
-    LeaderElector, LockError,
+    DeploymentMode, LeaderElector, LockError,
     election::{Leader, LeaderElectionCoordinator},
 };
 use leasewarden_harness::log;
@@ -84,13 +84,22 @@ async fn with_the_role_of_another_library_an_election_is_unready_until_it_could_
     })
     .await;
     assert!(election.is_alive() && !election.is_ready());
-    assert!(LeaderElectionCoordinator::new(elector).is_ready());
+    let coordinator = LeaderElectionCoordinator::new(elector);
+    assert!(coordinator.is_ready());
+    coordinator
+        .register(stream, DeploymentMode::SingleLeader, |_| async {})
+        .unwrap();
+    eventually("it is logged again", async || log::lines(&named).len() > 1).await;
+    assert!(!coordinator.is_ready());
 
     // The least that works: one Lease, which exists, and no watch.
     let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "resourceNames": [stream], "verbs": ["get", "update"]});
     let (roles, patch) = (ns.api::<Role>(), Patch::Merge(json!({"rules": [rule]})));
     roles.patch("new", &PatchParams::default(), &patch).await.unwrap();
-    eventually("it is ready", async || election.is_ready()).await;
+    eventually("it is ready", async || {
+        election.is_ready() && coordinator.is_ready()
+    })
+    .await;
     release(&old, stream, "old").await;
     eventually("it leads", async || election.is_leader()).await;
 }

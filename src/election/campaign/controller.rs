@@ -22,12 +22,14 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::Election;
 use crate::{
-    election::{Unfinished, stream::panic_message},
+    election::{
+        Unfinished,
+        signals::{shutdown_limit, stop_signal},
+        stream::panic_message,
+    },
     support::{log::emit, telemetry::ELECTION},
 };
 
-/// Suits a Pod's default grace period of 30 s.
-const SHUTDOWN: Duration = Duration::from_secs(25);
 /// Tokio tells the listeners of a signal one by one, so a controller with `shutdown_on_signal` can end before we are told.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
@@ -154,10 +156,11 @@ impl Election {
         let election = ResignOnDrop(self.clone());
         async move {
             let election = election;
+            let signal = async { stop_signal()?.map(Ok).await };
             election
                 .0
                 .clone()
-                .run_until(stop_signal(), tokio::signal::ctrl_c(), controller)
+                .run_until(signal, tokio::signal::ctrl_c(), controller)
                 .await
         }
     }
@@ -282,10 +285,8 @@ impl Election {
         );
     }
 
-    /// A shutdown gives the work nine tenths of this.
     fn shutdown_limit(&self) -> Duration {
-        let drain = self.0.elector.drain_timeout.unwrap_or_default();
-        let own = drain.saturating_add(drain / 8).max(SHUTDOWN);
+        let own = shutdown_limit(self.0.elector.drain_timeout);
         self.0.resign_limit.get().copied().unwrap_or(own)
     }
 }
@@ -299,18 +300,6 @@ impl Drop for ResignOnDrop {
         let runtime = election.0.elector.locks.clock().runtime();
         let _entered = runtime.enter();
         let _ = election.resign(election.shutdown_limit()).now_or_never();
-    }
-}
-
-async fn stop_signal() -> io::Result<()> {
-    #[cfg(unix)]
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    // This is how a Windows container is stopped.
-    #[cfg(windows)]
-    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
-    select! {
-        _ = terminate.recv() => Ok(()),
-        pressed = tokio::signal::ctrl_c() => pressed,
     }
 }
 

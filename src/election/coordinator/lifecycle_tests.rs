@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use tokio::{
     sync::mpsc::unbounded_channel,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use super::*;

@@ -1,10 +1,14 @@
 //! Seeded random sequences of the public calls, from inside and outside the work, on paused time. Every call returns, no work runs
 //! twice at once, and in the end every stream is worked on or released.
 
-use std::{collections::HashSet, future::pending, sync::atomic::AtomicBool};
+use std::{
+    collections::HashSet,
+    future::pending,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::election::simulation::{Outage, Store, secs};

@@ -5,6 +5,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
+use tokio::time::timeout;
 
 use super::*;
 use crate::{

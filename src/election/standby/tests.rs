@@ -57,7 +57,7 @@ async fn refuse_once(store: &Store) {
 
 #[tokio::test(start_paused = true)]
 async fn a_limited_wait_and_a_leader_name_a_refusal_among_closed_connections() {
-    let (store, refusal) = (Store::new(), LockError::ActionRequired("401".to_owned()));
+    let (store, refusal) = (Store::new(), LockError::ActionRequired("refused".to_owned()));
     let leader = store.elector(15).lead("orders").await.unwrap();
     assert_eq!(
         join!(refuse_once(&store), leader.lost()).1.last_error,

@@ -7,7 +7,10 @@ use super::{
     process::{Fault, HOUR, Process, SECOND, stream},
     server::Server,
 };
-use crate::{LeaderElector, election::Permissions, lease::Naming, lock::InMemoryLockService};
+use crate::{
+    DeploymentMode, LeaderElectionCoordinator, LeaderElector, election::Permissions, lease::Naming,
+    lock::InMemoryLockService,
+};
 
 fn denying(verbs: &[&'static str]) -> (Server, Process) {
     let server = Server::new();
@@ -51,6 +54,28 @@ async fn an_election_that_leads_is_ready_whatever_its_last_check_said() {
     sleep(SECOND * 30).await;
     assert_ne!(elections[0].is_leader(), elections[1].is_leader());
     assert!(elections.iter().all(|one| one.is_ready() == one.is_leader()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_checks_once_for_its_first_stream_with_a_lock() {
+    let (server, a) = denying(&["update"]);
+    let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(a.locks.clone()));
+    let register = |name, mode| coordinator.register(name, mode, |_| async {}).unwrap();
+    register("cache", DeploymentMode::AllInstances);
+    assert!(coordinator.is_ready());
+    register("orders", DeploymentMode::SingleLeader);
+    assert!(!coordinator.is_ready(), "it has no answer yet");
+    sleep(SECOND * 600).await;
+    assert!(!coordinator.is_ready());
+
+    let denials = server.verdicts.send_replace([].into());
+    sleep(SECOND * 21).await;
+    assert!(coordinator.is_ready());
+    server.verdicts.send_replace(denials);
+    register("payments", DeploymentMode::SingleLeader);
+    assert!(coordinator.is_ready());
+    sleep(SECOND * 600).await;
+    assert!(coordinator.is_ready());
 }
 
 #[tokio::test(start_paused = true)]

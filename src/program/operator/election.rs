@@ -77,6 +77,7 @@ pub(super) async fn elect<W: Future>(
         let stop = Arc::clone(leadership.stop());
         let pass_on = async {
             shutdown.clone().await;
+            elector.begin_shutdown();
             stop.request(StopReason::Shutdown);
             pending::<()>().await;
         };

@@ -177,6 +177,9 @@ async fn take_turns(
         metrics.end(&ending);
         let code = code?;
         let has_moved = stop.reason() == Some(StopReason::Moved);
+        if stop.has(StopReason::Shutdown) {
+            elector.begin_shutdown();
+        }
         // Without a reply, the lock expires by itself.
         let patience = if code == LOST {
             EXIT_TIMEOUT

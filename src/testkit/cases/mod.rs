@@ -7,6 +7,7 @@ mod flowwarden;
 mod input;
 mod races;
 mod tokens;
+mod wrappers;
 
 use super::Case;
 
@@ -18,6 +19,7 @@ pub(super) static ALL: &[&[Case]] = &[
     tokens::CASES,
     changes::CASES,
     input::CASES,
+    wrappers::CASES,
 ];
 
 /// Lists the cases of a file with the contract that they come from.

@@ -60,3 +60,23 @@ async fn without_a_requested_stop_what_is_left_is_killed_and_the_log_says_so() {
         assert!(log.lines().all(|line| line.starts_with('{')), "{log}");
     }
 }
+
+#[tokio::test]
+async fn after_sigterm_a_release_that_is_denied_is_not_repeated_for_the_whole_ttl() {
+    for (code, reason) in [
+        (StatusCode::UNAUTHORIZED, "Unauthorized"),
+        (StatusCode::FORBIDDEN, "Forbidden"),
+    ] {
+        let mut place = Place::new("run-denied").await;
+        let proxy = place.ns.behind_proxy();
+        let mut run = place.script(&["--ttl=1h"], "echo $$ > pid; exec sleep 600");
+        place.written("pid", 1).await;
+        proxy.rule(
+            Match::put(place.ns.path("orders")),
+            Fault::Respond(Canned::status(code, reason)),
+        );
+        run.ends_after(Signal::TERM).await;
+        run.logs("could not release the lock").await;
+        assert!(place.ns.is_held("orders").await);
+    }
+}

@@ -1,0 +1,199 @@
+//! Ends a coordinator, on a signal or on a call. The module `shutdown` decides when each stream has its turn.
+
+use std::{convert::Infallible, future::pending, io, sync::Arc, time::Duration};
+
+use tokio::{
+    select,
+    time::{Instant, timeout},
+};
+
+use super::{CoordinatorError, Entry, LeaderElectionCoordinator, Run};
+use crate::{
+    election::{
+        Role,
+        shutdown::Working,
+        signals::{shutdown_limit, stop_signal},
+    },
+    lock::StreamName,
+    support::{
+        log::{emit, flush},
+        mutex::lock,
+        telemetry::ELECTION,
+    },
+};
+
+/// Some streams did not stop within the limit of [`shutdown`](LeaderElectionCoordinator::shutdown). Exit anyway: their locks then
+/// expire.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("these streams did not stop in time, and their locks will expire once this process has exited: {}", list(.streams))]
+#[non_exhaustive]
+pub struct Unfinished {
+    /// Their names.
+    pub streams: Vec<StreamName>,
+}
+
+fn list(streams: &[StreamName]) -> String {
+    streams
+        .iter()
+        .map(StreamName::as_str)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+impl LeaderElectionCoordinator {
+    /// [Starts all streams](Self::start_all), waits for SIGTERM or Ctrl-C, and [shuts down](Self::shutdown): the work may finish, and
+    /// the locks are released. If another task calls `shutdown`, this returns when that shutdown is over.
+    ///
+    /// The work is cancelled after the [drain timeout](Self::drain_timeout), or on a second Ctrl-C. Unless you have set that timeout,
+    /// the shutdown ends within 25 s. Signals no longer end the process by themselves, so exit when this returns.
+    ///
+    /// # Errors
+    /// [`CoordinatorError::Unfinished`] if some streams did not stop in time, [`CoordinatorError::Signals`] or [`CoordinatorError::NoRuntime`].
+    ///
+    /// # Panics
+    /// If the Tokio runtime lacks timers or I/O. `#[tokio::main]` has both.
+    ///
+    /// # Cancellation
+    /// If you drop the future before a shutdown, the streams keep running. Await `shutdown` then, before your program exits.
+    pub async fn run_until_shutdown(&self) -> Result<(), CoordinatorError> {
+        tokio::runtime::Handle::try_current().map_err(|_| CoordinatorError::NoRuntime)?;
+        // Listen first, so that no signal ends a process which already has a lock.
+        let signal = stop_signal().map_err(|error| CoordinatorError::Signals(error.to_string()))?;
+        self.run_until(signal, tokio::signal::ctrl_c()).await
+    }
+
+    async fn run_until(
+        &self,
+        signal: impl Future<Output = ()>,
+        second_signal: impl Future<Output = io::Result<()>>,
+    ) -> Result<(), CoordinatorError> {
+        match self.start_all() {
+            // Another task may call `shutdown` before this one has begun.
+            Ok(()) | Err(CoordinatorError::ShutDown) => {}
+            Err(error) => return Err(error),
+        }
+        let shutdown = Arc::clone(&self.streams().shutdown);
+        let limit_of_caller = select! {
+            biased;
+            left = shutdown.begun() => Some(left),
+            () = signal => None,
+        };
+        emit(|| tracing::info!(target: ELECTION, "shutting down, once the running work has finished"));
+        let stopped = async {
+            match limit_of_caller {
+                // A shutdown of our own would change the pace and the limit that the caller has chosen.
+                Some(left) => self.wait_until_stopped(left).await,
+                None => self.shutdown(self.shutdown_limit()).await,
+            }
+        };
+        let result = select! {
+            biased;
+            result = stopped => result,
+            never = self.cancel_work_on(second_signal) => match never {},
+        };
+        flush().await;
+        Ok(result?)
+    }
+
+    fn shutdown_limit(&self) -> Duration {
+        let streams = self.streams();
+        let drain_timeouts = streams.entries.values().map(|entry| entry.stream.drain_timeout);
+        shutdown_limit(drain_timeouts.fold(self.drain_timeout, Option::max))
+    }
+
+    async fn cancel_work_on(&self, signal: impl Future<Output = io::Result<()>>) -> Infallible {
+        if signal.await.is_ok() {
+            self.streams().shutdown.cut_off.cancel();
+            for (_, run) in self.runs() {
+                run.stop.cancel();
+            }
+        }
+        pending().await
+    }
+
+    /// Stops all streams for good, and completes when their locks are released. Call it before your program exits, unless you use
+    /// [`run_until_shutdown`](Self::run_until_shutdown).
+    ///
+    /// The streams that this process leads stop one after another, and each keeps working until its turn comes. So each is without a
+    /// leader only for a moment, even if there are hundreds. The next turn comes when the store has answered the releases so far, or
+    /// earlier if `limit` requires it. Work that is slow to stop delays the others by a tenth of the TTL at most. Work that still runs
+    /// after nine tenths of `limit` is dropped, so that its lock can be released.
+    ///
+    /// Choose a `limit` a few seconds above the [drain timeout](Self::drain_timeout), and add the time of two writes for each stream. If you
+    /// keep the default drain timeout and it does not fit, the last stream may get only a tenth of `limit` to finish. The Pod's
+    /// `terminationGracePeriodSeconds` must cover `limit` and your `preStop` hook.
+    ///
+    /// A standby whose acquisition has no answer waits for 2 s, or for an eighth of the TTL if that is longer. If that acquisition was
+    /// applied and your program exits, the lock stays held until it expires.
+    ///
+    /// # Errors
+    /// [`Unfinished`] if some streams did not stop within `limit`.
+    ///
+    /// # Cancellation
+    /// If you drop the future, the streams still stop.
+    pub async fn shutdown(&self, limit: Duration) -> Result<(), Unfinished> {
+        let mut working = Vec::new();
+        let mut stop_of_caller = None;
+        let shutdown = {
+            let streams = self.streams();
+            streams.shutdown.begin(limit);
+            for (name, Entry { stream, run }) in &streams.entries {
+                let Some(run) = run else { continue };
+                // The run is asked to stop when this is dropped: at once for a standby, and below if its work runs.
+                let stop = run.stop.clone().drop_guard();
+                if self.is_called_by(name.as_str()) {
+                    stop_of_caller = Some(stop);
+                } else if matches!(stream.status.borrow().role, Role::Leader | Role::AllInstances) {
+                    working.push(Working {
+                        stop,
+                        stopped: run.stopped.clone(),
+                        drain_timeout: stream.drain_timeout,
+                    });
+                }
+            }
+            Arc::clone(&streams.shutdown)
+        };
+        let begun = Instant::now();
+        let left = || limit.saturating_sub(begun.elapsed());
+        let ask_all = async {
+            self.elector.leave(limit / 10).await;
+            let ttl = self.elector.ttl.as_duration();
+            shutdown
+                .stop_in_turn(working, &self.elector.releases.under_way, ttl, left())
+                .await;
+        };
+        let _ = timeout(limit, ask_all).await;
+        drop(stop_of_caller);
+        self.wait_until_stopped(left()).await
+    }
+
+    async fn wait_until_stopped(&self, limit: Duration) -> Result<(), Unfinished> {
+        let mut runs = self.runs();
+        runs.retain(|(name, _)| !self.is_called_by(name.as_str()));
+        let all = async {
+            for (_, run) in &runs {
+                run.stopped.cancelled().await;
+            }
+        };
+        let _ = timeout(limit, all).await;
+        runs.retain(|(_, run)| !run.stopped.is_cancelled());
+        if runs.is_empty() {
+            return Ok(());
+        }
+        let streams = runs.into_iter().map(|(name, _)| name).collect();
+        Err(Unfinished { streams })
+    }
+
+    /// Also those of unregistered streams.
+    fn runs(&self) -> Vec<(StreamName, Run)> {
+        let streams = self.streams();
+        let registered = streams
+            .entries
+            .iter()
+            .filter_map(|(name, entry)| Some((name.clone(), entry.run.clone()?)));
+        registered.chain(lock(&self.leaving).clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! The part of an [`Instance`] that releases the lock, and decides how long it tries.
+
+use std::{
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+use tokio_util::task::TaskTracker;
+
+use super::instance::Instance;
+use crate::{
+    lock::{LockError, Operation, WorkReport, send},
+    support::{log::emit, mutex::lock, telemetry::ELECTION},
+};
+
+/// How long a shutdown tries while it gets only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and they would
+/// retry until they are killed. A binding that is only replaced is back within this time.
+const DENIAL_LIMIT: Duration = Duration::from_secs(5);
+
+/// Shared by the releases of an elector and its clones.
+pub(super) struct Releases {
+    pub(super) under_way: TaskTracker,
+    is_shutting_down: AtomicBool,
+    /// One time for all streams, because a coordinator stops them in turn, and their waits would add up.
+    denied_since: Mutex<Option<Instant>>,
+}
+
+impl Default for Releases {
+    fn default() -> Self {
+        let under_way = TaskTracker::new();
+        // `wait` completes whenever a closed tracker is empty.
+        under_way.close();
+        Self {
+            under_way,
+            is_shutting_down: AtomicBool::new(false),
+            denied_since: Mutex::default(),
+        }
+    }
+}
+
+impl Releases {
+    pub(super) fn begin_shutdown(&self) {
+        self.is_shutting_down.store(true, Relaxed);
+    }
+
+    /// Records the result of a try, and returns how much of [`DENIAL_LIMIT`] is left. `Duration::MAX` if that limit does not apply.
+    fn time_left_after(&self, error: Option<&LockError>) -> Duration {
+        let mut denied_since = lock(&self.denied_since);
+        if self.is_shutting_down.load(Relaxed) && error.is_some_and(LockError::is_denial) {
+            DENIAL_LIMIT.saturating_sub(denied_since.get_or_insert_with(Instant::now).elapsed())
+        } else {
+            *denied_since = None;
+            Duration::MAX
+        }
+    }
+}
+
+impl Instance {
+    /// Releases the lock. Tries again until the lock would have expired anyway, or until a shutdown has reached [`DENIAL_LIMIT`].
+    pub(super) async fn release(&self, report: &WorkReport, is_held: bool) {
+        let _under_way = self.elector.releases.under_way.token();
+        let clock = self.clock();
+        let expired = clock.now() + self.ttl();
+        let mut was_refused = None;
+        for failures in 1.. {
+            let began = Instant::now();
+            let error = tokio::select! {
+                biased;
+                answer = send(&*self.elector.locks, self.request(Operation::Release, report.clone())) => answer.err(),
+                () = clock.sleep_until(expired) => return,
+            };
+            self.report_request(Operation::Release, began, error.as_ref());
+            let time_left = self.elector.releases.time_left_after(error.as_ref());
+            let Some(error) = error else { return };
+            if error.is_definite() || clock.now() >= expired {
+                return;
+            }
+            let stream = self.stream.clone();
+            // A time-out must not hide a missing right.
+            let is_refused = matches!(error, LockError::ActionRequired(_));
+            let is_news = was_refused.replace(is_refused) != Some(is_refused);
+            if is_held && is_news {
+                let what = "could not release the lock, so standbys may wait until it expires";
+                self.elector.retry_warnings.log(&stream, &error, what);
+            } else {
+                let sequel = if time_left.is_zero() {
+                    "giving up"
+                } else {
+                    "trying again"
+                };
+                emit(
+                    move || tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, {sequel}"),
+                );
+            }
+            if time_left.is_zero() {
+                return;
+            }
+            sleep(self.pause(failures).min(time_left)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

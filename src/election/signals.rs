@@ -1,0 +1,33 @@
+//! The signals and the time limit of `run_until_shutdown`, for a coordinator and for an election.
+
+use std::{io, time::Duration};
+
+/// Suits a Pod's default grace period of 30 s.
+const SHUTDOWN: Duration = Duration::from_secs(25);
+
+/// Listens from now on. The future completes on SIGTERM or Ctrl-C.
+pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+    #[cfg(unix)]
+    let (mut terminate, mut interrupt) = {
+        use tokio::signal::unix::{SignalKind, signal};
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+    };
+    // The first is how a Windows container is stopped.
+    #[cfg(windows)]
+    let (mut terminate, mut interrupt) = {
+        use tokio::signal::windows::{ctrl_c, ctrl_shutdown};
+        (ctrl_shutdown()?, ctrl_c()?)
+    };
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
+/// A shutdown gives the work nine tenths of its limit, and that must cover a drain timeout which the program has chosen.
+pub(super) fn shutdown_limit(drain_timeout: Option<Duration>) -> Duration {
+    let drain = drain_timeout.unwrap_or_default();
+    drain.saturating_add(drain / 8).max(SHUTDOWN)
+}
