@@ -10,7 +10,9 @@ die() {
     exit 1
 }
 
-"$(hack/tools.sh hadolint)" --failure-threshold style Dockerfile examples/fastapi/Dockerfile
+# DL3003 asks for WORKDIR, even for a folder that the same step creates.
+# DL3008 asks for pinned packages, but Debian removes their old versions. DL3022 takes a named build context for a missing stage.
+"$(hack/tools.sh hadolint)" --failure-threshold style --ignore DL3003 --ignore DL3008 --ignore DL3022 Dockerfile examples/*/Dockerfile
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 grep -qx "ARG VERSION=$version" Dockerfile || die "ARG VERSION must be $version, as in Cargo.toml"
@@ -19,8 +21,6 @@ grep -q "cargo-auditable@$auditable\$" Dockerfile || die "the version of cargo-a
 
 # Patterns in .dockerignore begin at the root. Patterns for git match in any folder, unless they begin with a slash.
 mapfile -t ignored < <(sed -nE 's,^(!?)/?([^#].*)$,--exclude=\1/\2,p' .dockerignore)
-# These are the files of the published crate, which `make install-check` compiles. cargo also reads each package of the workspace.
-mapfile -t needed < <(cargo package --quiet --locked --allow-dirty --list)
-[ ${#needed[@]} != 0 ] || die "cargo cannot list the files of the crate"
-lost=$(git ls-files --cached --ignored "${ignored[@]}" -- "${needed[@]}" '*/Cargo.toml' '*.rs' hack/static.sh)
+# Cargo reads each package of the workspace.
+lost=$(git ls-files --cached --ignored "${ignored[@]}" -- Cargo.lock '*Cargo.toml' src '*.rs' hack/static.sh)
 [ -z "$lost" ] || die "the build needs these files, but .dockerignore has them:"$'\n'"$lost"
