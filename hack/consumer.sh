@@ -78,7 +78,7 @@ openapi() { # version, feature
 }
 
 usual=$(block README.md) kube_5=$(line_for 'With kube 5') aws=$(line_for 'With rustls on aws-lc-rs')
-for file in README.md docs/rust.md src/lib.rs; do
+for file in README.md docs/rust.md docs/rust-kubernetes.md src/lib.rs; do
     check "$(block "$file")"
 done
 readonly older=(0.96:0.23 1:0.25 2:0.26 3:0.27 4:0.28)

@@ -165,6 +165,7 @@ hack/image.sh "$work/again.tar" "ghcr.io/leasewarden/leasewarden:$version" "$wor
 cmp "$work/images/leasewarden.tar" "$work/again.tar" || die "two images of the same program differ"
 ! readelf --program-headers "$work/bin/leasewarden" | grep -q INTERP || die "the program is not static"
 hack/image.sh "$work/images/coordinator.tar" leasewarden.local/coordinator:1 "$BIN/examples/coordinator"
+hack/image.sh "$work/images/shipping.tar" docker.io/library/shipping:1 "$BIN/examples/shipping"
 hack/image.sh "$work/images/pause.tar" leasewarden.local/pause:1 "$work/bin/pause"
 
 echo "e2e: starting the node"

@@ -17,5 +17,6 @@ mod policy;
 mod programs;
 mod readme;
 mod replacing;
+mod shipping;
 mod spreading;
 mod takeover;

@@ -1,0 +1,151 @@
+//! Deploys `examples/shipping` with the commands of `docs/rust-kubernetes.md`, and causes the faults that the page lists.
+
+use std::time::Instant;
+
+use leasewarden_e2e::eventually;
+use serde_json::Value;
+
+use crate::{
+    getting_started::shell,
+    support::{Namespace, Recording, Release, keep, living, node, pod_of},
+};
+
+const NAME: &str = "shipping";
+
+/// Runs the commands below a heading of the guide.
+fn follow(heading: &str) -> String {
+    let page = include_str!("../../../../docs/rust-kubernetes.md");
+    let (_, section) = page.split_once(heading).unwrap();
+    let commands = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
+    let commands = commands.replace("kubectl", "kubectl --namespace shipping");
+    shell(&format!("cd examples/shipping{commands}"))
+}
+
+fn log_shows(namespace: &Namespace, pod: &str, text: &str) {
+    let log = eventually((pod, "logs", text), || {
+        let log = node()
+            .kubectl(&["logs", "-n", &namespace.0, pod])
+            .unwrap_or_default();
+        if log.contains(text) { Ok(log) } else { Err(log) }
+    });
+    assert!(!log.contains('\x1b'), "{log}");
+}
+
+fn working_leader_but(namespace: &Namespace, others: &[&str]) -> String {
+    let leader = namespace.leader_but(NAME, others);
+    log_shows(namespace, &pod_of(&leader), "shipped a parcel");
+    leader
+}
+
+fn container(namespace: &Namespace, pod: &str) -> Value {
+    namespace.json(&["get", "pod", pod])["status"]["containerStatuses"][0].take()
+}
+
+fn pods(namespace: &Namespace) -> Vec<String> {
+    living(&namespace.json(&["get", "pods"]))
+}
+
+// One test, because each would have to install the operator.
+#[test]
+fn the_guide_leads_to_three_pods_that_survive_its_faults() {
+    let (home, namespace) = (Namespace::new("shipping-operator"), Namespace::new(NAME));
+    let values = [
+        "replicaCount=1",
+        r#"operator.crashTakeover.namespaces=["shipping"]"#,
+    ];
+    let _release = Release::install(NAME, &home, &values);
+    keep("shipping.txt", &follow("3. Deploy it"));
+    assert_eq!(pods(&namespace).len(), 3);
+
+    a_rolling_update_hands_over(&namespace);
+    namespace.kubectl(&["wait", "csleaders/shipping", "--for=condition=CrashTakeover"]);
+    let crashed = break_leader(&namespace, "allocate");
+    // On a machine that stands still, the example's TTL can run out before the kubelet reports the crash.
+    assert!(
+        crashed["crashReason"].is_string() || crashed["ended"] == "Expired",
+        "{crashed}"
+    );
+    keep("shipping-crash.json", &crashed.to_string());
+    let stalled = break_leader(&namespace, "block");
+    assert_eq!(stalled["outcome"], "Stalled", "{stalled}");
+    a_rollout_without_the_role_stops(&namespace);
+    no_pod_is_killed_when_all_is_deleted(&namespace);
+}
+
+fn a_rolling_update_hands_over(namespace: &Namespace) {
+    working_leader_but(namespace, &[]);
+    follow("4. Roll out an update");
+    let status = eventually("a new Pod leads", || {
+        let status = namespace.status(NAME);
+        let pod = pod_of(status["holderIdentity"].as_str()?);
+        pods(namespace).contains(&pod).then_some(status)
+    });
+    assert_eq!(status["work"]["failures"].as_i64().unwrap_or(0), 0, "{status:#}");
+}
+
+/// Waits until another leader works and the broken container is back. Returns its entry in the history.
+fn break_leader(namespace: &Namespace, fault: &str) -> Value {
+    let leader = working_leader_but(namespace, &[]);
+    let pod = pod_of(&leader);
+    let restarts = container(namespace, &pod)["restartCount"].as_i64();
+    let process = node().wait_for_process(&namespace.0, &pod);
+    let file = format!("/proc/{process}/root/dev/shm/{fault}");
+    std::fs::write(&file, "").unwrap();
+    // Only its owner may remove it.
+    std::os::unix::fs::chown(file, Some(65532), None).unwrap();
+    working_leader_but(namespace, &[&leader]);
+    eventually("the container has restarted", || {
+        let container = container(namespace, &pod);
+        let is_back = container["restartCount"].as_i64() > restarts && container["ready"] == true;
+        is_back.then_some(()).ok_or(container)
+    });
+    let status = namespace.status(NAME);
+    let mut history = status["history"].as_array().unwrap().iter();
+    history
+        .find(|past| past["holderIdentity"] == *leader)
+        .unwrap()
+        .clone()
+}
+
+fn a_rollout_without_the_role_stops(namespace: &Namespace) {
+    let old = pods(namespace);
+    namespace.kubectl(&["set", "serviceaccount", "deployment/shipping", "default"]);
+    let new = eventually("there is a new Pod", || {
+        pods(namespace).into_iter().find(|pod| !old.contains(pod))
+    });
+    log_shows(namespace, &new, "not ready, because this process could not lead");
+    // This outlasts the 15 s after which a check without an answer gives up.
+    let rollout = node().kubectl(&[
+        "rollout",
+        "status",
+        "-n",
+        NAME,
+        "deployment/shipping",
+        "--timeout=20s",
+    ]);
+    assert!(rollout.unwrap_err().to_string().contains("timed out"));
+    assert_eq!(container(namespace, &new)["ready"], false);
+    assert!(old.iter().all(|pod| pods(namespace).contains(pod)));
+    assert!(old.contains(&pod_of(&working_leader_but(namespace, &[]))));
+}
+
+fn no_pod_is_killed_when_all_is_deleted(namespace: &Namespace) {
+    let pods = pods(namespace);
+    let format =
+        r#"-o=jsonpath={.metadata.name}={.status.containerStatuses[0].state.terminated.exitCode}{"\n"}"#;
+    let exits = Recording::start("shipping-exits", &["get", "pods", "-n", NAME, "--watch", format]);
+    let all_show = |code: &str| {
+        eventually(("each Pod shows the exit code", code), || {
+            let text = exits.text();
+            pods.iter()
+                .all(|pod| text.contains(&format!("{pod}={code}\n")))
+                .then_some(())
+                .ok_or(text)
+        });
+    };
+    all_show("");
+    let began = Instant::now();
+    follow("5. Clean up");
+    println!("the example was deleted after {:.1?}", began.elapsed());
+    all_show("0");
+}
