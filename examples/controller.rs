@@ -1,7 +1,7 @@
 //! A kube-rs `Controller` with warm standbys: each replica keeps its cache filled, and only the leader reconciles. It reconciles each
 //! `ConfigMap` of its namespace that has the label `example`, and changes nothing. `docs/rust.md` shows this code.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -12,8 +12,8 @@ use kube::{
 use leasewarden::{LeaderElector, LeaseLockService};
 
 #[tokio::main]
-pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
+pub(crate) async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
     serve(
         Api::default_namespaced(Client::try_default().await?),
         Arc::new(()),
@@ -22,7 +22,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 // [controller]
-async fn serve(api: Api<ConfigMap>, context: Arc<()>) -> Result<(), Box<dyn Error>> {
+async fn serve(api: Api<ConfigMap>, context: Arc<()>) -> anyhow::Result<()> {
     let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("controller")?;
     let controller = || {
         let reconcile = election.gate(reconcile, Action::await_change());

@@ -1,34 +1,23 @@
 //! A service as you deploy it: it leads some streams, and on SIGTERM it finishes its work and releases their locks.
 //! `docs/rust.md` shows one of its tests.
 
-use std::{error::Error, io, time::Duration};
+use std::{io, time::Duration};
 
-use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService,
-    election::{DeploymentMode, LeaderElectionCoordinator},
-};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::sleep,
-};
+use leasewarden::{DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService};
+use tokio::time::sleep;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
     serve(LeaderElector::new(LeaseLockService::connect().await?)).await
 }
 
-async fn serve(elector: LeaderElector) -> Result<(), Box<dyn Error>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let coordinator = LeaderElectionCoordinator::new(elector).drain_timeout(Duration::from_secs(15));
+async fn serve(elector: LeaderElector) -> anyhow::Result<()> {
+    let coordinator = LeaderElectionCoordinator::new(elector);
     for stream in ["orders", "payments"] {
         coordinator.register_fallible(stream, DeploymentMode::SingleLeader, work)?;
     }
-    coordinator.start_all()?;
-    terminate.recv().await;
-    // Less than terminationGracePeriodSeconds, which is 30 s by default.
-    coordinator.shutdown(Duration::from_secs(25)).await?;
-    Ok(())
+    Ok(coordinator.run_until_shutdown().await?)
 }
 
 async fn work(leadership: Leadership) -> io::Result<()> {
@@ -45,7 +34,7 @@ use leasewarden::{StreamName, lock::InMemoryLockService};
 #[cfg(test)]
 // [test]
 #[tokio::test(start_paused = true)]
-async fn the_work_ends_when_another_replica_leads() -> Result<(), Box<dyn Error>> {
+async fn the_work_ends_when_another_replica_leads() -> anyhow::Result<()> {
     let locks = InMemoryLockService::new();
     let leadership = LeaderElector::new(locks.clone()).lead("orders").await?;
     let working = tokio::spawn(work(leadership)); // your work

@@ -1,28 +1,24 @@
 //! Records each insert into a database in its collection `audit`, exactly once. `docs/change-streams.md` shows this code.
 
-use std::{env, error::Error, time::Duration};
+use std::env;
 
+use anyhow::Context;
 use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService,
+    DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
     change_stream::Follower,
-    election::{DeploymentMode, LeaderElectionCoordinator},
     mongodb::{Client, Database, bson::doc},
 };
-use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
-    let mut terminate = signal(SignalKind::terminate())?;
-    let client = Client::with_uri_str(env::var("MONGODB_URL").or(Err("set MONGODB_URL"))?).await?;
-    let shop = client.default_database().ok_or("the URL names no database")?;
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
+    let client = Client::with_uri_str(env::var("MONGODB_URL").context("set MONGODB_URL")?).await?;
+    let shop = client.default_database().context("the URL names no database")?;
 
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     let work = move |leadership| follow(shop.clone(), leadership);
     coordinator.register("audit", DeploymentMode::SingleLeader, work)?;
-    coordinator.start_all()?;
-    terminate.recv().await;
-    Ok(coordinator.shutdown(Duration::from_secs(25)).await?)
+    Ok(coordinator.run_until_shutdown().await?)
 }
 
 async fn follow(shop: Database, leadership: Leadership) {

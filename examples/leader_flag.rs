@@ -1,6 +1,6 @@
 //! A service that runs on every replica, and asks before each piece of work whether it leads. `docs/rust.md` shows this code.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
 use leasewarden::{Election, Leader, LeaderElector, LeaseLockService};
 use tokio::{
@@ -10,8 +10,8 @@ use tokio::{
 
 // [flag]
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
     let mut terminate = signal(SignalKind::terminate())?;
     let election = LeaderElector::new(LeaseLockService::connect().await?).campaign("billing")?;
     tokio::spawn(tick(election.clone())); // also give a clone to your HTTP handlers

@@ -1,18 +1,17 @@
 //! Keeps the collection `totals` in step with `orders`, also with the orders that exist already. `docs/change-streams.md` shows this code.
 
-use std::{env, time::Duration};
+use std::env;
 
+use anyhow::Context;
 use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService,
+    DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
     change_stream::{DeadLetters, Follower, HandlerError},
-    election::{DeploymentMode, LeaderElectionCoordinator},
     mongodb::{
         Client, Database,
         bson::{Bson, Document, doc},
         change_stream::event::ChangeStreamEvent,
     },
 };
-use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Order {
@@ -22,10 +21,10 @@ struct Order {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), HandlerError> {
-    tracing_subscriber::fmt().init();
-    let client = Client::with_uri_str(env::var("MONGODB_URL").or(Err("set MONGODB_URL"))?).await?;
-    let shop = client.default_database().ok_or("the URL names no database")?;
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
+    let client = Client::with_uri_str(env::var("MONGODB_URL").context("set MONGODB_URL")?).await?;
+    let shop = client.default_database().context("the URL names no database")?;
     if env::args().nth(1).as_deref() == Some("replay") {
         let letters = DeadLetters::new(&shop);
         let left = letters
@@ -35,13 +34,10 @@ async fn main() -> Result<(), HandlerError> {
         return Ok(());
     }
 
-    let mut terminate = signal(SignalKind::terminate())?;
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     let work = move |leadership| follow(shop.clone(), leadership);
     coordinator.register("totals", DeploymentMode::SingleLeader, work)?;
-    coordinator.start_all()?;
-    terminate.recv().await;
-    Ok(coordinator.shutdown(Duration::from_secs(25)).await?)
+    Ok(coordinator.run_until_shutdown().await?)
 }
 
 async fn follow(shop: Database, leadership: Leadership) {

@@ -1,29 +1,19 @@
 //! The program of `docs/rust.md`, which keeps its lock in the file `locks.db`. Here, the files `fail` and `hang` also break its work once.
 
-use std::{error::Error, io, time::Duration};
+use std::{io, time::Duration};
 
 use leasewarden::{
-    LeaderElector, Leadership,
-    election::{DeploymentMode, LeaderElectionCoordinator},
-    stores::SqliteLockService,
+    DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, stores::SqliteLockService,
 };
-use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
-    let mut sigterm = signal(SignalKind::terminate())?;
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
     let locks = SqliteLockService::open("locks.db")?;
     let elector = LeaderElector::new(locks).watchdog(Duration::from_secs(5))?;
     let coordinator = LeaderElectionCoordinator::new(elector);
     coordinator.register_fallible("orders", DeploymentMode::SingleLeader, work)?;
-    coordinator.start_all()?;
-    tokio::select! {
-        _ = sigterm.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-    }
-    coordinator.shutdown(Duration::from_secs(25)).await?;
-    Ok(())
+    Ok(coordinator.run_until_shutdown().await?)
 }
 
 async fn work(leadership: Leadership) -> io::Result<()> {

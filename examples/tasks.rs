@@ -1,30 +1,20 @@
 //! A leader whose work is several tasks that stop on a cancellation token. `docs/rust.md` shows this code.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
-use leasewarden::{
-    LeaderElector, Leadership, LeaseLockService,
-    election::{DeploymentMode, LeaderElectionCoordinator},
-};
+use leasewarden::{DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService};
 use tokio::{
-    signal::unix::{SignalKind, signal},
     task::{JoinError, JoinSet},
     time::sleep,
 };
 use tokio_util::sync::CancellationToken;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
-    let mut terminate = signal(SignalKind::terminate())?;
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     coordinator.register_fallible("queues", DeploymentMode::SingleLeader, work)?;
-    coordinator.start_all()?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-    }
-    Ok(coordinator.shutdown(Duration::from_secs(25)).await?)
+    Ok(coordinator.run_until_shutdown().await?)
 }
 
 // [tasks]

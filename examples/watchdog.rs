@@ -1,22 +1,28 @@
 //! A plain lock with a watchdog. If the work fails or hangs, the lock is released, and the program exits with an error.
 
-use std::{error::Error, io, time::Duration};
+use std::time::Duration;
 
 use leasewarden::{LeaderElector, Leadership, LeaseLockService};
+use tokio::signal::unix::{SignalKind, signal};
 
+// [lock]
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().init();
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_ansi(false).init();
+    let mut terminate = signal(SignalKind::terminate())?;
     let elector = LeaderElector::new(LeaseLockService::connect().await?).watchdog(Duration::from_secs(60))?;
-    let leadership = elector.lead("orders").await?;
-    // After a stall, this drops the work, and returns an error whose `is_stall()` is true.
-    Ok(leadership.run_and_release(work).await??)
+    let leadership = tokio::select! {
+        leadership = elector.lead("import") => leadership?,
+        _ = terminate.recv() => anyhow::bail!("got SIGTERM before the import began"),
+    };
+    leadership.run_and_release(work).await?
 }
+// [lock]
 
-async fn work(leadership: Leadership) -> io::Result<()> {
-    for order in 1..=100 {
+async fn work(leadership: Leadership) -> anyhow::Result<()> {
+    for order in 1..=10 {
         tokio::time::sleep(Duration::from_secs(1)).await; // your work, with leadership.token()
-        println!("order {order}");
+        println!("imported order {order}");
         leadership.progress();
     }
     Ok(())

@@ -10,53 +10,58 @@
 //! Its work is to count: it reads a stream's last number from the store at `HOST:PORT`, and writes the next one. Two leaders at
 //! once would write the same number. The store refuses a token that is lower than one it has seen (`tools/demo/src/store.rs`).
 
-use std::{error::Error, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use leasewarden::{
-    FencingToken, LeaderElector, Leadership, LeaseLockService, LockService, Ttl, cluster,
-    election::{DeploymentMode, LeaderElectionCoordinator},
+    DeploymentMode, FencingToken, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
+    LockService, Ttl, cluster,
+    election::CoordinatorError,
     stores::{RedisLockService, SqliteLockService},
 };
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
-    signal::unix::{SignalKind, signal},
     time::sleep,
 };
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(false).init();
-    let mut terminate = signal(SignalKind::terminate())?;
     let mut arguments = std::env::args().skip(1);
     let (Some(place), Some(store)) = (arguments.next(), arguments.next()) else {
-        return Err("usage: worker PLACE HOST:PORT STREAM...".into());
+        anyhow::bail!("usage: worker PLACE HOST:PORT STREAM...");
     };
     let elector = LeaderElector::new(locks(&place).await?)
         .ttl(Ttl::from_secs(5)?)
         .watchdog(Duration::from_secs(4))?;
     let coordinator = LeaderElectionCoordinator::new(elector).spread();
-    for stream in arguments {
-        let store = store.clone();
-        coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
+    let add_streams = async {
+        for stream in arguments {
             let store = store.clone();
-            async move {
-                if let Err(error) = count(&leadership, &store).await {
-                    tracing::warn!(%error, "stopped counting {}", leadership.stream());
-                    leadership.fail(format!("could not count: {}", error.kind()));
-                }
+            coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
+                work(leadership, store.clone())
+            })?;
+            match coordinator.start(&stream) {
+                Err(CoordinatorError::ShutDown) => break,
+                started => started?,
             }
-        })?;
-        coordinator.start(&stream)?;
-        // Leaves the next stream to the other replicas, so that the demo does not have to wait for the first moves.
-        sleep(Duration::from_millis(500)).await;
-    }
-    terminate.recv().await;
-    coordinator.shutdown(Duration::from_secs(20)).await?;
+            // Leaves the next stream to the other replicas, so that the demo does not have to wait for the first moves.
+            sleep(Duration::from_millis(500)).await;
+        }
+        Ok(())
+    };
+    tokio::try_join!(coordinator.run_until_shutdown(), add_streams)?;
     Ok(())
 }
 
-async fn locks(place: &str) -> Result<Arc<dyn LockService>, Box<dyn Error>> {
+async fn work(leadership: Leadership, store: String) {
+    if let Err(error) = count(&leadership, &store).await {
+        tracing::warn!(%error, "stopped counting {}", leadership.stream());
+        leadership.fail(format!("could not count: {}", error.kind()));
+    }
+}
+
+async fn locks(place: &str) -> anyhow::Result<Arc<dyn LockService>> {
     Ok(if place.starts_with("redis") && place.contains("://") {
         Arc::new(RedisLockService::new(place)?)
     } else if place.contains('/') {

@@ -18,7 +18,7 @@ case ${STORE:-kubernetes}:${CLUSTER:-} in
 esac
 
 # The compiler starts now, beside the download of the server.
-exec 3< <(build --bin leasewarden --bin leasewarden-demo --bin controlplane --example worker && echo compiled)
+exec 3< <(build --bin leasewarden --bin leasewarden-demo --bin controlplane --example worker --example embed && echo compiled)
 fallback=''
 if [ -z "$place" ] && ! get_api_server; then
     place=--store=local

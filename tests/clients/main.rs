@@ -18,6 +18,7 @@ mod mistakes;
 mod promises;
 mod protocol;
 mod recipes;
+mod rust_examples;
 mod scripted;
 mod server;
 mod table;

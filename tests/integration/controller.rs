@@ -163,14 +163,22 @@ async fn work_that_a_shutdown_cancels_is_logged() {
 }
 
 #[test]
-fn the_page_shows_the_examples() {
+fn the_pages_show_the_examples() {
     for (name, source) in [
         ("controller", include_str!("../../examples/controller.rs")),
         ("flag", include_str!("../../examples/leader_flag.rs")),
+        ("job", include_str!("../../examples/job.rs")),
+        ("lock", include_str!("../../examples/watchdog.rs")),
         ("tasks", include_str!("../../examples/tasks.rs")),
     ] {
         let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
         let page = include_str!("../../docs/rust.md");
         assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");
     }
+    let shipping = include_str!("../../examples/shipping/src/main.rs");
+    assert!(include_str!("../../docs/rust-kubernetes.md").contains(shipping));
+    let (_comment, service) = include_str!("../../examples/embed.rs")
+        .split_once("\n\n")
+        .unwrap();
+    assert!(include_str!("../../README.md").contains(service));
 }

@@ -1,28 +1,18 @@
 //! The README's examples for two terminals, run as a reader runs them: in two terminals, with Ctrl-C in the first.
 
-use std::{
-    os::unix::{fs::PermissionsExt, process::CommandExt},
-    path::Path,
-};
+use std::{os::unix::process::CommandExt, path::Path};
 
 use leasewarden_harness::{Namespace, Process, Signal, blocking, built, command};
 use rustix::process::kill_process_group;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// `make test` has compiled the examples already, with other features. This runs them instead of compiling them again.
-const CARGO: &str = r#"#!/bin/sh
-case "$*" in
-"run --example "*) exec "$BINARIES/examples/$3" ;;
-esac
-"#;
-
 /// The commands of each example.
 fn commands() -> Vec<String> {
     let readme = std::fs::read_to_string(format!("{REPOSITORY}/README.md")).unwrap();
     readme
         .split(['\n', '`'])
-        .filter(|code| code.starts_with("target/debug/") || code.starts_with("cargo run "))
+        .filter(|code| code.starts_with("target/debug/"))
         // Cargo's configuration may have moved that folder.
         .map(|code| code.replace("target/debug", "\"$BINARIES\""))
         .collect()
@@ -35,11 +25,9 @@ impl Terminal {
     fn run(commands: &str, folder: &Path) -> Self {
         let program = built("leasewarden");
         let binaries = program.parent().unwrap();
-        let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
         let mut shell = command("sh");
         shell.args(["-c", commands]).current_dir(REPOSITORY);
         shell
-            .env("PATH", path)
             .env("BINARIES", binaries)
             .env("HOME", folder)
             .env("KUBECONFIG", folder.join("kubeconfig"));
@@ -71,19 +59,16 @@ async fn the_second_terminal_takes_over_when_the_first_is_stopped() {
     let mut namespace = Namespace::new("readme").await;
     namespace.put_into_kubeconfig();
     let folder = namespace.folder();
-    let cargo = folder.join("cargo");
-    std::fs::write(&cargo, CARGO).unwrap();
-    std::fs::set_permissions(&cargo, PermissionsExt::from_mode(0o755)).unwrap();
-
     let examples = commands();
     assert_eq!(examples.len(), 2);
-    for commands in examples {
+    for (commands, stream) in examples.into_iter().zip(["orders", "invoices"]) {
+        let leads = format!("this process leads {stream}");
         let first = Terminal::run(&commands, folder);
-        first.wait_for("this process leads orders");
+        first.wait_for(&leads);
         let second = Terminal::run(&commands, folder);
-        second.wait_for("standing by: orders is held by");
-        assert!(!second.shows("this process leads orders"));
+        second.wait_for(&format!("standing by: {stream} is held by"));
+        assert!(!second.shows(&leads));
         first.press_ctrl_c();
-        second.wait_for("this process leads orders");
+        second.wait_for(&leads);
     }
 }
