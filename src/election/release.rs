@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use http::StatusCode;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
@@ -25,8 +26,8 @@ const DENIAL_LIMIT: Duration = Duration::from_secs(5);
 pub(super) struct Releases {
     pub(super) under_way: TaskTracker,
     is_shutting_down: AtomicBool,
-    /// One time for all streams, because a coordinator stops them in turn, and their waits would add up.
-    denied_since: Mutex<Option<Instant>>,
+    /// Since when all tries are denied, and the latest status. A coordinator stops its streams in turn, so separate waits would add up.
+    denied: Mutex<Option<(Instant, StatusCode)>>,
 }
 
 impl Default for Releases {
@@ -37,7 +38,7 @@ impl Default for Releases {
         Self {
             under_way,
             is_shutting_down: AtomicBool::new(false),
-            denied_since: Mutex::default(),
+            denied: Mutex::default(),
         }
     }
 }
@@ -49,12 +50,22 @@ impl Releases {
 
     /// Records the result of a try, and returns how much of [`DENIAL_LIMIT`] is left. `Duration::MAX` if that limit does not apply.
     fn time_left_after(&self, error: Option<&LockError>) -> Duration {
-        let mut denied_since = lock(&self.denied_since);
-        if self.is_shutting_down.load(Relaxed) && error.is_some_and(LockError::is_denial) {
-            DENIAL_LIMIT.saturating_sub(denied_since.get_or_insert_with(Instant::now).elapsed())
-        } else {
-            *denied_since = None;
-            Duration::MAX
+        if !self.is_shutting_down.load(Relaxed) {
+            return Duration::MAX;
+        }
+        let mut denied = lock(&self.denied);
+        let status = match (error, *denied) {
+            // After a 401, the API server closes the connection, so the releases of other streams get no answer.
+            (Some(LockError::Unknown(_)), Some((_, StatusCode::UNAUTHORIZED))) => {
+                Some(StatusCode::UNAUTHORIZED)
+            }
+            _ => error.and_then(LockError::denial),
+        };
+        let since = denied.map_or_else(Instant::now, |(since, _)| since);
+        *denied = status.map(|status| (since, status));
+        match status {
+            Some(_) => DENIAL_LIMIT.saturating_sub(since.elapsed()),
+            None => Duration::MAX,
         }
     }
 }

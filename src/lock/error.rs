@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use http::StatusCode;
+
 use super::holder::is_endless_pause;
 
 /// A name, id or TTL that cannot be used. The text says why, and what is allowed.
@@ -78,9 +80,15 @@ impl LockError {
     pub(crate) const UNAUTHORIZED: &str = "the API server rejected this program's credentials (401)";
     pub(crate) const FORBIDDEN: &str = "missing permission (403)";
 
-    /// Whether the API server has rejected this program's credentials, or a permission is missing.
-    pub(crate) fn is_denial(&self) -> bool {
-        matches!(self, Self::ActionRequired(text) if text.starts_with(Self::UNAUTHORIZED) || text.starts_with(Self::FORBIDDEN))
+    /// The status, if the API server has rejected this program's credentials, or if a permission is missing.
+    pub(crate) fn denial(&self) -> Option<StatusCode> {
+        match self {
+            Self::ActionRequired(text) if text.starts_with(Self::UNAUTHORIZED) => {
+                Some(StatusCode::UNAUTHORIZED)
+            }
+            Self::ActionRequired(text) if text.starts_with(Self::FORBIDDEN) => Some(StatusCode::FORBIDDEN),
+            _ => None,
+        }
     }
 
     /// Whether this is [`Held`](Self::Held) or [`NotHeld`](Self::NotHeld). They say for certain that the instance does not hold the
