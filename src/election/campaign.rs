@@ -307,7 +307,8 @@ impl Election {
     /// Inside the work, this only begins to resign, and returns at once.
     ///
     /// # Errors
-    /// [`Unfinished`] if the lock was not released within `limit`. Exit anyway: it then expires.
+    /// [`Unfinished`] if the lock was not released within `limit`. Exit anyway: it then expires. A release that
+    /// [gives up earlier](LeaderElectionCoordinator::shutdown) only logs a warning.
     ///
     /// # Cancellation
     /// If you drop the future, the election still ends.

@@ -60,7 +60,6 @@ pub struct LeaderElectionCoordinator {
     elector: Arc<LeaderElector>,
     drain_timeout: Option<Duration>,
     streams: Mutex<Registry>,
-    liveness: Arc<Liveness>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
 }
@@ -124,11 +123,14 @@ impl LeaderElectionCoordinator {
     pub fn new(mut elector: LeaderElector) -> Self {
         // A shutdown concerns only the releases of these streams.
         elector.releases = Arc::default();
+        let ttl = elector.ttl.as_duration();
+        elector.liveness = elector
+            .watchdog
+            .map(|watchdog| Arc::new(Liveness::new(watchdog, ttl)));
         Self {
             drain_timeout: elector.drain_timeout,
             elector: Arc::new(elector.obeying_claims()),
             streams: Mutex::default(),
-            liveness: Arc::default(),
             leaving: Arc::default(),
         }
     }
@@ -203,7 +205,6 @@ impl LeaderElectionCoordinator {
             elector: Arc::clone(&self.elector),
             drain_timeout: self.drain_timeout,
             shutdown: Arc::clone(&streams.shutdown),
-            liveness: Arc::clone(&self.liveness),
             status: watch::Sender::new(status),
         });
         let run = lock(&self.leaving).remove(&name);
@@ -226,6 +227,10 @@ impl LeaderElectionCoordinator {
                 .entries
                 .remove(&name)
                 .ok_or_else(|| CoordinatorError::Unknown(name.to_string()))?;
+            // The check may fail only for this name. The next stream that is registered gets a new one.
+            streams
+                .permissions
+                .take_if(|(checked, permissions)| *checked == name && permissions.problem().is_some());
             if let Some(run) = entry.run.clone().filter(|run| !run.stopped.is_cancelled()) {
                 run.stop.cancel();
                 leaving.insert(name.clone(), run);

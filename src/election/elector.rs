@@ -18,6 +18,7 @@ use super::{
     instance::{Answer, Instance},
     leader::Leader,
     leadership::Leadership,
+    liveness::Liveness,
     queue::Queues,
     release::Releases,
     standby::Stall,
@@ -72,6 +73,7 @@ pub struct LeaderElector {
     pub(super) leader: Option<watch::Sender<Leader>>,
     /// Only an `Election` has one.
     pub(super) contact: Option<Arc<Contact>>,
+    pub(super) liveness: Option<Arc<Liveness>>,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
     pub(super) releases: Arc<Releases>,
@@ -101,6 +103,7 @@ impl LeaderElector {
             listener: Listener::default(),
             leader: None,
             contact: None,
+            liveness: None,
             replica: None,
             releases: Arc::default(),
             missed_hold: Arc::default(),

@@ -166,6 +166,9 @@ impl Instance {
             answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);
+                    if let Some(liveness) = &self.elector.liveness {
+                        liveness.watch(&leadership);
+                    }
                     let stop = Arc::clone(leadership.stop());
                     let work = Arc::clone(leadership.work());
                     if let Some(seat) = seat {

@@ -1,45 +1,48 @@
 //! Decides whether stalled work keeps a coordinator from competing for so long that the process should be restarted.
 //!
-//! The answer comes from the clock, and not from a timer, because blocked work can stop all timers of the program's runtime.
+//! Blocked code can stop all tasks and timers of the program's runtime, even before the work has begun. So the thread that wins a lock
+//! records its leadership here, and the answer comes from the clock.
 
 use std::{collections::HashMap, sync::Mutex, time::Duration};
 
 use super::leadership::{Leadership, WeakLeadership};
 use crate::{lock::StreamName, support::mutex::lock};
 
-/// The leaderships with a watchdog whose end a stream still waits for. That includes streams which were unregistered.
-#[derive(Default)]
-pub(super) struct Liveness(Mutex<HashMap<StreamName, Watched>>);
-
-struct Watched {
-    leadership: WeakLeadership,
+/// Only a coordinator with a watchdog has this.
+pub(super) struct Liveness {
     watchdog: Duration,
-    /// How long the work may still run after it has stalled.
-    limit: Duration,
+    ttl: Duration,
+    /// Those whose end a stream still waits for, even if it was unregistered.
+    leaderships: Mutex<HashMap<StreamName, WeakLeadership>>,
 }
 
 impl Liveness {
-    pub(super) fn watch(&self, leadership: &Leadership, watchdog: Duration, limit: Duration) {
-        let watched = Watched {
-            leadership: leadership.downgrade(),
+    pub(super) fn new(watchdog: Duration, ttl: Duration) -> Self {
+        Self {
             watchdog,
-            limit,
-        };
-        lock(&self.0).insert(leadership.stream().clone(), watched);
+            ttl,
+            leaderships: Mutex::default(),
+        }
+    }
+
+    pub(super) fn watch(&self, leadership: &Leadership) {
+        lock(&self.leaderships).insert(leadership.stream().clone(), leadership.downgrade());
     }
 
     pub(super) fn forget(&self, stream: &StreamName) {
-        lock(&self.0).remove(stream);
+        lock(&self.leaderships).remove(stream);
     }
 
     pub(super) fn has_stuck_work(&self) -> bool {
-        lock(&self.0).values().any(|watched| {
-            watched.leadership.upgrade().is_some_and(|leadership| {
-                leadership
-                    .now()
-                    .since(leadership.work().stalls_at(watched.watchdog))
-                    >= watched.limit
-            })
-        })
+        let is_stuck = |leadership: Leadership| {
+            let work = leadership.work();
+            let drain_timeout = work.drain_timeout().unwrap_or_default();
+            let limit = self.watchdog.max(self.ttl).max(drain_timeout);
+            leadership.now().since(work.stalls_at(self.watchdog)) >= limit
+        };
+        lock(&self.leaderships)
+            .values()
+            .filter_map(WeakLeadership::upgrade)
+            .any(is_stuck)
     }
 }

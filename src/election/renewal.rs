@@ -88,7 +88,8 @@ impl Instance {
             self.report_lost(state, stop);
             // From this moment on, a contender whose clock runs too fast may take the lock.
             self.warn_unless_closed(state, now()).await;
-            let _ = Box::pin(timeout(work.drain_timeout(), state.closed())).await;
+            let drain_timeout = work.drain_timeout().unwrap_or(Duration::MAX);
+            let _ = Box::pin(timeout(drain_timeout, state.closed())).await;
             return None;
         }
         self.elector.listener.notify(|| ElectionEvent::Released {

@@ -15,7 +15,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    elector::LeaderElector, leadership::Leadership, liveness::Liveness, shutdown::Shutdown, stop::StopReason,
+    elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
     validity::LeadershipLost,
 };
 use crate::{
@@ -106,7 +106,6 @@ pub(super) struct RegisteredStream {
     /// `None` stands for the TTL.
     pub(super) drain_timeout: Option<Duration>,
     pub(super) shutdown: Arc<Shutdown>,
-    pub(super) liveness: Arc<Liveness>,
     pub(super) status: watch::Sender<StreamStatus>,
 }
 
@@ -131,10 +130,6 @@ impl RegisteredStream {
             };
             self.set_role(role, leadership.token());
             leadership.work().set_drain_timeout(self.drain_timeout());
-            if let (Role::Leader, Some(watchdog)) = (role, self.elector.watchdog) {
-                let limit = watchdog.max(ttl()).max(self.drain_timeout());
-                self.liveness.watch(&leadership, watchdog, limit);
-            }
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;
             if matches!(end, WorkEnd::Panicked(_)) {
@@ -151,13 +146,21 @@ impl RegisteredStream {
                 self.set_role(Role::Standby, None);
             }
             Box::pin(self.release(leadership)).await;
-            self.liveness.forget(&self.name);
+            self.forget_leadership();
             if ended_by_itself {
                 failures = failures.saturating_add(1);
                 Box::pin(stop.run_until_cancelled(sleep(backoff(ttl() / 15, ttl() * 4, failures)))).await;
             }
         }
+        // The lock may have been won just as the stream was stopped.
+        self.forget_leadership();
         self.set_role(Role::Stopped, None);
+    }
+
+    fn forget_leadership(&self) {
+        if let Some(liveness) = &self.elector.liveness {
+            liveness.forget(&self.name);
+        }
     }
 
     fn drain_timeout(&self) -> Duration {

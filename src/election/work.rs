@@ -190,8 +190,8 @@ impl Work {
         lock(&self.facts).drain_timeout = Some(timeout);
     }
 
-    pub(super) fn drain_timeout(&self) -> Duration {
-        lock(&self.facts).drain_timeout.unwrap_or(Duration::MAX)
+    pub(super) fn drain_timeout(&self) -> Option<Duration> {
+        lock(&self.facts).drain_timeout
     }
 
     /// The last clone of the leadership is gone. `otherwise` counts unless an outcome is known.

@@ -13,7 +13,7 @@ use std::{
 use async_trait::async_trait;
 use leasewarden::{
     FencingToken, Grant, InstanceId, LockError, LockService, LockState, StreamName, Ttl,
-    lock::{Clock, InMemoryLockService, ManualClock, Moment, NotHeld},
+    lock::{Clock, InMemoryLockService, ManualClock, Moment, NotHeld, Notes},
 };
 use tokio::{task::yield_now, time::sleep};
 
@@ -64,6 +64,7 @@ impl Faulty {
             "all streams have one lock" => "the only one".to_owned(),
             "stream names ignore case" => name.to_lowercase(),
             "stream names are cut off" => name.chars().take(63).collect(),
+            "a prefix is added, but not for notes" => format!("shop/{name}"),
             _ => return stream.clone(),
         };
         StreamName::new(name).unwrap()
@@ -252,6 +253,10 @@ impl LockService for Faulty {
             "earlier changes are not told" if is_free().await => pending().await,
             _ => self.locks.changed(stream, instance, held).await,
         }
+    }
+
+    fn notes(&self) -> Option<Notes> {
+        self.locks.notes()
     }
 
     fn clock(&self) -> &dyn Clock {

@@ -91,6 +91,10 @@ const FOUND_BY: &[(&str, &str)] = &[
     ("all streams have one lock", "streams_are_independent"),
     ("stream names ignore case", "stream_names_are_compared_exactly"),
     ("stream names are cut off", "stream_names_are_compared_exactly"),
+    (
+        "a prefix is added, but not for notes",
+        "notes_refer_to_the_same_locks",
+    ),
     ("instance ids ignore case", "instance_ids_are_compared_exactly"),
     ("locks expire early", "a_lock_is_never_granted_before_it_expires"),
     (

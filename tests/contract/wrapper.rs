@@ -1,16 +1,15 @@
-//! A wrapper that adds a prefix must not pass on a call without it.
+//! A wrapper that passes `lock_request` on must not forget there what it adds to the other methods.
 
 use async_trait::async_trait;
 use leasewarden::{
     Grant, InstanceId, LockError, LockService, LockState, StreamName, Ttl,
-    lock::{InMemoryLockService, LockRequest, Notes},
+    lock::{InMemoryLockService, LockRequest},
     testkit::Contract,
 };
 
 struct Prefixed {
     inner: InMemoryLockService,
     forgets_requests: bool,
-    forwards_notes: bool,
 }
 
 fn prefixed(stream: &StreamName) -> StreamName {
@@ -43,14 +42,6 @@ impl LockService for Prefixed {
     async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
         self.inner.record(&prefixed(stream)).await
     }
-
-    fn notes(&self) -> Option<Notes> {
-        if self.forwards_notes {
-            self.inner.notes()
-        } else {
-            None
-        }
-    }
 }
 
 #[tokio::test]
@@ -60,29 +51,11 @@ async fn the_kit_finds_requests_that_change_another_lock_than_the_methods() {
         let [one, another] = [locks.peer(), locks].map(|inner| Prefixed {
             inner,
             forgets_requests,
-            forwards_notes: false,
         });
         let report = Contract::new(one, another)
             .only("a_held_lock_is_refused_to_others")
             .run()
             .await;
         assert_eq!(crate::failed(&report).len(), usize::from(forgets_requests));
-    }
-}
-
-#[tokio::test]
-async fn the_kit_finds_notes_that_refer_to_other_locks() {
-    for forwards_notes in [false, true] {
-        let locks = InMemoryLockService::new();
-        let [one, another] = [locks.peer(), locks].map(|inner| Prefixed {
-            inner,
-            forgets_requests: false,
-            forwards_notes,
-        });
-        let report = Contract::new(one, another)
-            .only("notes_refer_to_the_same_locks")
-            .run()
-            .await;
-        assert_eq!(crate::failed(&report).len(), usize::from(forwards_notes));
     }
 }

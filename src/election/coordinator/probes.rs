@@ -1,7 +1,10 @@
 //! The answers of a coordinator to the probes of Kubernetes.
 
-use super::LeaderElectionCoordinator;
-use crate::{election::Role, support::runtime};
+use super::{Entry, LeaderElectionCoordinator};
+use crate::{
+    election::{Role, liveness::Liveness},
+    support::runtime,
+};
 
 impl LeaderElectionCoordinator {
     /// For a liveness probe: false if only a restart of this process helps. An outage of the store does not count.
@@ -10,7 +13,8 @@ impl LeaderElectionCoordinator {
     /// After a stall, the work has the longest of the watchdog, the TTL and the drain timeout to end, and to drop all clones of its
     /// [`Leadership`](crate::Leadership). Then this is false until it has done so. It is also false while the thread that renews the locks is blocked.
     pub fn is_alive(&self) -> bool {
-        runtime::is_alive() && !self.liveness.has_stuck_work()
+        let liveness = self.elector.liveness.as_deref();
+        runtime::is_alive() && !liveness.is_some_and(Liveness::has_stuck_work)
     }
 
     /// For a readiness probe: true until the coordinator is shut down. A standby is ready too. Otherwise a rolling update would
@@ -23,11 +27,8 @@ impl LeaderElectionCoordinator {
         let streams = self.streams();
         let may_lead = streams.permissions.as_ref().is_none_or(|(name, permissions)| {
             // The check backs off, so it may not know yet of a permission with which this process has already won.
-            let role = streams
-                .entries
-                .get(name)
-                .map(|entry| entry.stream.status.borrow().role);
-            permissions.problem().is_none() || role == Some(Role::Leader)
+            let leads = |entry: &Entry| entry.stream.status.borrow().role == Role::Leader;
+            permissions.problem().is_none() || streams.entries.get(name).is_some_and(leads)
         });
         may_lead && !streams.shutdown.has_begun()
     }

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, future::pending, io, sync::Arc, time::Duration};
 
 use tokio::{
-    select,
+    join, select,
     time::{Instant, timeout},
 };
 
@@ -47,6 +47,9 @@ impl LeaderElectionCoordinator {
     /// The work is cancelled after the [drain timeout](Self::drain_timeout), or on a second Ctrl-C. Unless you have set that timeout,
     /// the shutdown ends within 25 s. Signals no longer end the process by themselves, so exit when this returns.
     ///
+    /// Work that blocks its thread cannot be cancelled. It can also delay this call, and Tokio waits for it when `main` returns. So run
+    /// blocking code with `spawn_blocking`, and call [`std::process::exit`] after an error if it can hang.
+    ///
     /// # Errors
     /// [`CoordinatorError::Unfinished`] if some streams did not stop in time, [`CoordinatorError::Signals`] or [`CoordinatorError::NoRuntime`].
     ///
@@ -82,7 +85,7 @@ impl LeaderElectionCoordinator {
         let stopped = async {
             match limit_of_caller {
                 // A shutdown of our own would change the pace and the limit that the caller has chosen.
-                Some(left) => self.wait_until_stopped(left).await,
+                Some(left) => join!(self.wait_until_stopped(left), self.elector.leave(left / 10)).0,
                 None => self.shutdown(self.shutdown_limit()).await,
             }
         };
@@ -91,6 +94,10 @@ impl LeaderElectionCoordinator {
             result = stopped => result,
             never = self.cancel_work_on(second_signal) => match never {},
         };
+        if let Err(error) = result.clone() {
+            // Tokio waits for a blocked thread before `main` can print this.
+            emit(move || tracing::error!(target: ELECTION, "{error}"));
+        }
         flush().await;
         Ok(result?)
     }
@@ -124,7 +131,8 @@ impl LeaderElectionCoordinator {
     /// `terminationGracePeriodSeconds` must cover `limit` and your `preStop` hook.
     ///
     /// A standby whose acquisition has no answer waits for 2 s, or for an eighth of the TTL if that is longer. If that acquisition was
-    /// applied and your program exits, the lock stays held until it expires.
+    /// applied and your program exits, the lock stays held until it expires. So does a lock whose release fails for a TTL, or gets only
+    /// 401 or 403 for 5 s. That logs a warning, but is no error.
     ///
     /// # Errors
     /// [`Unfinished`] if some streams did not stop within `limit`.

@@ -63,6 +63,9 @@ async fn a_coordinator_checks_once_for_its_first_stream_with_a_lock() {
     let register = |name, mode| coordinator.register(name, mode, |_| async {}).unwrap();
     register("cache", DeploymentMode::AllInstances);
     assert!(coordinator.is_ready());
+    register("gone", DeploymentMode::SingleLeader);
+    coordinator.unregister("gone").await.unwrap();
+    assert!(coordinator.is_ready());
     register("orders", DeploymentMode::SingleLeader);
     assert!(!coordinator.is_ready(), "it has no answer yet");
     sleep(SECOND * 600).await;

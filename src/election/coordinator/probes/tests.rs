@@ -86,8 +86,28 @@ async fn a_blocked_runtime_is_noticed_even_if_the_lock_was_lost_before_the_stall
     let (coordinator, mut clones) = hanging(elector.watchdog(secs(1.0)).unwrap(), SingleLeader);
     let leadership = clones.recv().await.unwrap();
     locks.take_over(leadership.stream(), "other");
+    block_while_alive(&coordinator);
+}
+
+#[tokio::test]
+async fn a_standby_whose_runtime_is_blocked_is_noticed_when_it_has_won_the_lock() {
+    let locks = InMemoryLockService::new();
+    let other = LeaderElector::new(locks.peer()).ttl(Ttl::from_secs(3600).unwrap());
+    let leadership = other.lead("orders").await.unwrap();
+    let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(1).unwrap());
+    let (coordinator, _) = hanging(elector.watchdog(secs(1.0)).unwrap(), SingleLeader);
+    let mut status = coordinator.watch("orders").unwrap();
+    status
+        .wait_for(|status| status.role == Role::Standby)
+        .await
+        .unwrap();
+    drop(leadership);
+    block_while_alive(&coordinator);
+}
+
+/// Blocks the only thread of the runtime.
+fn block_while_alive(coordinator: &LeaderElectionCoordinator) {
     let deadline = Instant::now() + secs(120.0);
-    // This blocks the only thread of the runtime.
     while coordinator.is_alive() {
         assert!(Instant::now() < deadline);
         std::thread::sleep(secs(0.05));

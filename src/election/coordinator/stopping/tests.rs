@@ -66,7 +66,7 @@ async fn the_shutdown_of_another_task_ends_it_with_that_limit() {
             coordinator.shutdown(secs(limit)).await
         };
         let running = coordinator
-            .run_until_shutdown()
+            .run_until(pending(), pending())
             .inspect(|_| assert_took(began, 1.0 + takes));
         let (ours, theirs) = tokio::join!(running, other);
         assert_eq!(ours.is_ok(), is_answered);
@@ -87,7 +87,7 @@ async fn if_the_work_shuts_down_it_returns_only_after_the_release() {
     coordinator
         .register_fallible("orders", DeploymentMode::SingleLeader, work)
         .unwrap();
-    tokio::spawn(async move { coordinator.run_until_shutdown().await })
+    tokio::spawn(async move { coordinator.run_until(pending(), pending()).await })
         .await
         .unwrap()
         .unwrap();
@@ -99,6 +99,6 @@ async fn after_a_shutdown_it_starts_nothing() {
     let store = Store::new();
     let coordinator = service(store.elector(15), 0.0);
     coordinator.shutdown(secs(25.0)).await.unwrap();
-    coordinator.run_until_shutdown().await.unwrap();
+    coordinator.run_until(pending(), pending()).await.unwrap();
     assert_eq!(store.state().requests, 0);
 }
