@@ -12,8 +12,9 @@ async fn main() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let elector = LeaderElector::new(LeaseLockService::connect().await?).min_hold(Duration::from_secs(1800));
     let answer = tokio::select! {
-        answer = elector.try_lead("report") => answer, // waits while the store is down
+        biased;
         _ = terminate.recv() => anyhow::bail!("got SIGTERM before the report began"),
+        answer = elector.try_lead("report") => answer, // waits while the store is down
     };
     match answer {
         Err(LockError::Held { holder, .. }) => println!("skipped: {holder} has the lock"),

@@ -12,8 +12,9 @@ async fn main() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let elector = LeaderElector::new(LeaseLockService::connect().await?).watchdog(Duration::from_secs(60))?;
     let leadership = tokio::select! {
-        leadership = elector.lead("import") => leadership?,
+        biased;
         _ = terminate.recv() => anyhow::bail!("got SIGTERM before the import began"),
+        leadership = elector.lead("import") => leadership?,
     };
     leadership.run_and_release(work).await?
 }

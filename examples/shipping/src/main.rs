@@ -1,9 +1,9 @@
-use std::{env, net::SocketAddr, sync::Arc, time::Duration};
+use std::{env, net::SocketAddr, sync::Arc, thread, time::Duration};
 
 use anyhow::{Context, Result};
 use axum::{Router, http::StatusCode, routing::get};
 use leasewarden::{DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService};
-use tokio::{net::TcpListener, time::sleep};
+use tokio::{net::TcpListener, runtime, time::sleep};
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -16,7 +16,7 @@ async fn main() -> Result<()> {
         .crash_takeover(true);
     let coordinator = Arc::new(LeaderElectionCoordinator::new(elector));
     coordinator.register_fallible("shipping", DeploymentMode::SingleLeader, work)?;
-    start_probe_server(&coordinator).await?;
+    start_probe_server(&coordinator)?;
     Ok(coordinator.run_until_shutdown().await?)
 }
 
@@ -30,7 +30,7 @@ async fn work(leadership: Leadership) -> Result<()> {
     Ok(())
 }
 
-async fn start_probe_server(coordinator: &Arc<LeaderElectionCoordinator>) -> Result<()> {
+fn start_probe_server(coordinator: &Arc<LeaderElectionCoordinator>) -> Result<()> {
     let probe = |check: fn(&LeaderElectionCoordinator) -> bool| {
         let coordinator = Arc::clone(coordinator);
         get(async move || {
@@ -44,9 +44,11 @@ async fn start_probe_server(coordinator: &Arc<LeaderElectionCoordinator>) -> Res
         .route("/readyz", probe(LeaderElectionCoordinator::is_ready));
     // The first address also accepts IPv4. The second is for nodes without IPv6.
     let addresses: [SocketAddr; 2] = ["[::]:8080".parse()?, "0.0.0.0:8080".parse()?];
-    let listener = TcpListener::bind(&addresses[..])
-        .await
-        .context("cannot listen on port 8080")?;
-    tokio::spawn(axum::serve(listener, routes).into_future());
+    let listener = std::net::TcpListener::bind(&addresses[..]).context("cannot listen on port 8080")?;
+    listener.set_nonblocking(true)?;
+    // On the work's runtime, one slow blocking call could silence the probes.
+    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let server = async { axum::serve(TcpListener::from_std(listener)?, routes).await };
+    thread::spawn(move || runtime.block_on(server));
     Ok(())
 }

@@ -68,6 +68,11 @@ fn the_guide_leads_to_three_pods_that_survive_its_faults() {
     keep("shipping-crash.json", &crashed.to_string());
     let stalled = break_leader(&namespace, "block");
     assert_eq!(stalled["outcome"], "Stalled", "{stalled}");
+    eventually("the probe has had an answer, and not a timeout", || {
+        namespace
+            .kubectl(&["get", "events"])
+            .contains("Liveness probe failed: HTTP probe failed with statuscode: 503")
+    });
     a_rollout_without_the_role_stops(&namespace);
     no_pod_is_killed_when_all_is_deleted(&namespace);
 }
