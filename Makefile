@@ -47,7 +47,7 @@ endif
 CHECK_QUICK := fmt-check lint-scripts spelling links dependencies
 CHECK_COMPILED := clippy docs released-api lint-clients
 RELEASE_CHECK := test-release test-recovery test-1.32 test-bare recording-check released-api features consumer package lint-rivals oldest-rust \
-  other-systems install-check dist dist-check e2e-release
+  other-systems install-check docker-build-check dist dist-check e2e-release
 
 help:
 	@awk 'BEGIN { FS = ":.*## " } /^##@/ { print substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -68,6 +68,7 @@ fmt: ## Format the code
 	cargo fmt --all $(FMT)
 	cargo fmt --manifest-path tests/consumer/Cargo.toml $(FMT)
 	cargo fmt $(RIVALS) $(FMT)
+	rustfmt --edition 2024 $(FMT) examples/shipping/src/main.rs
 
 build: ## Compile the program, the tools and the examples
 	cargo build $(WORKSPACE) --bins --examples
@@ -235,6 +236,9 @@ other-systems:
 
 install-check:
 	hack/install-check.sh
+
+docker-build-check:
+	hack/docker-build-check.sh
 
 dist-check:
 	$(call with,helm) hack/dist-check.sh target/dist

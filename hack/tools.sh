@@ -36,6 +36,7 @@ node            conda  24.9.0    nodejs
 mvn             conda  3.9.16    maven openjdk=21.0.10
 cargo           conda  1.89.0    rust
 rustc           conda  1.96.0    rust rust-std-aarch64-apple-darwin rust-std-x86_64-pc-windows-msvc
+rustc           conda  1.94.0    rust rust-std-aarch64-unknown-linux-gnu rust-std-x86_64-unknown-linux-gnu
 wheel           conda  0.45.1    wheel python=3.12
 cargo-nextest   conda  0.9.132
 cargo-deny      conda  0.19.0
