@@ -51,7 +51,8 @@ SH
     # Optimization would only make the check slow.
     buildah config --env=CARGO_{HOME=/usr/local/cargo,HTTP_CAINFO=/opt/host.crt} \
         --env=CARGO_PROFILE_{RELEASE_OPT_LEVEL=0,LTO_LTO=off,LTO_CODEGEN_UNITS=16} "$base"
-    buildah commit --quiet "$base" "docker.io/library/$(grep -o 'rust:[0-9.]*-bookworm' Dockerfile)"
+    buildah commit --quiet "$base" docker.io/library/rust:1-bookworm
+    buildah tag rust:1-bookworm "docker.io/library/$(grep -o 'rust:[0-9.]*-bookworm' Dockerfile)"
 }
 
 # Builds the image of a folder in $work. The names of the compiled crates must match the pattern.

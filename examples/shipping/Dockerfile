@@ -1,6 +1,7 @@
 # docker build --build-context leasewarden=../leasewarden --tag shipping:1 .
 
-FROM rust:1.95-bookworm AS build
+# If you pin a version, it must not be older than the Rust that wrote your Cargo.lock.
+FROM rust:1-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends rsync && rm -rf /var/lib/apt/lists/*
 # Cargo needs only these parts of your clone.
 COPY --from=leasewarden Cargo.toml /src/leasewarden/Cargo.toml
