@@ -67,8 +67,9 @@ build() { # folder, occasion, pattern, options...
 
 # Runs the entrypoint as the image's user.
 prints() { # image, text, arguments...
-    local said
-    said=$(buildah run "$(buildah from --pull-never "$1")" "$(buildah inspect --format '{{index .OCIv1.Config.Entrypoint 0}}' "$1")" "${@:3}" 2>&1) || true
+    local said entrypoint
+    read -ra entrypoint <<<"$(buildah inspect --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}' "$1")"
+    said=$(buildah run "$(buildah from --pull-never "$1")" "${entrypoint[@]}" "${@:3}" 2>&1) || true
     [[ $said = *"$2"* ]] || die "$1 should print '$2', but printed: $said"
 }
 

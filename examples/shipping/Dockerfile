@@ -18,8 +18,9 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
     && cp /cache/target/release/shipping /usr/local/bin/
 
 FROM debian:bookworm-slim
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/*
 COPY --from=build /usr/local/bin/shipping /usr/local/bin/
 # With runAsNonRoot, Kubernetes needs a numeric user.
 USER 65532:65532
-ENTRYPOINT ["/usr/local/bin/shipping"]
+# A container's first process ignores SIGTERM until it has a handler. With tini, the signal also ends a program that is still starting.
+ENTRYPOINT ["tini", "--", "/usr/local/bin/shipping"]

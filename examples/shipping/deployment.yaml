@@ -40,6 +40,11 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           ports: [{name: probes, containerPort: 8080}]
+          # The program may take 5 minutes to start.
+          startupProbe:
+            httpGet: {path: /livez, port: probes}
+            periodSeconds: 2
+            failureThreshold: 150
           # A Pod without the permission to lead never becomes ready, which stops its rollout. Standbys are ready.
           readinessProbe:
             httpGet: {path: /readyz, port: probes}

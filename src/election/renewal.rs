@@ -246,7 +246,7 @@ impl Instance {
                 let stream = self.stream.clone();
                 emit(move || tracing::error!(
                     target: ELECTION, %stream,
-                    "this process no longer leads {stream}, but its work may still run: a clone of the Leadership has not been dropped yet"
+                    "this process no longer leads {stream}, but its work may still run: a clone of the Leadership has not been dropped yet, or the work blocks its thread"
                 ));
             }
         }

@@ -134,6 +134,19 @@ impl LeaderElectionCoordinator {
     /// applied and your program exits, the lock stays held until it expires. So does a lock whose release fails for a TTL, or gets only
     /// 401 or 403 for 5 s. That logs a warning, but is no error.
     ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(coordinator: leasewarden::LeaderElectionCoordinator, listener: tokio::net::TcpListener) -> anyhow::Result<()> {
+    /// # let (routes, stop) = (axum::Router::new(), tokio_util::sync::CancellationToken::new());
+    /// let server = axum::serve(listener, routes).with_graceful_shutdown(stop.clone().cancelled_owned());
+    /// let server = tokio::spawn(server.into_future());
+    /// coordinator.start_all()?;
+    /// stop.cancelled().await; // your signal handler cancels this token
+    /// coordinator.shutdown(Duration::from_secs(25)).await?;
+    /// server.await??;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Unfinished`] if some streams did not stop within `limit`.
     ///
