@@ -12,6 +12,8 @@ use crate::program::targets;
 
 /// How long a client may take for the head of a request.
 const HEAD_LIMIT: Duration = Duration::from_secs(10);
+/// The largest head, in bytes. With hyper's default of 408 KiB, a few hundred connections would use up a Pod's memory.
+const HEAD_MAX: usize = 32 * 1024;
 
 /// Serves these routes until dropped.
 pub(crate) async fn serve(listener: TcpListener, routes: Router) {
@@ -46,7 +48,11 @@ where
     A::Service: axum_server::service::SendService<axum::http::Request<hyper::body::Incoming>> + Send,
     A::Future: Send,
 {
-    server.http_builder().http1().header_read_timeout(HEAD_LIMIT);
+    server
+        .http_builder()
+        .http1()
+        .header_read_timeout(HEAD_LIMIT)
+        .max_buf_size(HEAD_MAX);
     let result = server
         .first_request_timeout(HEAD_LIMIT)
         .serve(routes.into_make_service())
