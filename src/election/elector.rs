@@ -1,4 +1,4 @@
-//! [`LeaderElector`]: waits for its turn to lead.
+//! [`LeaderElector`]: has the settings of an election, and waits for a lock.
 
 use std::{
     collections::HashMap,
@@ -59,6 +59,8 @@ pub struct LeaderElector {
     pub(super) patience: Duration,
     /// Whether the caller is `try_lead`, and so has a job.
     pub(super) tries_once: bool,
+    /// Whether the work is known to end by itself, as a job or a plain lock does.
+    pub(super) is_finite: bool,
     pub(super) crash_takeover: bool,
     pub(super) watchdog: Option<Duration>,
     /// `None` stands for the TTL.
@@ -93,6 +95,7 @@ impl LeaderElector {
             wait: Duration::MAX,
             patience: Duration::MAX,
             tries_once: false,
+            is_finite: false,
             crash_takeover: false,
             watchdog: None,
             drain_timeout: None,
@@ -283,6 +286,12 @@ impl LeaderElector {
                 tracing::warn!(target: ELECTION, "cannot spread streams, because this lock service does not pass on LockService::notes. Leader election goes on without that");
             }),
         }
+    }
+
+    /// For a job or a plain lock. Spreading neither moves nor counts it, and it may run to its end before a transfer or a pause.
+    pub(crate) fn for_finite_work(mut self) -> Self {
+        self.is_finite = true;
+        self
     }
 
     /// From now on, releases give up soon if this process has lost its permission.

@@ -90,7 +90,7 @@ impl Instance {
             .elector
             .replica
             .as_ref()
-            .map(|replica| replica.seat(&self.stream));
+            .map(|replica| replica.seat(&self.stream, self.elector.is_finite));
         let Elected {
             state,
             stop,
@@ -118,8 +118,9 @@ impl Instance {
             end: held_until,
             report,
         };
-        // After a move, a minimum hold would keep the next leader waiting.
-        if was_accepted && !stop.has(StopReason::Moved) && self.clock().now() < hold.end {
+        // After a move, a minimum hold would keep the next leader waiting. But a job that has run to its end must not run again.
+        let is_complete = self.elector.is_finite && hold.report.outcome == Some(Outcome::Finished);
+        if was_accepted && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end {
             let reason = state.borrow().why_lost(&self.stream).reason;
             let extension = match (valid_until, reason) {
                 (Some(valid_until), _) => Box::pin(self.extend(&hold, valid_until)).await,

@@ -155,7 +155,8 @@ impl Instance {
     fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
         let (now, ttl) = (self.clock().now(), self.elector.ttl);
         let mut report = work.report(now, self.elector.watchdog);
-        let blocks_move = work.blocks_move(now, ttl.as_duration(), self.elector.watchdog.is_some());
+        let blocks_move = !self.elector.is_finite
+            && work.blocks_move(now, ttl.as_duration(), self.elector.watchdog.is_some());
         if blocks_move {
             report.has_recovered = false;
             report.problem.get_or_insert_with(|| {

@@ -169,7 +169,18 @@ impl Command {
                     break next;
                 }
                 Some(None) => self.has_stopped = true,
-                _ => {}
+                Some(Some(_)) => {
+                    // A job that runs to its end keeps its minimum hold.
+                    let hold = self.store.minimum_hold(&stream).await;
+                    if self
+                        .tolerate(hold)?
+                        .flatten()
+                        .is_some_and(|hold| hold.token == leader.token)
+                    {
+                        return Err(self.only_hold_is_left());
+                    }
+                }
+                None => {}
             }
             if let Some(target) = target.as_ref().filter(|_| has_read)
                 && !self
@@ -204,9 +215,7 @@ impl Command {
                 .ok_or_else(|| refusal(format!("nobody leads {stream}, so there is nothing to transfer")))?;
             self.refuse_if_paused(&leader.holder)?;
             if persist(|| self.store.minimum_hold(stream)).await?.is_some() {
-                return Err(refusal(format!(
-                    "the work on {stream} has ended, and only its minimum hold is left, so there is nothing to transfer"
-                )));
+                return Err(self.only_hold_is_left());
             }
             if leader.token.is_some() {
                 return Ok(leader);
@@ -220,6 +229,13 @@ impl Command {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn only_hold_is_left(&self) -> LockError {
+        refusal(format!(
+            "the work on {} has ended, and only its minimum hold is left, so there is nothing to transfer",
+            self.stream
+        ))
     }
 
     /// Whether `to` means the leader. For a moment after a move, its note may still say that it stands by.
@@ -247,7 +263,7 @@ impl Command {
         Err(refusal(match named[..] {
             [target] => return Ok(Arc::clone(target)),
             [] if standbys.is_empty() => format!(
-                "{to:?} is no standby of {stream}, which has none that can be chosen. Only replicas with spreading switched on can be"
+                "{to:?} is no standby of {stream}, which has none that can be chosen. Only replicas with spreading switched on can be, and only for a service"
             ),
             [] => format!(
                 "{to:?} is no standby of {stream}. Choose one of {}",

@@ -83,7 +83,8 @@ impl Exchange {
                 let is_refused = matches!(error, LockError::ActionRequired(_));
                 next_tick = Instant::now() + backoff(TICK, TICK * if is_refused { 60 } else { 4 }, failures);
                 // Until this replica leads, the election probably has the same problem, and explains it better.
-                let is_news = failures >= 3 || (is_refused && !lock(&self.state).note().leads.is_empty());
+                let is_news =
+                    failures >= 3 || (is_refused && !lock(&self.state).full_note().leads.is_empty());
                 if is_news && logged.is_due((), WARN_AGAIN) {
                     self.log(error);
                 }
@@ -102,7 +103,7 @@ impl Exchange {
         }
         let (own, spreads) = {
             let state = lock(&self.state);
-            (state.note(), state.settled_at.is_some())
+            (state.full_note(), state.settled_at.is_some())
         };
         board.read_if_needed(&own, spreads).await
     }

@@ -58,7 +58,7 @@ impl Replica {
     }
 
     /// Begins to stand by. Call it on the runtime of the instances.
-    pub(crate) fn seat(self: &Arc<Self>, stream: &StreamName) -> Seat {
+    pub(crate) fn seat(self: &Arc<Self>, stream: &StreamName, is_finite: bool) -> Seat {
         if self.task.close() {
             let exchange = Arc::clone(&self.exchange);
             self.task.spawn(async move { exchange.run().await });
@@ -69,6 +69,7 @@ impl Replica {
         let attempt = Attempt {
             stream: stream.clone(),
             key,
+            is_finite,
             token: None,
             stop: None,
         };
@@ -92,7 +93,7 @@ impl Replica {
         let led = state
             .attempts
             .values()
-            .filter(|attempt| attempt.token.and(state.settled_at).is_some());
+            .filter(|attempt| !attempt.is_finite && attempt.token.and(state.settled_at).is_some());
         led.filter_map(|attempt| {
             Some((
                 attempt.stream.clone(),

@@ -45,6 +45,8 @@ pub(super) struct State {
 pub(super) struct Attempt {
     pub(super) stream: StreamName,
     pub(super) key: Key,
+    /// Whether this is a job or a plain lock.
+    pub(super) is_finite: bool,
     /// `None` for a standby.
     pub(super) token: Option<i64>,
     /// `None` for a standby, and once a claim has used it.
@@ -52,10 +54,20 @@ pub(super) struct Attempt {
 }
 
 impl State {
-    /// The note with the present streams, but without claims.
+    /// The note with the present services, but without claims. Other replicas, also those of earlier releases, cannot claim or count
+    /// the jobs and plain locks that it leaves out.
     pub(super) fn note(&self) -> Note {
+        self.note_of(self.attempts.values().filter(|attempt| !attempt.is_finite))
+    }
+
+    /// The same with all streams, because a command can claim any of them. It is never written.
+    pub(super) fn full_note(&self) -> Note {
+        self.note_of(self.attempts.values())
+    }
+
+    fn note_of<'a>(&self, attempts: impl Iterator<Item = &'a Attempt>) -> Note {
         let mut note = self.identity.clone();
-        for attempt in self.attempts.values() {
+        for attempt in attempts {
             match attempt.token {
                 Some(token) => drop(note.leads.insert(attempt.key, token)),
                 None => drop(note.stands_by.insert(attempt.key)),

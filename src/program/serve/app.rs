@@ -8,9 +8,8 @@ use std::{
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::Semaphore;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{expiring::Expiring, held::Held, work::ClientWork};
+use super::{expiring::Expiring, held::Held, shutdown::Shutdown, work::ClientWork};
 use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
 
 /// How many callers may lead or wait at the same time.
@@ -42,8 +41,7 @@ pub(super) struct App {
     /// The last known leader of each stream, and when it was seen.
     pub(super) leaders: Mutex<Expiring<(Leader, Moment)>>,
     pub(super) callers: Arc<Semaphore>,
-    pub(super) leads: TaskTracker,
-    pub(super) stop: CancellationToken,
+    pub(super) shutdown: Shutdown,
 }
 
 impl App {
@@ -56,8 +54,7 @@ impl App {
             is_local,
             leaders: Mutex::default(),
             callers: Arc::new(Semaphore::new(CALLERS)),
-            leads: TaskTracker::new(),
-            stop: CancellationToken::new(),
+            shutdown: Shutdown::default(),
         }
     }
 

@@ -18,7 +18,10 @@ use prometheus_client::{
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
-use super::problem::{Code, Problem};
+use super::{
+    problem::{Code, Problem},
+    routes::{IS_LEADER, OUTCOME, PROGRESS},
+};
 use crate::program::{
     http::{bearer_token, host},
     targets,
@@ -26,6 +29,8 @@ use crate::program::{
 
 /// How many requests may run at the same time. Those of `lead` count only until they begin to wait.
 const REQUESTS: usize = 256;
+/// These routes never wait for the store, so they are served beyond that limit. Without its reports, a holder would seem to stall or fail.
+const UNLIMITED: [&str; 3] = [PROGRESS, OUTCOME, IS_LEADER];
 
 pub(super) struct Guard {
     token_file: Option<PathBuf>,
@@ -131,11 +136,11 @@ pub(super) async fn check(State(guard): State<Arc<Guard>>, request: Request, nex
     let path = path.map_or_else(String::new, |path| path.as_str().to_owned());
     let reply = match (guard.refuse(&request), guard.places.try_acquire()) {
         (Err(problem), _) => problem.into_response(),
-        (Ok(()), Ok(_place)) => next.run(request).await,
-        (Ok(()), Err(_)) => {
+        (Ok(()), Err(_)) if !UNLIMITED.contains(&path.as_str()) => {
             Problem::unavailable(Code::Busy, "too many requests at the same time. Try again later")
                 .into_response()
         }
+        (Ok(()), _place) => next.run(request).await,
     };
     let labels = [("path", path), ("code", reply.status().as_u16().to_string())];
     guard.replies.get_or_create(&labels).inc();

@@ -1,4 +1,4 @@
-//! JSON bodies, and the stream's name in a path.
+//! The parts of a request: JSON bodies, our headers, and the stream's name in a path.
 
 use std::time::Duration;
 
@@ -64,6 +64,25 @@ impl<S: Send + Sync> FromRequestParts<S> for StreamPath {
         let Path(name) = name.map_err(|error| Problem::bad_request(error.body_text()))?;
         Ok(Self(StreamName::new(name)?))
     }
+}
+
+/// Reads an optional header that must have one of these values.
+pub(super) fn choice<T: Copy>(
+    parts: &Parts,
+    header: &str,
+    values: &[(&str, T)],
+) -> Result<Option<T>, Problem> {
+    let Some(sent) = parts.headers.get(header) else {
+        return Ok(None);
+    };
+    if let Some((_, known)) = values.iter().find(|(value, _)| sent == *value) {
+        return Ok(Some(*known));
+    }
+    let allowed: Vec<_> = values.iter().map(|(value, _)| format!("{value:?}")).collect();
+    Err(Problem::bad_request(format!(
+        "the header {header} must be {}",
+        allowed.join(" or ")
+    )))
 }
 
 impl IntoResponse for Problem {

@@ -1,6 +1,6 @@
 //! Leads a stream for a caller, as long as its connection is open.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -8,17 +8,23 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use futures_util::stream::unfold;
+use futures_util::{FutureExt, stream::unfold};
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::{select, sync::watch, time::sleep};
+use tokio::{
+    select,
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use super::{
     app::App,
     held::{Activity, Grant, Tenure, millis},
     json::{Json, StreamPath},
+    kind::Kind,
     options::{Lead, Options},
     problem::{Code, Problem},
+    shutdown::END_LIMIT,
     work::{ClientWork, Reports},
 };
 use crate::{
@@ -83,12 +89,12 @@ impl IntoResponse for Lines {
 pub(super) async fn lead(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
-    reports: Reports,
+    (reports, kind): (Reports, Option<Kind>),
     Json(lead): Json<Lead>,
 ) -> Result<Lines, Problem> {
     let asked = app.now();
-    app.takes_new_locks()?;
-    let options = Options::new(&lead, reports)?;
+    let options = Options::new(&lead, reports, kind)?;
+    app.admit(options.kind)?;
     let Ok(place) = Arc::clone(&app.callers).try_acquire_owned() else {
         return Err(Problem::unavailable(
             Code::Busy,
@@ -97,8 +103,7 @@ pub(super) async fn lead(
     };
     let (tell, mut lines) = watch::channel(Line::Waiting { detail: None });
     lines.mark_changed(); // so that the first line is sent too
-    let leads = app.leads.clone();
-    leads.spawn(async move {
+    tokio::spawn(async move {
         app.lead(&stream, options, asked, tell).await;
         drop(place);
     });
@@ -108,6 +113,9 @@ pub(super) async fn lead(
 impl App {
     /// Leads until the caller has closed its connection, which also closes `tell`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, tell: watch::Sender<Line>) {
+        // A stopping server waits for these tokens.
+        let mut limited_wait = Some(self.shutdown.leads.token());
+        let mut unlimited_wait = (options.kind == Kind::Finite).then(|| self.shutdown.finite_leads.token());
         let leadership = match self.compete(stream, options, &tell).await {
             Ok(leadership) => leadership,
             Err(problem) => {
@@ -121,8 +129,8 @@ impl App {
         let (seen, promised) = self.send_terms(&leadership, options, asked, tell).await;
         self.held.end_work(stream, leadership.instance());
         let work = self.led().get_mut(&key).and_then(Option::take);
-        // Otherwise, a job that runs more often than once in a TTL would be skipped.
-        let is_done = options.is_job() && work.as_ref().is_some_and(ClientWork::has_ended);
+        // Otherwise, the next caller of a plain lock would wait for a TTL, and a frequent job would be skipped.
+        let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
         let (has_stalled, is_overdue) = (
             seen == Some(Ending::Stalled),
             matches!(seen, Some(Ending::Failed(_))),
@@ -135,9 +143,17 @@ impl App {
             if !has_stalled && options.has_reports() && self.now() + EXIT_MARGIN < promised {
                 leadership.report_now();
             }
+            drop(unlimited_wait.take());
+            if self.shutdown.abandoned(options.kind).is_cancelled() {
+                drop(limited_wait.take());
+            }
             self.locks.clock().sleep_until(promised).await;
         }
-        leadership.release().await;
+        let mut release = pin!(leadership.release());
+        if timeout(END_LIMIT, &mut release).await.is_err() {
+            drop(unlimited_wait);
+            release.await;
+        }
         self.led().remove(&key);
     }
 
@@ -160,6 +176,9 @@ impl App {
             began: self.now(),
             reports: options.reports,
         };
+        // With a watchdog, a drain may take as long as it shows progress.
+        let can_be_overdue = options.kind == Kind::Service && options.watchdog.is_none();
+        let asked_to_stop = || self.asks_to_stop(options.kind, tenure.began);
         let mut promised = Moment::ORIGIN;
         let ending = loop {
             let seen = leadership.renewed(None).await;
@@ -168,7 +187,7 @@ impl App {
             promised = promised.max(now + left);
             self.held
                 .insert(stream, leadership.instance(), Activity::Works(tenure), now + left);
-            if self.stop.is_cancelled() {
+            if asked_to_stop().now_or_never().is_some() {
                 stop.request(StopReason::Shutdown);
             }
             let term = Term {
@@ -189,15 +208,19 @@ impl App {
                     tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }
-                // With a watchdog, a drain may take as long as it shows progress.
-                () = &mut overdue, if options.watchdog.is_none() => {
+                () = &mut overdue, if can_be_overdue => {
                     let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
                     tell.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
                     break Some(Ending::failed("did not stop within a TTL, for a move or a pause"));
                 }
+                () = self.shutdown.abandoned(options.kind).cancelled() => {
+                    let text = format!("the server is shutting down, and no longer waits for the work on {stream}");
+                    tell.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
+                    break Some(Ending::failed("did not stop before its server"));
+                }
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
-                () = self.stop.cancelled(), if !stopping => {}
+                () = asked_to_stop(), if !stopping => {}
                 () = stop.requested(), if !stopping => {}
                 () = sleep(options.line_pause()) => {}
             }

@@ -11,6 +11,7 @@ use super::{
     app::App,
     held::{Activity, Grant, Tenure},
     json::{Json, StreamPath},
+    kind::Kind,
     problem::{Code, Problem},
     work::{Reports, WorkOutcome},
 };
@@ -75,14 +76,6 @@ pub(super) fn ttl(millis: Option<u64>) -> Result<Ttl, Problem> {
 }
 
 impl App {
-    pub(super) fn takes_new_locks(&self) -> Result<(), Problem> {
-        if self.stop.is_cancelled() {
-            Err(Problem::stopping())
-        } else {
-            Ok(())
-        }
-    }
-
     /// Refuses the name of a client of `lead`. A release or a shorter TTL would free the lock while that client works.
     fn instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = InstanceId::new(&name)?;
@@ -148,7 +141,8 @@ pub(super) async fn acquire(
     reports: Reports,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    app.takes_new_locks()?;
+    // A stop waits for such a caller no longer than for a service.
+    app.admit(Kind::Service)?;
     app.claim(Operation::Acquire, &stream, claim, reports).await
 }
 

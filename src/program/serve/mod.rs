@@ -3,9 +3,10 @@
 //! | file | what it does |
 //! |---|---|
 //! | `start`, `routes` | start and stop the server, and list its routes |
+//! | `shutdown` | what a stop waits for, and which locks it still grants |
 //! | `app` | the state that all requests share |
 //! | `lead` | **keeps a lock renewed while a caller's connection is open** |
-//! | `options`, `compete` | read the options of such a caller, and wait for its lock |
+//! | `options`, `kind`, `compete` | read the options of such a caller, and wait for its lock |
 //! | `work` | takes the progress and the outcome of a caller's work |
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
@@ -20,6 +21,7 @@ mod expiring;
 mod guard;
 mod held;
 mod json;
+mod kind;
 mod label;
 mod lead;
 mod leader;
@@ -28,6 +30,7 @@ mod openapi;
 mod options;
 mod problem;
 mod routes;
+mod shutdown;
 mod start;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::State,
+    extract::{FromRequestParts, State},
     response::{IntoResponse, NoContent},
     routing,
 };
@@ -15,6 +15,7 @@ use serde_json::{Map, Value, json};
 use super::{
     app::App,
     json::{Json, StreamPath},
+    kind::Kind,
     lead::{Line, Lines},
     problem::Problem,
     work::Reports,
@@ -42,6 +43,34 @@ impl Answer for NoContent {
     fn describe(_: &mut SchemaGenerator) -> Value {
         json!({"204": {"description": "Done."}})
     }
+}
+
+/// The headers that a route reads.
+pub(super) trait Headers: FromRequestParts<Arc<App>> + Send + 'static {
+    fn describe() -> Vec<Value>;
+}
+
+impl Headers for Reports {
+    fn describe() -> Vec<Value> {
+        let text = "Announces that you will say how your work ends. Then an end without an outcome is a failure. \
+            For /acquire, `never-renews` adds that the TTL covers the whole job.";
+        vec![header(Self::HEADER, text, &Self::VALUES)]
+    }
+}
+
+impl Headers for (Reports, Option<Kind>) {
+    fn describe() -> Vec<Value> {
+        let text = "The kind of your work. A job or a plain lock is not spread, and keeps its lock after `stopping` until you close \
+            the connection. Default: `job` if you set wait_ms, and otherwise `service`.";
+        let mut headers = Reports::describe();
+        headers.push(header(Kind::HEADER, text, &Kind::VALUES));
+        headers
+    }
+}
+
+fn header<T>(name: &str, text: &str, values: &[(&str, T)]) -> Value {
+    let values: Vec<_> = values.iter().map(|(value, _)| value).collect();
+    json!({"name": name, "in": "header", "description": text, "schema": {"type": "string", "enum": values}})
 }
 
 fn content<T: JsonSchema>(types: &mut SchemaGenerator, text: &str, kind: &str) -> Value {
@@ -92,23 +121,18 @@ impl Api {
         self
     }
 
-    /// Like [`post`](Self::post), for a request that may announce reports.
-    pub(super) fn post_with_reports<B, A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
+    /// Like [`post`](Self::post), for a request that may have headers of ours.
+    pub(super) fn post_with_headers<H, B, A, F, R>(mut self, path: &str, summary: &str, handler: F) -> Self
     where
         B: DeserializeOwned + JsonSchema + Send + 'static,
         A: Answer,
-        F: Fn(State<Arc<App>>, StreamPath, Reports, Json<B>) -> R + Clone + Send + Sync + 'static,
+        H: Headers,
+        F: Fn(State<Arc<App>>, StreamPath, H, Json<B>) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         let mut operation = self.describe_post::<B, A>(summary);
-        let header = json!({
-            "name": Reports::HEADER,
-            "in": "header",
-            "description": "Announces that you will say how your work ends. Then an end without an outcome is a failure. \
-                For /acquire, `never-renews` adds that the TTL covers the whole job.",
-            "schema": {"type": "string", "enum": Reports::VALUES.map(|(value, _)| value)},
-        });
-        operation["parameters"] = json!([operation["parameters"][0], header]);
+        let path_parameter = operation["parameters"][0].take();
+        operation["parameters"] = [path_parameter].into_iter().chain(H::describe()).collect();
         self.paths.insert(path.to_owned(), json!({"post": operation}));
         self.router = self.router.route(path, routing::post(handler));
         self

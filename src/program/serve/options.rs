@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{locks::ttl, problem::Problem, work::Reports};
+use super::{kind::Kind, locks::ttl, problem::Problem, work::Reports};
 use crate::{Ttl, election::check_watchdog};
 
 /// Options for leading a stream.
@@ -35,18 +35,27 @@ pub(super) struct Options {
     pub(super) wait: Option<Duration>,
     pub(super) min_hold: Duration,
     pub(super) reports: Reports,
+    pub(super) kind: Kind,
 }
 
 impl Options {
-    pub(super) fn new(lead: &Lead, reports: Reports) -> Result<Self, Problem> {
+    pub(super) fn new(lead: &Lead, reports: Reports, kind: Option<Kind>) -> Result<Self, Problem> {
         let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
+        let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
+        // Released clients name no kind. A minimum hold says nothing, because a service can have one too.
+        let guess = if wait.is_some() {
+            Kind::Finite
+        } else {
+            Kind::Service
+        };
         Ok(Self {
             ttl: ttl(lead.ttl_ms)?,
             watchdog: watchdog.map(check_watchdog).transpose()?,
-            wait: time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?,
+            wait,
             min_hold: min_hold.unwrap_or_default(),
             reports,
+            kind: kind.unwrap_or(guess),
         })
     }
 
@@ -55,8 +64,9 @@ impl Options {
         self.reports != Reports::Nothing || self.watchdog.is_some() || !self.min_hold.is_zero()
     }
 
-    pub(super) fn is_job(self) -> bool {
-        self.wait.is_some() || !self.min_hold.is_zero()
+    /// A service with a minimum hold may do one run of a job each time that it leads.
+    pub(super) fn may_be_job(self) -> bool {
+        self.kind == Kind::Finite || !self.min_hold.is_zero()
     }
 
     /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.

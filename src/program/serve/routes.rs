@@ -15,12 +15,16 @@ use super::{
 };
 use crate::program::http::{StandbysMetric, metrics, probes};
 
+pub(super) const PROGRESS: &str = "/v1/streams/{stream}/progress";
+pub(super) const OUTCOME: &str = "/v1/streams/{stream}/outcome";
+pub(super) const IS_LEADER: &str = "/is-leader/{stream}";
+
 pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
     let mut registry = Registry::with_prefix("leasewarden");
     guard.register(&mut registry);
     registry.register_collector(Box::new(app.held.clone()));
     registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
-    let stop = app.stop.clone();
+    let stop = app.shutdown.requested.clone();
     let state = move || {
         if stop.is_cancelled() {
             Err("stopping".to_owned())
@@ -30,22 +34,22 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
     };
     Api::new()
         .get("/v1/streams/{stream}", "Read the lock of a stream", locks::read)
-        .post_with_reports(
+        .post_with_headers(
             "/v1/streams/{stream}/lead",
             "Wait until you lead the stream, and lead it until you close the connection",
             lead::lead,
         )
         .post(
-            "/v1/streams/{stream}/progress",
+            PROGRESS,
             "Say that your work under /lead has begun, or has shown progress",
             work::progress,
         )
         .post(
-            "/v1/streams/{stream}/outcome",
+            OUTCOME,
             "Say how your work under /lead has ended. Then close that connection",
             work::outcome,
         )
-        .post_with_reports(
+        .post_with_headers(
             "/v1/streams/{stream}/acquire",
             "Take the lock, if it is free, expired or already yours",
             locks::acquire,
@@ -67,7 +71,7 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
             leader::leader,
         )
         .get(
-            "/is-leader/{stream}",
+            IS_LEADER,
             "Whether a client of this server leads the stream",
             leader::is_leader,
         )

@@ -3,10 +3,11 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use axum_server::Control;
-use tokio::time::timeout;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{app::App, guard::Guard, label::Pod, routes::routes};
+use super::{app::App, guard::Guard, label::Pod, routes::routes, shutdown::END_LIMIT};
 use crate::program::{
     cli::serve::Args,
     process::{block_on_threads, start_log, stop_signal},
@@ -14,10 +15,8 @@ use crate::program::{
     usage::usage,
 };
 
-/// How long a stop waits until the callers have finished their work. Kubernetes kills a Pod after 30 s.
-const STOP_LIMIT: Duration = Duration::from_secs(20);
-/// How long it then waits for the last replies, and for the Pod's label.
-const END_LIMIT: Duration = Duration::from_secs(3);
+/// `timeout`, npm and other wrappers pass on a signal that the whole process group has already got. That is no second signal.
+const SAME_SIGNAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     if args.token_file.is_none() && !args.listen.is_local() {
@@ -27,10 +26,20 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
         )));
     }
     start_log(&args.log)?;
+    raise_file_limit();
     block_on_threads(serve(args))
 }
 
-/// Serves until a signal stops it. Then it takes no new locks, and ends when the callers have given back theirs.
+/// With the usual soft limit of 1,024 open files, waiting callers could leave no connection for a holder's reports or a probe.
+fn raise_file_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::debug!(target: targets::SERVE, %error, "cannot raise the limit of open files");
+    }
+}
+
+/// Serves until a signal stops it. It ends when the callers have given back their locks.
 async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let stop = stop_signal()?;
     let guard = Guard::new(args.token_file).map_err(usage)?;
@@ -49,27 +58,29 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         pod.map(|pod| tokio::spawn(pod.label(app.held.clone(), args.store.locks.exact_name, ended.clone())));
 
     stop.await;
-    app.elector.leave(END_LIMIT).await;
-    app.stop.cancel();
-    app.leads.close();
-    let released = async {
-        app.leads.wait().await;
-        app.held.all_released().await;
-    };
-    let has_released = timeout(STOP_LIMIT, released).await.is_ok();
+    let has_released = app.shut_down(second_signal()).await;
     ended.cancel();
     if let Some(labelling) = labelling {
         let _ = timeout(END_LIMIT, labelling).await;
     }
+    control.graceful_shutdown(Some(END_LIMIT));
+    serving.await?;
     if !has_released {
         tracing::warn!(
             target: targets::SERVE, "stopping, although some clients have not released their locks. Other instances can take over when these locks expire"
         );
-        // Exit at once. Closing the connections one by one would release the locks while the callers still work.
+        // A return would drop the leaderships, and so release the locks while the callers may still work.
         std::process::exit(0);
     }
-    control.graceful_shutdown(Some(END_LIMIT));
-    serving.await?;
     tracing::info!(target: targets::SERVE, "stopped");
     Ok(())
+}
+
+async fn second_signal() {
+    sleep(SAME_SIGNAL).await;
+    match stop_signal() {
+        Ok(signal) => signal.await,
+        // Only the first call registers handlers, and that has succeeded.
+        Err(_) => std::future::pending().await,
+    }
 }

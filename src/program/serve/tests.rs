@@ -1,5 +1,9 @@
 //! The routes on paused time, without a socket.
 
+mod client;
+mod combinations;
+mod stopping;
+
 use std::sync::Arc;
 
 use axum::{
@@ -18,22 +22,29 @@ use crate::{
     lock::{InMemoryLockService, Operation},
 };
 
-struct Server(axum::Router);
+#[derive(Clone)]
+struct Server {
+    app: Arc<App>,
+    routes: axum::Router,
+}
 
 /// The JSON of a reply, line by line. Dropping it closes the connection.
 struct Reply(BodyDataStream);
 
 impl Server {
     fn new(locks: impl LockService + 'static) -> Self {
-        Self(routes(
-            &Arc::new(App::new(Arc::new(locks), true)),
-            Guard::new(None).unwrap(),
-        ))
+        Self::for_clients(locks, true)
+    }
+
+    fn for_clients(locks: impl LockService + 'static, are_local: bool) -> Self {
+        let app = Arc::new(App::new(Arc::new(locks), are_local));
+        let routes = routes(&app, Guard::new(None).unwrap());
+        Self { app, routes }
     }
 
     async fn send(&self, request: http::request::Builder, body: Value) -> Reply {
         let reply = self
-            .0
+            .routes
             .clone()
             .oneshot(request.body(Body::from(body.to_string())).unwrap());
         Reply(reply.await.unwrap().into_body().into_data_stream())
@@ -216,5 +227,39 @@ async fn e2_a_waiting_client_hears_why_the_store_fails_until_it_answers() {
     assert_eq!(
         lines,
         [plain.clone(), json!({"event": "waiting", "detail": "503"}), plain]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_server_takes_the_reports_of_a_holder() {
+    let store = Store::new();
+    let server = Server::new(store.clone());
+    let holder = server.hold("orders", client::Work::Lock).await;
+    store.state().reads_hang = true;
+    let get = |path| server.send(Request::get(path), json!({}));
+    let reads = futures_util::future::join_all((0..256).map(|_| get("/v1/streams/orders")));
+    let reports = async {
+        sleep(secs(0.1)).await;
+        assert_eq!(get("/v1/streams/orders").await.next().await["code"], "busy");
+        assert_eq!(get("/is-leader/orders").await.next().await["token"], 1);
+        holder.work(0.1, client::Manner::Obeys).await
+    };
+    tokio::select! {
+        _ = reads => panic!("the reads must hang"),
+        story = reports => assert_eq!(story.heard, "finished"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_kind_is_refused() {
+    let request = Request::post("/v1/streams/orders/lead").header("Leasewarden-Kind", "migration");
+    let problem = Server::new(Store::new())
+        .send(request, json!({}))
+        .await
+        .next()
+        .await;
+    assert_eq!(
+        problem["detail"],
+        r#"the header Leasewarden-Kind must be "service" or "job" or "lock""#
     );
 }

@@ -14,7 +14,8 @@ use serde::Deserialize;
 
 use super::{
     app::App,
-    json::{Json, StreamPath},
+    json::{Json, StreamPath, choice},
+    kind::Kind,
     options::Options,
     problem::{Code, Problem},
 };
@@ -54,17 +55,7 @@ impl<S: Sync> FromRequestParts<S> for Reports {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let Some(sent) = parts.headers.get(Self::HEADER) else {
-            return Ok(Self::Nothing);
-        };
-        let known = Self::VALUES.into_iter().find(|(value, _)| sent == *value);
-        known.map(|(_, reports)| reports).ok_or_else(|| {
-            let [(first, _), (second, _)] = Self::VALUES;
-            Problem::bad_request(format!(
-                "the header {} must be {first:?} or {second:?}",
-                Self::HEADER
-            ))
-        })
+        Ok(choice(parts, Self::HEADER, &Self::VALUES)?.unwrap_or_default())
     }
 }
 
@@ -115,6 +106,10 @@ impl ClientWork {
         }
     }
 
+    pub(super) fn kind(&self) -> Kind {
+        self.options.kind
+    }
+
     /// Whether the client has sent its outcome.
     pub(super) fn has_ended(&self) -> bool {
         self.ending.is_some()
@@ -134,7 +129,8 @@ impl ClientWork {
             self.leadership.warn_of_stopped_job();
         }
         // A release without an outcome ends the failures before it, but this job may have crashed.
-        let is_doubtful = ending == Ending::Unknown && self.options.is_job() && self.leadership.is_valid();
+        let is_doubtful =
+            ending == Ending::Unknown && self.options.may_be_job() && self.leadership.is_valid();
         self.leadership
             .end(if is_doubtful { Ending::Stopped } else { ending });
     }

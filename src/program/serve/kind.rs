@@ -1,0 +1,31 @@
+//! The kind of a caller's work. It is a header, because released servers refuse unknown fields in a body.
+
+use axum::{extract::OptionalFromRequestParts, http::request::Parts};
+
+use super::{json::choice, problem::Problem};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It runs until it is asked to stop. If it ignores that request, it loses its lock.
+    #[default]
+    Service,
+    /// A job or a plain lock. It ends by itself and may never check its leadership, so it keeps its lock while it is connected.
+    Finite,
+}
+
+impl Kind {
+    pub(super) const HEADER: &str = "Leasewarden-Kind";
+    pub(super) const VALUES: [(&str, Self); 3] = [
+        ("service", Self::Service),
+        ("job", Self::Finite),
+        ("lock", Self::Finite),
+    ];
+}
+
+impl<S: Sync> OptionalFromRequestParts<S> for Kind {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Problem> {
+        choice(parts, Self::HEADER, &Self::VALUES)
+    }
+}
