@@ -1,6 +1,7 @@
 //! What the guides promise of a client alone: its log, its outcomes, and that its callers do not harm each other.
 //!
 //! Each language has one program, `programs/promises.*`, that checks all of them against `programs/stub.py`.
+//! Python's plain lock has its own, `programs/locks.py`.
 
 use std::{process::Command, time::Duration};
 
@@ -37,6 +38,11 @@ async fn python() {
 #[tokio::test]
 async fn python_asyncio() {
     keeps_all(&mut script("python", "python3", "promises_asyncio.py")).await;
+}
+
+#[tokio::test]
+async fn python_plain_lock() {
+    keeps_all(&mut script("python", "python3", "locks.py")).await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 /** @import * as api from "./api.js" */
 /** @import { Term } from "./leadership.js" */
 /** @import { Options } from "./options.js" */
+/** @import { Kind } from "./server.js" */
 const { Leadership } = require("./leadership.js");
 const { checkOptions } = require("./options.js");
 const { Reports } = require("./reports.js");
@@ -25,14 +26,15 @@ async function lead(stream, options) {
 /**
  * @param {string} stream
  * @param {Options} options
+ * @param {Kind} [kind]
  */
-async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHoldMs }) {
+async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHoldMs }, kind) {
   const deadline = performance.now() + (waitMs ?? Infinity);
   const timeLeft = () => Math.max(0, Math.ceil(deadline - performance.now()));
   let reported;
   for (;;) {
     signal?.throwIfAborted();
-    const server = new Server(url, stream);
+    const server = new Server(url, stream, kind);
     const connection = new AbortController();
     const close = () => connection.abort();
     const silence = setTimeout(() => connection.abort(new Error("the server does not answer, or the event loop was blocked")), SILENCE_MS);

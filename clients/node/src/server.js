@@ -6,6 +6,8 @@
 /** @import { IncomingMessage } from "node:http" */
 const { consumers, fs, http, https } = require("./builtins.js");
 
+/** A service has none. The server may give its lock to another replica after a request to stop. @typedef {"job" | "lock"} Kind */
+
 const ADDRESS = /^(https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?)(\/[\w.~%/-]*)?$/i;
 const NEWER_FIELDS = { watchdog_ms: "a watchdog", wait_ms: "a job or a limited wait", min_hold_ms: "a minimum hold" };
 
@@ -43,9 +45,12 @@ class Server {
   /**
    * @param {string | undefined} url
    * @param {string} stream
+   * @param {Kind} [kind]
    */
-  constructor(url, stream) {
+  constructor(url, stream, kind) {
     [this.url, this.#path] = checkTarget(url, stream);
+    // An older server ignores a header, but would refuse a field.
+    if (kind) this.#headers["leasewarden-kind"] = kind;
     const file = process.env.LEASEWARDEN_TOKEN_FILE;
     if (file) {
       const token = fs.readFileSync(file, "utf8").trim();

@@ -27,7 +27,7 @@ async function withLock(name, work, given) {
   const options = checkOptions("withLock", given);
   const lock = `the lock ${JSON.stringify(name)}`;
   const notice = setTimeout(() => process.emitWarning(`waiting for ${lock}`, "Leasewarden"), QUIET_WAIT_MS);
-  const leadership = await compete(name, options).finally(() => clearTimeout(notice));
+  const leadership = await compete(name, options, "lock").finally(() => clearTimeout(notice));
   try {
     // Checked before our own release, because the work may have released the lock too.
     const watched = async () => ({ result: await work(leadership), isComplete: leadership.isValid() });
@@ -46,7 +46,7 @@ async function runJob(stream, work, given) {
   const options = { ...checkOptions("runJob", given), waitMs: 0 };
   let leadership;
   try {
-    leadership = await compete(stream, options);
+    leadership = await compete(stream, options, "job");
     await perform(leadership, work, options.signal, stream);
   } catch (error) {
     const isHeld = !leadership && error instanceof LockError && error.code === "held";

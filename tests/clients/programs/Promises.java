@@ -83,6 +83,12 @@ final class Promises {
             raises(CancellationException.class, () -> client.runWithLock("waits", defaults(), leadership -> {}));
             assert SAID.equals(List.of("waiting for the lock \"waits\"")) : SAID;
         });
+        promise("the server learns the kind of work", (client, stream) -> {
+            client.runWithLock(stream, defaults(), leadership -> {});
+            client.leadOnce(stream, defaults().waitAtMost(Duration.ZERO), leadership -> {});
+            client.runJob(stream, JOB, leadership -> {});
+            assert ask(stream, "kinds").equals("lock,none,job,");
+        });
         promise("l1 each caller has its own future", Promises::eachCallerHasItsOwnFuture);
         promise("fail asks only its own work to stop and close reports it", (client, stream) -> {
             try (var leadership = client.lead(stream); var other = client.lead(stream + 2)) {

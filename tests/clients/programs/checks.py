@@ -1,4 +1,4 @@
-"""What promises.py and promises_asyncio.py share."""
+"""What promises.py, promises_asyncio.py and locks.py share."""
 
 import asyncio
 import logging

@@ -5,7 +5,7 @@ import { getEventListeners, getMaxListeners, once } from "node:events";
 import { get } from "node:http";
 import { text } from "node:stream/consumers";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { LockError, lead, leadOnce, leadUntilShutdown, runJob } from "leasewarden";
+import { LockError, lead, leadOnce, leadUntilShutdown, runJob, withLock } from "leasewarden";
 
 const url = String(process.env.LEASEWARDEN_URL);
 /** @type {string[]} */
@@ -136,6 +136,13 @@ const promises = {
     for (const each of [leadership, other]) each.release();
     await hasOutcomes(stream, "failed no disk");
     await hasOutcomes(`${stream}2`, "unknown");
+  },
+
+  async the_server_learns_the_kind_of_work(stream) {
+    await withLock(stream, () => {});
+    await leadOnce(stream, () => {}, { waitMs: 0 });
+    await runJob(stream, () => {}, { minHoldMs: 0 });
+    assert.equal(await ask(stream, "kinds"), "lock,none,job,");
   },
 
   async the_options_reach_the_server(stream) {

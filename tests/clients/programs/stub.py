@@ -7,8 +7,8 @@ It grants each lock at once, unless the stream's name begins with:
 - `denied` or `wrong`: it refuses the first request with 401 or 400.
 - `flaky` or `down`: `/acquire` finds a silent store twice, or always.
 
-`GET /STREAM/stop` and `/STREAM/lose` end the latest leadership. `/STREAM/outcomes`, `/STREAM/progress` and
-`/STREAM/bodies` list what the client has sent, with a comma after each.
+`GET /STREAM/stop` and `/STREAM/lose` end the latest leadership. `/STREAM/outcomes`, `/STREAM/progress`, `/STREAM/kinds`
+and `/STREAM/bodies` list what the client has sent, with a comma after each.
 """
 
 import json
@@ -45,6 +45,7 @@ class Stub(BaseHTTPRequestHandler):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if action in ("lead", "acquire"):
             seen[stream, "bodies"].append(" ".join(f"{key}={body[key]}" for key in sorted(body) if key != "instance"))
+            seen[stream, "kinds"].append(self.headers.get("Leasewarden-Kind", "none"))
         elif "age_ms" in body:
             seen[stream, "progress"].append("")
         elif action in ("outcome", "end"):

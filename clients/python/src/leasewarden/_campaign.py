@@ -50,6 +50,7 @@ class Campaign:
 
     def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
         self.stream, self._url, self._body = options.stream, options.url, options.body
+        self._kind = options.kind
         self._deadline = None if options.wait is None else time.monotonic() + options.wait
         self.reports = Reports(self.stream, self._url)
         self.decided, self.stopping, self.lost, self._closed = Event(), _Latch(), _Latch(), Event()
@@ -183,7 +184,7 @@ class Campaign:
                     with closing(server.connect(_SILENCE)) as connection:
                         self._socket = connection.sock
                         if not self._closed.is_set():
-                            self._lead(connection.sock, _terms(server, connection, stream, self._request()))
+                            self._lead(connection.sock, _terms(server, connection, stream, self._request(), self._kind))
                 except (OSError, HTTPException, LockError) as error:
                     if isinstance(error, LockError) and (error.status not in _PASSING or not self.time_left()):
                         raise
@@ -235,10 +236,12 @@ def _warn_of_retry(server: Server, stream: str, reason: str) -> None:
     _log.warning("cannot lead %r through %s: %s. Trying again", stream, server.url, reason)
 
 
-def _terms(server: Server, connection: HTTPConnection, stream: str, options: Json) -> Iterator[tuple[Json, float]]:
+def _terms(
+    server: Server, connection: HTTPConnection, stream: str, options: Json, kind: str | None
+) -> Iterator[tuple[Json, float]]:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
     asked, is_outage = time.monotonic(), False
-    reply = server.post(connection, stream, "lead", options)
+    reply = server.post(connection, stream, "lead", options, kind)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
         if line["event"] == "ended":

@@ -96,7 +96,7 @@ def lock(
     "interrupted". With any other code, the block never began. An exception of the block comes first.
     The lock is not reentrant.
     """
-    options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url)
+    options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
     return must_enter(_lock(options, shutdown), options, "with")
 
 
@@ -152,7 +152,7 @@ def run_job(
     Setting `shutdown` asks the work to stop, and skips later runs.
     If the job is stopped or loses its lock, this logs a warning, and still returns true.
     """
-    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url)
+    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url, kind="job")
     _check_plain(work)
     with Run() as run, _lead(options, shutdown) as leadership:
         run.begin(leadership._campaign)

@@ -10,7 +10,7 @@ from datetime import timedelta
 from decimal import Decimal
 from functools import lru_cache
 from numbers import Real
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from ._server import Json, parse_url
 
@@ -62,6 +62,7 @@ class Options:
         min_hold: Seconds = 0,
         shutdown: object = None,
         url: str | None = None,
+        kind: Literal["job", "lock"] | None = None,
     ) -> None:
         check_name("stream", stream)
         if not stream:
@@ -70,6 +71,8 @@ class Options:
             raise TypeError(f"shutdown must be an Event, but is {shutdown!r}")
         parse_url(url)
         self.stream, self.url = stream, url
+        # None for a service, whose lock the server may give to another replica after a request to stop.
+        self.kind = kind
         self.is_entered = False
         self.wait = None if wait is None else milliseconds("wait", wait) / 1000
         # An older server refuses fields that it does not know, so this has only those that are needed.

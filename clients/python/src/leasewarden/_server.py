@@ -60,9 +60,14 @@ class Server:
         connection.connect()
         return connection
 
-    def post(self, connection: HTTPConnection, stream: str, action: str, body: Json) -> HTTPResponse:
+    def post(
+        self, connection: HTTPConnection, stream: str, action: str, body: Json, kind: str | None = None
+    ) -> HTTPResponse:
         path = f"{self._path}/v1/streams/{quote(stream, safe='')}/{action}"
         announcement = {"Leasewarden-Reports": "outcome"} if action == "lead" else {}
+        if kind:
+            # An older server ignores a header, but would refuse a field.
+            announcement["Leasewarden-Kind"] = kind
         connection.request("POST", path, json.dumps(body), self._headers | announcement)
         reply = connection.getresponse()
         if reply.status >= 300:

@@ -106,7 +106,7 @@ def lock(
     url: str | None = None,
 ) -> AbstractAsyncContextManager[Leadership]:
     """Like `leasewarden.lock`. A loss cancels the block, and raises a `LockError` with the code "interrupted"."""
-    options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url)
+    options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
     return must_enter(_lock(options, shutdown), options, "async with")
 
 
@@ -186,7 +186,7 @@ async def run_job(
     url: str | None = None,
 ) -> bool:
     """Like `leasewarden.run_job`. A cancellation or a loss ends the work as in `lead_until_shutdown`."""
-    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url)
+    options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url, kind="job")
     _check_async(work)
     with Run() as run:
         async with _lead(options, shutdown) as leadership:

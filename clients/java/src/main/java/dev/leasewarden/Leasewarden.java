@@ -92,6 +92,7 @@ public final class Leasewarden implements AutoCloseable {
         private final Event lost = new Event();
         private final CompletableFuture<Void> closed = new CompletableFuture<>();
         private final String stream;
+        private final Kind kind;
         private final Lines lines;
         final Reports reports;
         private String lastLine;
@@ -103,8 +104,9 @@ public final class Leasewarden implements AutoCloseable {
         private volatile Thread worker;
         private volatile boolean isClosed;
 
-        private Leadership(String stream, HttpRequest request) {
+        private Leadership(String stream, Kind kind, HttpRequest request) {
             this.stream = stream;
+            this.kind = kind;
             reports = new Reports(server, stream);
             lines = new Lines(server.http, request);
         }
@@ -173,7 +175,7 @@ public final class Leasewarden implements AutoCloseable {
         }
 
         /** Runs the work, and closes this with its outcome. */
-        <E extends Exception> Turns.Ending perform(Work<E> work, boolean isJob) throws E, IOException {
+        <E extends Exception> Turns.Ending perform(Work<E> work) throws E, IOException {
             worker = Thread.currentThread();
             try {
                 work.run(this);
@@ -190,7 +192,7 @@ public final class Leasewarden implements AutoCloseable {
                 throw e;
             } finally {
                 // Before the release, because the JVM may halt after it.
-                if (isJob) {
+                if (kind == Kind.JOB) {
                     warnOfUnfinishedJob();
                 }
                 close();
@@ -309,20 +311,24 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Waits until this process leads the stream. An interrupt ends the wait, and so does {@link #shutdown}, with a CancellationException. */
     public Leadership lead(String stream, LeadOptions options) throws IOException, InterruptedException {
+        return leadAs(Kind.SERVICE, stream, options);
+    }
+
+    Leadership leadAs(Kind kind, String stream, LeadOptions options) throws IOException, InterruptedException {
         if (options.restart) {
             throw new IllegalArgumentException("restart is only for leadUntilShutdown. Leave it out");
         }
-        return compete(Objects.requireNonNull(stream, "stream"), options);
+        return compete(kind, Objects.requireNonNull(stream, "stream"), options);
     }
 
-    private Leadership compete(String stream, LeadOptions options) throws IOException, InterruptedException {
+    private Leadership compete(Kind kind, String stream, LeadOptions options) throws IOException, InterruptedException {
         var begun = System.nanoTime();
         LongSupplier millisLeft = () ->
                 options.wait == null ? Long.MAX_VALUE : Math.max(0, options.wait.minusNanos(System.nanoTime() - begun).toMillis());
         var reported = "";
         while (!isShutDown()) {
             var request = server.request(stream, "/lead", options.json(millisLeft.getAsLong()));
-            var leadership = new Leadership(stream, request.header(Reports.HEADER, "outcome").build());
+            var leadership = new Leadership(stream, kind, kind.announce(request).header(Reports.HEADER, "outcome").build());
             open.add(leadership);
             var leads = false;
             try {
@@ -365,7 +371,7 @@ public final class Leasewarden implements AutoCloseable {
     public <E extends Exception> void leadOnce(String stream, LeadOptions options, Work<E> work)
             throws E, IOException, InterruptedException {
         Objects.requireNonNull(work, "work");
-        lead(stream, options).perform(work, false);
+        lead(stream, options).perform(work);
     }
 
     /** The same, with only a TTL. */
@@ -419,7 +425,7 @@ public final class Leasewarden implements AutoCloseable {
         }
         Leadership leadership;
         try {
-            leadership = lead(stream, options.waitAtMost(Duration.ZERO));
+            leadership = leadAs(Kind.JOB, stream, options.waitAtMost(Duration.ZERO));
         } catch (CancellationException e) {
             return false;
         } catch (LockException e) {
@@ -428,7 +434,7 @@ public final class Leasewarden implements AutoCloseable {
             }
             throw e;
         }
-        leadership.perform(work, true);
+        leadership.perform(work);
         return true;
     }
 
@@ -446,9 +452,9 @@ public final class Leasewarden implements AutoCloseable {
         while (!isShutDown()) {
             Leadership leadership = null;
             try {
-                leadership = compete(stream, options);
+                leadership = compete(Kind.SERVICE, stream, options);
                 turns.begin();
-                turns.end(leadership.perform(work, false));
+                turns.end(leadership.perform(work));
             } catch (Throwable e) {
                 if (leadership == null && e instanceof CancellationException) {
                     return;

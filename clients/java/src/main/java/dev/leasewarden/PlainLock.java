@@ -25,7 +25,7 @@ final class PlainLock {
         }
         var result = new AtomicReference<T>();
         var leadership = acquire(client, name, options);
-        leadership.perform(held -> result.set(work.run(held)), false);
+        leadership.perform(held -> result.set(work.run(held)));
         if (leadership.reports.isFinished()) {
             return result.get();
         }
@@ -37,7 +37,7 @@ final class PlainLock {
         var notice = new CompletableFuture<Void>().completeOnTimeout(null, QUIET_WAIT_MILLIS, TimeUnit.MILLISECONDS);
         notice.thenRun(() -> LOG.warn("waiting for the lock " + Json.quote(name)));
         try {
-            return client.lead(name, options);
+            return client.leadAs(Kind.LOCK, name, options);
         } finally {
             notice.cancel(false);
         }
