@@ -79,6 +79,7 @@ export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Pr
 /**
  * Waits for the lock, awaits `work`, releases the lock, and returns the work's result. If the lock was lost or the work was asked to stop,
  * this throws a `LockError` with the code "interrupted". With any other code, the work never began. An error of `work` comes first.
+ * The server's request to stop counts only if `isValid()` has returned false, or the work has read `stopping`.
  * The lock is not reentrant.
  */
 export function withLock<T>(
@@ -91,6 +92,7 @@ export function withLock<T>(
  * Awaits `work` unless another replica runs this job, or has begun it within `minHoldMs`. Returns whether it ran. Call this from the
  * scheduler of each replica. An error of `work` is reported as a failure, and thrown. If the server cannot tell, this throws a `LockError`.
  * If the job is stopped or loses its lock, this emits a warning, and still returns true.
+ * As in `withLock`, the server's request to stop counts only if the work can have seen it.
  */
 export function runJob(stream: string, work: (leadership: Leadership) => unknown, options: JobOptions): Promise<boolean>;
 

@@ -60,9 +60,9 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
         clearTimeout(silence);
         ignoreSignal();
         const reports = new Reports(url, stream, term);
-        const leadership = new Leadership(stream, term, terms, connection, reports, signal);
+        const leadership = new Leadership(stream, term, terms, connection, reports, signal, kind);
         await reports.begin(leadership.remaining());
-        if (leadership.isValid()) return leadership;
+        if (leadership.isUndisturbed()) return leadership;
         await leadership.finish("unknown");
       }
       if (!timeLeft()) throw new LockError({ status: 503, code: "stopping", detail: "asked to stop before the work began" });

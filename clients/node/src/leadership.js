@@ -4,6 +4,7 @@
 
 /** @import * as api from "./api.js" */
 /** @import { Reports } from "./reports.js" */
+/** @import { Kind } from "./server.js" */
 const { events } = require("./builtins.js");
 const { attempt } = require("./errors.js");
 const { LONGEST_TIMER_MS } = require("./reports.js");
@@ -21,6 +22,8 @@ class Leadership {
   ending = undefined;
   /** Whether the lock was lost before the work ended. */
   wasLost = false;
+  /** The server's request to stop cannot cut a job or a plain lock short while the work has no way to know of it. */
+  #excusesStop;
   #stream;
   #until;
   #connection;
@@ -37,23 +40,33 @@ class Leadership {
    * @param {AbortController} connection
    * @param {Reports} reports
    * @param {AbortSignal} [shutdown]
+   * @param {Kind} [kind]
    */
-  constructor(stream, first, terms, connection, reports, shutdown) {
+  constructor(stream, first, terms, connection, reports, shutdown, kind) {
     this.token = first.token;
     this.#stream = stream;
     this.#until = first.until;
     this.#connection = connection;
     this.#reports = reports;
+    this.#excusesStop = kind !== undefined;
     // The work may pass these to any number of calls. Node.js refuses the signals of jsdom, which have no limit.
     attempt(() => events.setMaxListeners(0, this.stopping, this.lost), undefined);
-    const ignoreShutdown = onAbort(shutdown, () => this.#stopping.abort());
-    onAbort(this.stopping, ignoreShutdown);
+    const ignoreShutdown = onAbort(shutdown, () => this.#askToStop());
+    onAbort(this.lost, ignoreShutdown);
+    // `{ ...leadership }` would leave out a getter of the class.
+    if (kind) Object.defineProperty(this, "stopping", { get: () => this.#revealStopping() });
     this.#watchDeadline();
     this.#follow(terms).catch((error) => this.#lose(error));
   }
 
   isValid() {
-    return !this.stopping.aborted && this.remaining() > 0;
+    if (this.#stopping.signal.aborted) this.#excusesStop = false;
+    return this.isUndisturbed();
+  }
+
+  /** Whether nothing can have cut the work short. Unlike `isValid`, this is not for the work. */
+  isUndisturbed() {
+    return (this.#excusesStop || !this.#stopping.signal.aborted) && this.remaining() > 0;
   }
 
   remaining() {
@@ -67,10 +80,11 @@ class Leadership {
   /** @param {string} message */
   fail(message) {
     this.#reports.fail(message);
-    this.#stopping.abort();
+    this.#askToStop();
   }
 
   release() {
+    this.#excusesStop = false;
     void this.finish("unknown");
   }
 
@@ -81,14 +95,14 @@ class Leadership {
   finish(outcome) {
     if (!this.#released) {
       if (this.#reports.hasFailed) this.ending = "failed";
-      else if (this.isValid()) this.ending = "returned";
+      else if (this.isUndisturbed()) this.ending = "returned";
       this.wasLost = !this.remaining();
       if (this.wasLost) {
         this.#reports.fail("lost the lock");
         // No timer has noticed that yet if the work has blocked the event loop.
         this.#lose("the lock was not renewed in time. Does the work block the event loop?");
       }
-      this.#reports.settle(this.isValid() ? outcome : "stopped");
+      this.#reports.settle(this.isUndisturbed() ? outcome : "stopped");
       this.#released = this.#reports.end().then(() => this.#connection.abort());
       this.#end();
     }
@@ -103,6 +117,17 @@ class Leadership {
       this.#watchDeadline();
       if (stopping) this.#stopping.abort();
     }
+  }
+
+  #revealStopping() {
+    this.#excusesStop = false;
+    return this.#stopping.signal;
+  }
+
+  /** For a request from this program, rather than from the server. */
+  #askToStop() {
+    this.#excusesStop = false;
+    this.#stopping.abort();
   }
 
   #watchDeadline() {

@@ -30,7 +30,7 @@ async function withLock(name, work, given) {
   const leadership = await compete(name, options, "lock").finally(() => clearTimeout(notice));
   try {
     // Checked before our own release, because the work may have released the lock too.
-    const watched = async () => ({ result: await work(leadership), isComplete: leadership.isValid() });
+    const watched = async () => ({ result: await work(leadership), isComplete: leadership.isUndisturbed() });
     const { result, isComplete } = await perform(leadership, watched, options.signal);
     if (isComplete) return result;
   } catch (error) {

@@ -19,6 +19,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.locks.LockSupport;
 import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import net.javacrumbs.shedlock.core.DefaultLockingTaskExecutor;
@@ -88,6 +89,18 @@ final class Promises {
             client.leadOnce(stream, defaults().waitAtMost(Duration.ZERO), leadership -> {});
             client.runJob(stream, JOB, leadership -> {});
             assert ask(stream, "kinds").equals("lock,none,job,");
+        });
+        promise("a stop that the work cannot have seen is excused except for a service", (client, stream) -> {
+            client.runWithLock(stream, defaults(), leadership -> stopUnseen(stream, leadership));
+            client.leadOnce(stream, defaults(), leadership -> stopUnseen(stream, leadership));
+            assert client.runJob(stream, JOB, leadership -> stopUnseen(stream, leadership));
+            hasOutcomes(stream, "finished,stopped,finished,");
+            logged("the job", 0);
+        });
+        promise("any other stop interrupts", Promises::anyOtherStopInterrupts);
+        promise("a lock outlasts the refusals of a stopping server", (client, stream) -> {
+            client.runWithLock("restarts", defaults().waitAtMost(ofSeconds(600)), leadership -> {});
+            assert ask("restarts", "kinds").equals("lock,lock,lock,");
         });
         promise("l1 each caller has its own future", Promises::eachCallerHasItsOwnFuture);
         promise("fail asks only its own work to stop and close reports it", (client, stream) -> {
@@ -171,6 +184,37 @@ final class Promises {
         isInterrupted(client, stream, "a request to stop", leadership -> Thread.currentThread().interrupt());
         assert Thread.interrupted();
         isInterrupted(client, stream, "a request to stop", leadership -> client.close());
+    }
+
+    private static void stopUnseen(String stream, Leasewarden.Leadership leadership) throws IOException {
+        assert leadership.isValid() && leadership.token() == 7 && !leadership.lost().isDone();
+        ask(stream, "stop");
+        ask(stream, "extend");
+        while (leadership.remaining().toSeconds() <= 600) {
+            LockSupport.parkNanos(10_000_000);
+        }
+    }
+
+    private static void anyOtherStopInterrupts(Leasewarden client, String stream) throws Exception {
+        List<Leasewarden.Work<IOException>> endings = List.of(
+                Leasewarden.Leadership::isValid,
+                Leasewarden.Leadership::stopping,
+                Leasewarden.Leadership::close,
+                held -> Thread.currentThread().interrupt(),
+                held -> held.fail("no disk"),
+                held -> {
+                    ask(stream, "quit");
+                    held.lost().join();
+                },
+                held -> client.shutdown());
+        for (var end : endings) {
+            isInterrupted(client, stream, "Run it again", leadership -> {
+                stopUnseen(stream, leadership);
+                end.run(leadership);
+            });
+            Thread.interrupted();
+        }
+        hasOutcomes(stream, "stopped,stopped,stopped,stopped,failed no disk,failed lost the lock,stopped,");
     }
 
     private static void isInterrupted(Leasewarden client, String stream, String reason, Leasewarden.Work<IOException> work)

@@ -40,6 +40,14 @@ function restartsAfter(stream, errors) {
   return leadUntilShutdown(stream, work, { ttlMs: 600000, restart: true, signal: shutdown.signal });
 }
 
+/** @type {(stream: string, leadership: import("leasewarden").Leadership) => Promise<void>} */
+async function stopUnseen(stream, leadership) {
+  assert(leadership.isValid() && leadership.token && !leadership.lost.aborted);
+  await ask(stream, "stop");
+  await ask(stream, "extend");
+  while (leadership.remaining() <= 600000) await sleep(10);
+}
+
 /** Each gets its name as the stream. @type {Record<string, (stream: string) => Promise<void>>} */
 const promises = {
   async e2_j1_a_job_says_why_it_waits_and_outlasts_a_silent_store() {
@@ -143,6 +151,37 @@ const promises = {
     await leadOnce(stream, () => {}, { waitMs: 0 });
     await runJob(stream, () => {}, { minHoldMs: 0 });
     assert.equal(await ask(stream, "kinds"), "lock,none,job,");
+  },
+
+  async a_stop_that_the_work_cannot_have_seen_is_excused_except_for_a_service(stream) {
+    await withLock(stream, (leadership) => stopUnseen(stream, leadership));
+    await leadOnce(stream, (leadership) => stopUnseen(stream, leadership));
+    assert(await runJob(stream, (leadership) => stopUnseen(stream, leadership), { minHoldMs: 0 }));
+    await hasOutcomes(stream, "finished", "stopped", "finished");
+    await logged("the job", 0);
+  },
+
+  async any_other_stop_interrupts(stream) {
+    const interrupted = { code: "interrupted" };
+    await assert.rejects(withLock(stream, ({ stopping }) => ask(stream, "stop").then(() => aborted(stopping))), interrupted);
+    const shutdown = new AbortController();
+    /** @type {((leadership: import("leasewarden").Leadership) => unknown)[]} */
+    const endings = [
+      (held) => held.isValid(),
+      (held) => assert({ ...held }.stopping.aborted),
+      (held) => held.release(),
+      (held) => held.fail("no disk"),
+      (held) => ask(stream, "quit").then(() => aborted(held.lost)),
+      () => shutdown.abort(),
+    ];
+    for (const end of endings) {
+      await assert.rejects(withLock(stream, (held) => stopUnseen(stream, held).then(() => end(held)), { signal: shutdown.signal }), interrupted);
+    }
+    await hasOutcomes(stream, "stopped", "stopped", "stopped", "stopped", "failed no disk", "failed lost the lock", "stopped");
+  },
+
+  async a_lock_outlasts_the_refusals_of_a_stopping_server() {
+    assert.equal(await withLock("restarts", () => ask("restarts", "kinds"), { waitMs: 600000 }), "lock,lock,lock,");
   },
 
   async the_options_reach_the_server(stream) {

@@ -5,10 +5,13 @@ It grants each lock at once, unless the stream's name begins with:
 - `waits`: it never grants the lock.
 - `silent`: the store fails twice, for longer than a client waits for a line. Then it grants the lock.
 - `denied` or `wrong`: it refuses the first request with 401 or 400.
+- `restarts`: a stopping server refuses the first request with a status, and the second with a line.
 - `flaky` or `down`: `/acquire` finds a silent store twice, or always.
 
 `GET /STREAM/stop` and `/STREAM/lose` end the latest leadership. `/STREAM/outcomes`, `/STREAM/progress`, `/STREAM/kinds`
 and `/STREAM/bodies` list what the client has sent, with a comma after each.
+`/STREAM/quit` ends the leadership as a stopping server does.
+`/STREAM/extend` follows a stop with a longer term. So `remaining` shows that the client has read the stop.
 """
 
 import json
@@ -22,6 +25,7 @@ Json = dict[str, object]
 
 TERM: Json = {"sent_ms": 0, "token": 7, "valid_ms": 600_000, "instance": "me"}
 SILENT: Json = {"status": 503, "code": "unknown", "detail": "the store is silent"}
+STOPPING: Json = {"status": 503, "code": "stopping", "detail": "the server is stopping"}
 
 latest: dict[str, Callable[[Json], None]] = {}
 seen: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
@@ -34,6 +38,10 @@ class Stub(BaseHTTPRequestHandler):
         _, stream, action = self.path.split("/")
         if action == "stop":
             latest[stream]({"event": "stopping", **TERM})
+        elif action == "extend":
+            latest[stream]({"event": "stopping", **TERM, "valid_ms": 1_200_000})
+        elif action == "quit":
+            latest[stream]({"event": "ended", **STOPPING})
         elif action == "lose":
             latest[stream]({"event": "ended", "status": 409, "code": "expired", "detail": "too late"})
         self.answer(200, "".join(f"{each}," for each in seen[stream, action]))
@@ -58,6 +66,10 @@ class Stub(BaseHTTPRequestHandler):
         elif tries == 1 and stream.startswith(("denied", "wrong")):
             status = 401 if stream.startswith("denied") else 400
             self.answer(status, compact({"status": status, "code": "refused", "detail": "refused"}))
+        elif tries == 1 and stream.startswith("restarts"):
+            self.answer(503, compact(STOPPING))
+        elif tries == 2 and stream.startswith("restarts"):
+            self.answer(200, compact({"event": "ended", **STOPPING}) + "\n")
         else:
             with suppress(OSError):
                 self.lead(stream, {"progress_ms": 100} if "watchdog_ms" in body else {})

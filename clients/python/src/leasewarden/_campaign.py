@@ -55,6 +55,8 @@ class Campaign:
         self.reports = Reports(self.stream, self._url)
         self.decided, self.stopping, self.lost, self._closed = Event(), _Latch(), _Latch(), Event()
         self.was_lost = False
+        # The server's request to stop cannot cut a job or a plain lock short while the work has no way to know of it.
+        self.excuses_stop = options.kind is not None
         self._shutdown, self._notify = shutdown, notify
         self._outcome: int | Exception = Cancelled()
         self._until = 0.0
@@ -85,6 +87,8 @@ class Campaign:
         return not self.stopping.is_set() and not self.is_shut_down() and self.remaining() > 0
 
     def ask_to_stop(self) -> None:
+        """For a request from this program, rather than from the server."""
+        self.excuses_stop = False
         self._set(self.stopping)
 
     def end(self, error: BaseException | None) -> None:
@@ -93,7 +97,8 @@ class Campaign:
         if self.was_lost and not self.lost.is_set():
             # This process was paused, and the work has noticed the end before the thread that reads the lines.
             _log.warning("no longer leading %r: the lock was not renewed in time", self.stream)
-        self.reports.settle(error, is_valid=self.is_valid(), is_lost=self.was_lost)
+        is_excused = error is None and self.excuses_stop and not self.is_shut_down() and self.remaining() > 0
+        self.reports.settle(error, is_valid=is_excused or self.is_valid(), is_lost=self.was_lost)
         self._set(self.lost, self.stopping)
 
     def log_wait(self) -> None:
@@ -167,7 +172,8 @@ class Campaign:
         # A thread cannot wait for two events at once.
         while not self.stopping.wait(0.1):
             if self.is_shut_down():
-                self._set(self.stopping, self.decided)
+                self.ask_to_stop()
+                self._set(self.decided)
 
     def time_left(self) -> float:
         return math.inf if self._deadline is None else max(0, self._deadline - time.monotonic())
@@ -223,7 +229,7 @@ class Campaign:
                         raise TimeoutError("the lock was not renewed in time")
                     self._until = until
                 if line["event"] == "stopping":
-                    self.ask_to_stop()
+                    self._set(self.stopping)
         except Exception as error:
             is_released = self.lost.is_set()
             self._set(self.lost, self.stopping)

@@ -25,7 +25,10 @@ class BaseLeadership:
 
     def is_valid(self) -> bool:
         """Whether to go on: you lead, and nobody has asked you to stop."""
-        return self._campaign.is_valid()
+        if self._campaign.is_valid():
+            return True
+        self._campaign.excuses_stop = False
+        return False
 
     def remaining(self) -> float:
         """For how many seconds you still lead without a renewal, also after a request to stop. 0 after a loss."""
@@ -50,6 +53,7 @@ class Leadership(BaseLeadership):
     @property
     def stopping(self) -> Event:
         """Set when you should finish your work: the server asks for it, `shutdown` is set, or the lock is lost."""
+        self._campaign.excuses_stop = False
         return self._campaign.stopping
 
     @property
@@ -94,6 +98,7 @@ def lock(
 
     If the lock was lost or the work was asked to stop, the end of the block raises a `LockError` with the code
     "interrupted". With any other code, the block never began. An exception of the block comes first.
+    The server's request to stop counts only if `is_valid()` has returned false, or the block has read `stopping`.
     The lock is not reentrant.
     """
     options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
@@ -151,6 +156,7 @@ def run_job(
     An exception of `work` is reported as a failure, and raised. If the server cannot tell, this raises `LockError`.
     Setting `shutdown` asks the work to stop, and skips later runs.
     If the job is stopped or loses its lock, this logs a warning, and still returns true.
+    As in `lock`, the server's request to stop counts only if the work can have seen it.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=0, min_hold=min_hold, shutdown=shutdown, url=url, kind="job")
     _check_plain(work)

@@ -25,6 +25,7 @@ from contextlib import (
     nullcontext,
     suppress,
 )
+from functools import cached_property
 
 from ._campaign import NO_CLEAR, QUIET_WAIT, Campaign
 from ._cancellation import insistently
@@ -58,9 +59,14 @@ class Leadership(BaseLeadership):
 
     def __init__(self, campaign: Campaign, stopping: asyncio.Event, lost: asyncio.Event) -> None:
         super().__init__(campaign)
-        self.stopping = stopping
+        self._stopping = stopping
         self.lost = lost
         self._is_cancelled = False
+
+    @cached_property
+    def stopping(self) -> asyncio.Event:
+        self._campaign.excuses_stop = False
+        return self._stopping
 
 
 Work = Callable[[Leadership], Awaitable[object]]

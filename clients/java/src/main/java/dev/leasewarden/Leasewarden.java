@@ -99,6 +99,8 @@ public final class Leasewarden implements AutoCloseable {
         /** Null during the wait. */
         private Grant grant;
         private boolean isStopping;
+        /** The server's request to stop cannot cut a job or a plain lock short while the work has no way to know of it. */
+        private volatile boolean excusesStop;
         boolean wasLost;
         /** The thread in which {@link #perform} runs the work. */
         private volatile Thread worker;
@@ -107,13 +109,21 @@ public final class Leasewarden implements AutoCloseable {
         private Leadership(String stream, Kind kind, HttpRequest request) {
             this.stream = stream;
             this.kind = kind;
+            excusesStop = kind != Kind.SERVICE;
             reports = new Reports(server, stream);
             lines = new Lines(server.http, request);
         }
 
         /** Whether to go on: you lead, and nobody has asked you to stop. */
         public synchronized boolean isValid() {
-            return !isStopping && !remaining().isZero();
+            if (isStopping) {
+                excusesStop = false;
+            }
+            return isUndisturbed();
+        }
+
+        private synchronized boolean isUndisturbed() {
+            return (excusesStop || !isStopping) && !remaining().isZero();
         }
 
         /** How long you still lead without a renewal, also after a request to stop. Zero after a loss. */
@@ -128,6 +138,7 @@ public final class Leasewarden implements AutoCloseable {
 
         /** Completes when you should finish your work: the server asks for it, the client shuts down, or the lock is lost. Each call returns a new future. */
         public CompletableFuture<Void> stopping() {
+            excusesStop = false;
             return stopping.future();
         }
 
@@ -149,6 +160,7 @@ public final class Leasewarden implements AutoCloseable {
 
         @Override
         public void close() throws IOException {
+            excusesStop = false;
             settle("unknown");
             isClosed = true;
             reports.end();
@@ -171,7 +183,7 @@ public final class Leasewarden implements AutoCloseable {
                 // If this process was paused, the work may notice the end before the thread that reads the lines.
                 lose("the lock was not renewed in time");
             }
-            reports.settle(isValid() && !Thread.currentThread().isInterrupted() ? outcome : "stopped");
+            reports.settle(isUndisturbed() && !Thread.currentThread().isInterrupted() ? outcome : "stopped");
         }
 
         /** Runs the work, and closes this with its outcome. */
@@ -179,7 +191,7 @@ public final class Leasewarden implements AutoCloseable {
             worker = Thread.currentThread();
             try {
                 work.run(this);
-                var ending = reports.hasFailed() ? Turns.Ending.FAILED : isValid() ? Turns.Ending.RETURNED : Turns.Ending.STOPPED;
+                var ending = reports.hasFailed() ? Turns.Ending.FAILED : isUndisturbed() ? Turns.Ending.RETURNED : Turns.Ending.STOPPED;
                 settle("finished");
                 return ending;
             } catch (Throwable e) {
@@ -246,7 +258,7 @@ public final class Leasewarden implements AutoCloseable {
             if (event == null || event.equals("ended")) {
                 throw server.refusal(lines.status(), line);
             } else if (event.equals("stopping")) {
-                askToStop();
+                signalStop();
             } else if (!event.equals("leading")) {
                 return null;
             }
@@ -284,6 +296,11 @@ public final class Leasewarden implements AutoCloseable {
         }
 
         private synchronized void askToStop() {
+            excusesStop = false;
+            signalStop();
+        }
+
+        private synchronized void signalStop() {
             if (grant == null) {
                 lines.close();
             } else if (!isStopping) {
@@ -388,6 +405,7 @@ public final class Leasewarden implements AutoCloseable {
     /**
      * Waits for the lock as {@link #lead(String, LeadOptions)} does, runs {@code work}, releases the lock, and returns the work's result.
      * An exception of {@code work} comes first. The lock is not reentrant.
+     * The server's request to stop counts only if the work has got false from {@code isValid}, or has called {@code stopping}.
      *
      * @throws LockException with the code "interrupted" if the lock was lost, or the work was asked to stop or has called
      *     {@link Leadership#fail}. With any other code, the work never began
@@ -411,7 +429,7 @@ public final class Leasewarden implements AutoCloseable {
      * Runs {@code work} unless another replica runs this job, or has begun it within {@link LeadOptions#minHold}. Returns whether it ran.
      * Call this from the scheduler of each replica, and choose about half the time between two runs. An exception of {@code work} is
      * reported as a failure, and thrown. If the server cannot tell, this throws a {@link LockException}. If the job is stopped or loses
-     * its lock, this logs a warning, and still returns true.
+     * its lock, this logs a warning, and still returns true. The server's request to stop counts as in {@link #withLock}.
      */
     public <E extends Exception> boolean runJob(String stream, LeadOptions options, Work<E> work)
             throws E, IOException, InterruptedException {
