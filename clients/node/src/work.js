@@ -26,7 +26,9 @@ async function withLock(name, work, given) {
   checkWork(work);
   const options = checkOptions("withLock", given);
   const lock = `the lock ${JSON.stringify(name)}`;
-  const notice = setTimeout(() => process.emitWarning(`waiting for ${lock}`, "Leasewarden"), QUIET_WAIT_MS);
+  // We cannot tell a nested call from one that the holder has only started, and does not await.
+  const warning = `waiting for ${lock}. It is not reentrant, so a call nested in withLock of the same name never gets it`;
+  const notice = setTimeout(() => process.emitWarning(warning, "Leasewarden"), QUIET_WAIT_MS);
   const leadership = await compete(name, options, "lock").finally(() => clearTimeout(notice));
   try {
     // Checked before our own release, because the work may have released the lock too.

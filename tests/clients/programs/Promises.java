@@ -17,6 +17,7 @@ import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.LockSupport;
@@ -102,6 +103,7 @@ final class Promises {
             client.runWithLock("restarts", defaults().waitAtMost(ofSeconds(600)), leadership -> {});
             assert ask("restarts", "kinds").equals("lock,lock,lock,");
         });
+        promise("a thread cannot wait for its own lock", Promises::threadCannotWaitForItsOwnLock);
         promise("l1 each caller has its own future", Promises::eachCallerHasItsOwnFuture);
         promise("fail asks only its own work to stop and close reports it", (client, stream) -> {
             try (var leadership = client.lead(stream); var other = client.lead(stream + 2)) {
@@ -184,6 +186,27 @@ final class Promises {
         isInterrupted(client, stream, "a request to stop", leadership -> Thread.currentThread().interrupt());
         assert Thread.interrupted();
         isInterrupted(client, stream, "a request to stop", leadership -> client.close());
+    }
+
+    /** The stub grants a lock to everybody, so a call returns where a real server would let it wait. */
+    private static void threadCannotWaitForItsOwnLock(Leasewarden client, String stream) throws Exception {
+        var url = System.getenv("LEASEWARDEN_URL");
+        var sameServer = new Leasewarden(url.replace("http://127.0.0.1", "LOCALHOST") + "/");
+        client.runWithLock(stream, defaults(), outer -> {
+            for (var options : List.of(defaults(), defaults().waitAtMost(Duration.ZERO))) {
+                try {
+                    sameServer.runWithLock(stream, options, inner -> sneak(new AssertionError()));
+                } catch (Leasewarden.LockException e) {
+                    assert e.code.equals("held") && e.getMessage().contains("already holds the lock") : e;
+                }
+            }
+            client.runWithLock(stream + 2, defaults(), inner -> {});
+            new Leasewarden(url + "/another-server").runWithLock(stream, defaults(), inner -> {});
+            var other = new FutureTask<>(() -> client.withLock(stream, defaults(), Leasewarden.Leadership::token));
+            new Thread(other).start();
+            assert other.get() == 7;
+        });
+        client.runWithLock(stream, defaults(), again -> {});
     }
 
     private static void stopUnseen(String stream, Leasewarden.Leadership leadership) throws IOException {

@@ -1,12 +1,22 @@
 """The promises of the plain lock, for threads and for asyncio. See ../promises.rs."""
 
 import asyncio
+import os
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from contextvars import copy_context
 from threading import Event
 
-from checks import ask, has_outcomes, logged, promise, raises
+from checks import URL, ask, has_outcomes, logged, promise, raises
 from leasewarden import Leadership, LockError, aio, lead, lock, run_job
+
+
+def pass_through(stream: str, url: str | None = None) -> None:
+    """The stub grants a lock to everybody, so this returns where a real server would let it wait."""
+    with lock(stream, url=url):
+        pass
 
 
 def stop_unseen(leadership: Leadership | aio.Leadership) -> None:
@@ -80,6 +90,59 @@ async def async_work_is_excused_only_if_it_cannot_have_seen_the_stop(stream: str
 def a_lock_outlasts_the_refusals_of_a_stopping_server(stream: str) -> None:
     with lock("restarts", wait=600):
         assert ask("restarts", "kinds") == "lock,lock,lock,"
+
+
+@promise
+def a_thread_cannot_wait_for_its_own_lock(stream: str) -> None:
+    with lock(stream), lock(stream + "2"):
+        for url in None, URL + "/", URL.replace("http://127.0.0.1", "LOCALHOST"):
+            with raises(LockError, "already holds the lock"):
+                pass_through(stream, url)
+        for wait in 0, 600:
+            try:
+                with lock(stream, wait=wait):
+                    raise AssertionError
+            except LockError as error:
+                assert error.code == "held"
+        pass_through(stream, URL + "/another-server")
+    pass_through(stream)
+    logged("does not compete", 0)
+
+
+@promise
+def other_threads_and_forked_children_may_wait(stream: str) -> None:
+    with lock(stream):
+        if not (child := os.fork()):
+            pass_through(stream)
+            os._exit(0)
+        assert os.waitpid(child, 0)[1] == 0
+        with ThreadPoolExecutor() as pool:
+            pool.submit(copy_context().run, lambda: pass_through(stream)).result()
+
+
+@promise
+def the_thread_of_a_pool_may_wait_for_the_lock_of_an_earlier_request(stream: str) -> None:
+    """FastAPI enters and leaves a dependency like this."""
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        pool.submit(copy_context().run, lambda: stack.enter_context(lock(stream))).result()
+        pool.submit(copy_context().run, lambda: pass_through(stream)).result()
+    has_outcomes(stream, "finished", "finished")
+
+
+@promise
+async def a_task_cannot_wait_for_its_own_lock_but_its_children_may(stream: str) -> None:
+    async def inner() -> None:
+        async with aio.lock(stream):
+            pass
+
+    async with aio.lock(stream):
+        with raises(LockError, "already holds the lock"):
+            await inner()
+        with raises(LockError, "already holds the lock"):
+            pass_through(stream)
+        await asyncio.create_task(inner())
+        await asyncio.to_thread(pass_through, stream)
+    await inner()
 
 
 print("all kept")

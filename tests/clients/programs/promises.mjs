@@ -184,6 +184,15 @@ const promises = {
     assert.equal(await withLock("restarts", () => ask("restarts", "kinds"), { waitMs: 600000 }), "lock,lock,lock,");
   },
 
+  async the_warning_about_a_long_wait_names_nesting() {
+    const shutdown = new AbortController();
+    const call = withLock("waits", () => {}, { signal: shutdown.signal });
+    while (!said.join().includes('waiting for the lock "waits"')) await once(process, "warning");
+    shutdown.abort();
+    await assert.rejects(call, { name: "AbortError" });
+    await logged('"waits". It is not reentrant, so a call nested in withLock', 1);
+  },
+
   async the_options_reach_the_server(stream) {
     process.env.LEASEWARDEN_URL = "no address";
     assert.equal(await leadOnce(stream, (leadership) => leadership.token, { url }), 7);

@@ -5,10 +5,11 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
-from threading import Event
+from threading import Event, current_thread
 
 from ._campaign import QUIET_WAIT, Campaign
 from ._endings import disguised
+from ._nesting import note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._turns import Run, Turns
 
@@ -99,7 +100,7 @@ def lock(
     If the lock was lost or the work was asked to stop, the end of the block raises a `LockError` with the code
     "interrupted". With any other code, the block never began. An exception of the block comes first.
     The server's request to stop counts only if `is_valid()` has returned false, or the block has read `stopping`.
-    The lock is not reentrant.
+    The lock is not reentrant: a thread that already holds it gets the code "held" at once.
     """
     options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
     return must_enter(_lock(options, shutdown), options, "with")
@@ -107,8 +108,11 @@ def lock(
 
 @contextmanager
 def _lock(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
+    options.is_entered = True
+    refuse_nesting(options, current_thread())
     with _lead(options, shutdown, logs_wait=True) as leadership:
         leadership._campaign.check_held()
+        note_hold(options, leadership._campaign)
         yield leadership
     leadership._campaign.check_complete()
 

@@ -37,6 +37,14 @@ def parse_url(url: str | None) -> re.Match[str]:
     return parts
 
 
+def normal_url(url: str | None) -> str:
+    """The same string for the usual spellings of one server's address."""
+    scheme, host, port, path = parse_url(url).groups("")
+    host = "127.0.0.1" if host.lower() == "localhost" else host.lower()
+    default_port = 443 if scheme.lower() == "https" else 80
+    return f"{host}:{port or default_port}{path.rstrip('/')}"
+
+
 class Server:
     """The address of `leasewarden serve`, and the bearer token as it is now."""
 

@@ -32,6 +32,7 @@ from ._cancellation import insistently
 from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
+from ._nesting import note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._server import LockError
 from ._turns import Run, Turns
@@ -118,8 +119,11 @@ def lock(
 
 @asynccontextmanager
 async def _lock(options: Options, shutdown: asyncio.Event | None) -> AsyncIterator[Leadership]:
+    options.is_entered = True
+    refuse_nesting(options, asyncio.current_task())
     async with _lead(options, shutdown, logs_wait=True) as leadership:
         leadership._campaign.check_held()
+        note_hold(options, leadership._campaign)
         with _until_lost(leadership):
             yield leadership
     leadership._campaign.check_complete()

@@ -404,7 +404,7 @@ public final class Leasewarden implements AutoCloseable {
 
     /**
      * Waits for the lock as {@link #lead(String, LeadOptions)} does, runs {@code work}, releases the lock, and returns the work's result.
-     * An exception of {@code work} comes first. The lock is not reentrant.
+     * An exception of {@code work} comes first. The lock is not reentrant: a thread that already holds it gets the code "held" at once.
      * The server's request to stop counts only if the work has got false from {@code isValid}, or has called {@code stopping}.
      *
      * @throws LockException with the code "interrupted" if the lock was lost, or the work was asked to stop or has called

@@ -4,16 +4,24 @@ import dev.leasewarden.Leasewarden.Leadership;
 import dev.leasewarden.Leasewarden.LockException;
 import dev.leasewarden.Leasewarden.WorkWithResult;
 import java.io.IOException;
+import java.net.URI;
+import java.util.Locale;
+import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 
-/** Decides whether {@code withLock} may return the work's result. The wait, the renewals and the release are those of {@code lead}. */
+/** Decides whether {@code withLock} may wait, and may return the work's result. The wait, renewals and release are those of {@code lead}. */
 final class PlainLock {
     private static final Log LOG = new Log(Leasewarden.class);
     /** A longer wait is logged. */
     private static final long QUIET_WAIT_MILLIS = 2000;
+    /** Shared by all clients, because nested code may have its own. */
+    private static final Map<Hold, Leadership> HOLDS = new ConcurrentHashMap<>();
+
+    private record Hold(Thread thread, String server, String name) {}
 
     private PlainLock() {}
 
@@ -23,14 +31,38 @@ final class PlainLock {
         if (options.hasMinHold()) {
             throw new IllegalArgumentException("a plain lock is released when its work ends. Leave out minHold, or use runJob");
         }
+        var hold = new Hold(Thread.currentThread(), normalUrl(client.url()), name);
+        refuseNesting(hold);
         var result = new AtomicReference<T>();
         var leadership = acquire(client, name, options);
-        leadership.perform(held -> result.set(work.run(held)));
+        HOLDS.put(hold, leadership);
+        try {
+            leadership.perform(held -> result.set(work.run(held)));
+        } finally {
+            HOLDS.remove(hold);
+        }
         if (leadership.reports.isFinished()) {
             return result.get();
         }
         throw new LockException(409, "interrupted",
                 "the lock " + Json.quote(name) + " " + interruption(leadership) + ", so its work may be unfinished. Run it again");
+    }
+
+    /** The thread would wait forever, and so would all other replicas. The code is "held", as at the end of a limited wait. */
+    private static void refuseNesting(Hold hold) throws LockException {
+        var outer = HOLDS.get(hold);
+        if (outer != null && !outer.remaining().isZero()) {
+            throw new LockException(409, "held",
+                    "this thread already holds the lock " + Json.quote(hold.name()) + ", which is not reentrant. Take it only in the outer code");
+        }
+    }
+
+    /** The same string for the usual spellings of one server's address. */
+    private static String normalUrl(String url) {
+        var parts = URI.create(url);
+        var defaultPort = parts.getScheme().equalsIgnoreCase("https") ? ":443" : ":80";
+        var address = parts.getAuthority().toLowerCase(Locale.ROOT) + (parts.getPort() < 0 ? defaultPort : "");
+        return address.replaceFirst("^localhost:", "127.0.0.1:") + parts.getPath();
     }
 
     private static Leadership acquire(Leasewarden client, String name, LeadOptions options) throws IOException, InterruptedException {

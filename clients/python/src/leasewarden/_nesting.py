@@ -1,0 +1,45 @@
+"""Refuses a plain lock inside itself, which would wait forever, and so would all other replicas.
+
+The thread alone does not tell who holds a lock. FastAPI enters a dependency in a thread of its pool, which then serves
+other requests, and gevent runs all greenlets in one thread. Each of those has its own context. The context alone does
+not tell either, because a child task inherits it. So both must match.
+"""
+
+import sys
+from contextlib import suppress
+from contextvars import ContextVar
+from threading import current_thread
+from typing import NamedTuple
+
+from ._campaign import Campaign
+from ._options import Options
+from ._server import LockError, normal_url
+
+
+class _Hold(NamedTuple):
+    url: str
+    campaign: Campaign
+    owners: list[object]
+
+
+_holds: ContextVar[tuple[_Hold, ...]] = ContextVar("leasewarden.holds", default=())
+
+
+def refuse_nesting(options: Options, owner: object) -> None:
+    """`owner` is the thread or the task that would wait. The code is "held", as at the end of a limited wait."""
+    for hold in _current():
+        if hold.campaign.stream == options.stream and hold.url == normal_url(options.url) and owner in hold.owners:
+            detail = f"this thread or task already holds the lock {options.stream!r}, which is not reentrant"
+            raise LockError({"status": 409, "code": "held", "detail": f"{detail}. Take it only in the outer code"})
+
+
+def note_hold(options: Options, campaign: Campaign) -> None:
+    owners: list[object] = [current_thread()]
+    with suppress(KeyError, AttributeError, RuntimeError):  # no event loop runs in this thread
+        owners.append(sys.modules["asyncio"].current_task())
+    _holds.set((*_current(), _Hold(normal_url(options.url), campaign, owners)))
+
+
+def _current() -> list[_Hold]:
+    """A block may end in another context, so it cannot remove its hold. In a forked child, no time remains either."""
+    return [hold for hold in _holds.get() if hold.campaign.remaining()]
