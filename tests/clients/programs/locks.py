@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from contextvars import copy_context
 from threading import Event
+from unittest.mock import patch
 
 from checks import URL, ask, has_outcomes, logged, promise, raises
 from leasewarden import Leadership, LockError, aio, lead, lock, run_job
@@ -143,6 +144,15 @@ async def a_task_cannot_wait_for_its_own_lock_but_its_children_may(stream: str) 
         await asyncio.create_task(inner())
         await asyncio.to_thread(pass_through, stream)
     await inner()
+
+
+@promise
+def a_lock_ignores_the_clock_of_a_test(stream: str) -> None:
+    """freezegun replaces the clock like this."""
+    with patch("time.monotonic", return_value=1e9) as clock, lock(stream) as leadership:
+        clock.return_value += 86_400
+        assert leadership.is_valid()
+    has_outcomes(stream, "finished")
 
 
 print("all kept")

@@ -8,13 +8,13 @@ import logging
 import math
 import os
 import socket
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from threading import Event, Lock, Thread
 from typing import Protocol
 
+from ._clock import monotonic
 from ._endings import Cancelled
 from ._options import Options, warn_once
 from ._reports import DEADLINE, Reports
@@ -51,7 +51,7 @@ class Campaign:
     def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
         self.stream, self._url, self._body = options.stream, options.url, options.body
         self._kind = options.kind
-        self._deadline = None if options.wait is None else time.monotonic() + options.wait
+        self._deadline = None if options.wait is None else monotonic() + options.wait
         self.reports = Reports(self.stream, self._url)
         self.decided, self.stopping, self.lost, self._closed = Event(), _Latch(), _Latch(), Event()
         self.was_lost = False
@@ -81,7 +81,7 @@ class Campaign:
         if self.lost.is_set():
             return 0
         with self._until_lock:
-            return max(0, self._until - time.monotonic())
+            return max(0, self._until - monotonic())
 
     def is_valid(self) -> bool:
         return not self.stopping.is_set() and not self.is_shut_down() and self.remaining() > 0
@@ -176,7 +176,7 @@ class Campaign:
                 self._set(self.decided)
 
     def time_left(self) -> float:
-        return math.inf if self._deadline is None else max(0, self._deadline - time.monotonic())
+        return math.inf if self._deadline is None else max(0, self._deadline - monotonic())
 
     def _request(self) -> Json:
         return self._body if self._deadline is None else {"wait_ms": math.ceil(self.time_left() * 1000), **self._body}
@@ -221,11 +221,11 @@ class Campaign:
         self._set(self.decided)
         try:
             while True:
-                connection.settimeout(max(self._until - time.monotonic(), 0.001))
+                connection.settimeout(max(self._until - monotonic(), 0.001))
                 line, until = next(terms)
                 with self._until_lock:
                     # This process was paused. The work may have seen the end, so the leadership must not come back.
-                    if time.monotonic() >= self._until:
+                    if monotonic() >= self._until:
                         raise TimeoutError("the lock was not renewed in time")
                     self._until = until
                 if line["event"] == "stopping":
@@ -246,7 +246,7 @@ def _terms(
     server: Server, connection: HTTPConnection, stream: str, options: Json, kind: str | None
 ) -> Iterator[tuple[Json, float]]:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
-    asked, is_outage = time.monotonic(), False
+    asked, is_outage = monotonic(), False
     reply = server.post(connection, stream, "lead", options, kind)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
@@ -260,7 +260,7 @@ def _terms(
         if line["event"] in ("leading", "stopping"):
             # We may read this line late, so count the time from the request.
             sent = line["sent_ms"] / 1000
-            asked = min(asked, time.monotonic() - sent)
+            asked = min(asked, monotonic() - sent)
             yield line, asked + sent + line["valid_ms"] / 1000
     raise ConnectionError("the connection has ended")
 
@@ -268,9 +268,9 @@ def _terms(
 def _first_valid(terms: Iterator[tuple[Json, float]]) -> tuple[Json, float]:
     line, until = next(terms)
     # If the server has read the request late, all grants of this connection are short by that time.
-    give_up = time.monotonic() + _SILENCE
-    while time.monotonic() >= until:
-        if time.monotonic() >= give_up:
+    give_up = monotonic() + _SILENCE
+    while monotonic() >= until:
+        if monotonic() >= give_up:
             raise TimeoutError("the server's grants arrive too late")
         line, until = next(terms)
     return line, until

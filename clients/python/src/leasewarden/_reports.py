@@ -1,11 +1,11 @@
 """Tells the server that the work shows progress, and how it has ended. A report that fails never disturbs the work."""
 
 import logging
-import time
 from contextlib import closing
 from http.client import HTTPException
 from threading import Event, Thread
 
+from ._clock import monotonic
 from ._endings import is_failure
 from ._server import Json, LockError, Server
 
@@ -40,18 +40,18 @@ class Reports:
             self._relay_every(progress_ms / 1000)
 
     def progress(self) -> None:
-        self._progress_at = time.monotonic()
+        self._progress_at = monotonic()
         self._wake()
 
     def set_lag(self, seconds: float) -> None:
-        self._behind_since = time.monotonic() - seconds
+        self._behind_since = monotonic() - seconds
         self._relay_every(_LAG_PAUSE)
         self._wake()
 
     def set_problem(self, problem: str | None) -> None:
         """Says what keeps work that still runs from getting on. The server knows a few fixed names."""
         if problem or self._problem:
-            since = self._problem[1] if self._problem else time.monotonic()
+            since = self._problem[1] if self._problem else monotonic()
             self._problem = (problem, since) if problem else None
             self._relay_every(_LAG_PAUSE)
             self._wake()
@@ -97,7 +97,7 @@ class Reports:
             self._has_news.clear()
             if self._has_ended.is_set():
                 return
-            now, behind_since, problem = time.monotonic(), self._behind_since, self._problem
+            now, behind_since, problem = monotonic(), self._behind_since, self._problem
             body: Json = {"age_ms": round((now - self._progress_at) * 1000)}
             if self._takes_lag and behind_since is not None:
                 body["lag_ms"] = max(0, round((now - behind_since) * 1000))

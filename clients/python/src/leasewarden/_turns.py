@@ -2,11 +2,11 @@
 
 import logging
 import random
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ._campaign import RETRY_PAUSE, Campaign, Flag
+from ._clock import monotonic
 from ._endings import Cancelled, is_failure, must_pass
 from ._options import Options, warn_once
 from ._server import LockError
@@ -79,7 +79,7 @@ class Turns:
                 raise
 
     def begin(self) -> None:
-        self._begun = time.monotonic()
+        self._begun = monotonic()
 
     def returned(self, campaign: Campaign) -> None:
         if campaign.reports.failure is not None:
@@ -114,12 +114,12 @@ class Turns:
 
     def rest(self) -> Iterator[float]:
         """The pause in short steps, so that a shutdown ends it. `Event.wait` could deadlock with a signal handler."""
-        end, self._pause, self._begun = time.monotonic() + self._pause, 0, None
-        while (left := end - time.monotonic()) > 0 and not self._shutdown.is_set():
+        end, self._pause, self._begun = monotonic() + self._pause, 0, None
+        while (left := end - monotonic()) > 0 and not self._shutdown.is_set():
             yield min(left, 0.1)
 
     def _back_off(self) -> float:
-        if self._begun is not None and time.monotonic() - self._begun >= self._options.ttl:
+        if self._begun is not None and monotonic() - self._begun >= self._options.ttl:
             self._backoff = 0
         self._backoff = min(self._backoff * 2 or RETRY_PAUSE, _LONGEST_PAUSE)
         # So that replicas that fail together do not retry together. The program may have seeded `random`.

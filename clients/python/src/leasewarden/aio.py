@@ -15,7 +15,6 @@ import asyncio
 import inspect
 import logging
 import sys
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
@@ -29,6 +28,7 @@ from functools import cached_property
 
 from ._campaign import NO_CLEAR, QUIET_WAIT, Campaign
 from ._cancellation import insistently
+from ._clock import monotonic
 from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
@@ -339,9 +339,9 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
     except asyncio.CancelledError:
         leadership._is_cancelled = True
         leadership._campaign.ask_to_stop()
-        deadline = time.monotonic() + ttl
+        deadline = monotonic() + ttl
         with _anyio_shield():
-            while not task.done() and time.monotonic() < deadline:
+            while not task.done() and monotonic() < deadline:
                 # Frameworks cancel a task more than once, which must not shorten the time to finish.
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([task], timeout=0.1)
