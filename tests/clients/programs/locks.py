@@ -3,11 +3,12 @@
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from contextvars import copy_context
 from threading import Event
+from typing import Any
 from unittest.mock import patch
 
 from checks import URL, ask, has_outcomes, logged, promise, raises
@@ -153,6 +154,97 @@ def a_lock_ignores_the_clock_of_a_test(stream: str) -> None:
         clock.return_value += 86_400
         assert leadership.is_valid()
     has_outcomes(stream, "finished")
+
+
+@promise
+def one_object_serves_many_blocks_threads_and_calls(stream: str) -> None:
+    shared = lock(stream)
+
+    @shared
+    def double(number: int) -> int:
+        with raises(LockError, "already holds the lock"), shared:
+            pass
+        return 2 * number
+
+    with raises(KeyError), shared:
+        raise KeyError
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        assert list(pool.map(double, [1, 2])) == [2, 4]
+        assert pool.submit(lambda: stack.enter_context(shared)).result().is_valid()
+    has_outcomes(stream, "failed KeyError", "finished", "finished", "finished")
+
+
+@promise
+async def one_object_serves_many_async_blocks_and_calls(stream: str) -> None:
+    shared = aio.lock(stream)
+
+    @shared
+    async def double(number: int) -> int:
+        with raises(LockError, "already holds the lock"):
+            await double(number)
+        return 2 * number
+
+    assert list(await asyncio.gather(double(1), double(2))) == [2, 4]
+    for _ in range(2):
+        async with AsyncExitStack() as stack:
+            assert (await stack.enter_async_context(shared)).is_valid()
+    has_outcomes(stream, "finished", "finished", "finished", "finished")
+
+
+@promise
+def the_blocks_of_one_object_never_overlap_after_a_loss(stream: str) -> None:
+    shared = lock(stream)
+    with raises(LockError, "was lost"), shared as leadership:
+        ask(stream, "lose")
+        leadership.lost.wait()
+        with raises(LockError, "still runs"), ThreadPoolExecutor() as pool:
+            pool.submit(shared.__enter__).result()
+    with shared:
+        pass
+    has_outcomes(stream, "stopped", "failed lost the lock", "finished")
+
+
+@promise
+def a_decorated_function_never_runs_unlocked_in_silence(stream: str) -> None:
+    def generator() -> Iterator[None]:
+        yield
+
+    async def async_generator() -> AsyncIterator[None]:
+        yield
+
+    cases: list[tuple[Any, object, str]] = [
+        (lock, generator, "Take the lock inside it"),
+        (lock, async_generator, "Take the lock inside it"),
+        (lock, contextmanager(generator), "Take the lock inside it"),
+        (lock, asyncio.sleep, "@aio.lock"),
+        (lock, lambda: asyncio.sleep(0), "@aio.lock"),
+        (aio.lock, async_generator, "Take the lock inside it"),
+        (aio.lock, pass_through, "use `leasewarden.lock`"),
+    ]
+    for take, function, advice in cases:
+        with raises(TypeError, advice):
+            take(stream)(function)()
+    lock(stream)(lambda: generator())()
+    logged("does not cover the generator")
+    logged("does not compete", 0)
+
+
+@promise
+async def any_other_use_says_how_to_go_on(stream: str) -> None:
+    for_threads: Any = lock(stream)
+    for_tasks: Any = aio.lock(stream)
+    with raises(TypeError, "needs `async with`"), for_tasks:
+        pass
+    with raises(TypeError, "Use `async with aio.lock"):
+        async with for_threads:
+            pass
+    for each in for_threads, for_tasks:
+        with raises(TypeError, "Use `async with aio.lock"):
+            await each
+        for method in "acquire", "release", "locked":
+            with raises(AttributeError, "lock(...) as leadership"):
+                getattr(each, method)()
+    assert not ask(stream, "kinds")
 
 
 print("all kept")

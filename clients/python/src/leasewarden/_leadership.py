@@ -9,6 +9,7 @@ from threading import Event, current_thread
 
 from ._campaign import QUIET_WAIT, Campaign
 from ._endings import disguised
+from ._lock_objects import Lock
 from ._nesting import note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._turns import Run, Turns
@@ -94,16 +95,17 @@ def lock(
     wait: Seconds | None = None,
     shutdown: Event | None = None,
     url: str | None = None,
-) -> AbstractContextManager[Leadership]:
+) -> Lock[Leadership]:
     """Waits for the lock, runs the `with` block, and releases the lock. The options are those of `lead`.
 
     If the lock was lost or the work was asked to stop, the end of the block raises a `LockError` with the code
     "interrupted". With any other code, the block never began. An exception of the block comes first.
     The server's request to stop counts only if `is_valid()` has returned false, or the block has read `stopping`.
     The lock is not reentrant: a thread that already holds it gets the code "held" at once.
+    You can reuse the result, share it between threads, and decorate a plain function with it.
     """
     options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
-    return must_enter(_lock(options, shutdown), options, "with")
+    return must_enter(Lock(options, lambda: _lock(options, shutdown)), options, "with")
 
 
 @contextmanager

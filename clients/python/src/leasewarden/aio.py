@@ -32,6 +32,7 @@ from ._clock import monotonic
 from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
+from ._lock_objects import AsyncLock
 from ._nesting import note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._server import LockError
@@ -111,10 +112,14 @@ def lock(
     wait: Seconds | None = None,
     shutdown: asyncio.Event | None = None,
     url: str | None = None,
-) -> AbstractAsyncContextManager[Leadership]:
-    """Like `leasewarden.lock`. A loss cancels the block, and raises a `LockError` with the code "interrupted"."""
+) -> AsyncLock[Leadership]:
+    """Like `leasewarden.lock`. A loss cancels the block, and raises a `LockError` with the code "interrupted".
+
+    A task that already holds the lock gets the code "held" at once. Other tasks wait, even those that it has started.
+    As a decorator, this takes an async function.
+    """
     options = Options(name, ttl, watchdog=watchdog, wait=wait, shutdown=shutdown, url=url, kind="lock")
-    return must_enter(_lock(options, shutdown), options, "async with")
+    return must_enter(AsyncLock(options, lambda: _lock(options, shutdown)), options, "async with")
 
 
 @asynccontextmanager

@@ -1,0 +1,148 @@
+"""What `lock` and `aio.lock` return: a reusable context manager and decorator, which refuses any other use.
+
+Each use gets a block of its own, which waits for the lock and releases it.
+"""
+
+import inspect
+import os
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, TypeVar
+
+from ._endings import Cancelled
+from ._options import Options, warn_once
+from ._server import LockError
+
+_Block = TypeVar("_Block")
+_Held = TypeVar("_Held")
+_Result = TypeVar("_Result")
+_Arguments = ParamSpec("_Arguments")
+
+_USE_AIO = "`leasewarden.lock` is not for async code. Use `async with aio.lock(...)` or `@aio.lock(...)`"
+_USE_ASYNC_WITH = "`aio.lock` needs `async with`, or an async function to decorate. Elsewhere, use `leasewarden.lock`"
+_IS_GENERATOR = "a lock cannot decorate a generator, which would run after the release. Take the lock inside it"
+
+
+class _Reusable(Generic[_Block]):
+    _usage: str
+
+    def __init__(self, options: Options, new_block: Callable[[], _Block]) -> None:
+        self._options, self._new_block = options, new_block
+        # By process, because a forked child inherits the block of its parent.
+        self._running: dict[int, _Block] = {}
+
+    def _admit(self, block: _Block) -> bool:
+        """A block may end in any thread, so with two at once, the end of one could release the lock of the other."""
+        return self._running.setdefault(os.getpid(), block) is block
+
+    def _leave(self) -> _Block:
+        return self._running.popitem()[1]
+
+    def _refuse_overlap(self) -> NoReturn:
+        detail = f"an earlier block of this object has lost the lock {self._options.stream!r}, but still runs"
+        raise LockError({"status": 409, "code": "held", "detail": f"{detail}. Try again when it has ended"})
+
+    def _begin_decorating(self, function: Callable[..., object]) -> None:
+        self._options.is_entered = True
+        if _is_generator(function):
+            raise TypeError(_IS_GENERATOR)
+
+    # Type checkers must still report these mistakes.
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> NoReturn:
+            raise AttributeError(f"a lock has no `{name}`. Use `{self._usage} as leadership`. To try once, pass wait=0")
+
+        def __await__(self) -> NoReturn:
+            raise TypeError("a lock cannot be awaited. Use `async with aio.lock(...)`")
+
+
+class Lock(_Reusable[AbstractContextManager[_Held]]):
+    _usage = "with lock(...)"
+
+    def __enter__(self) -> _Held:
+        block = self._new_block()
+        leadership = block.__enter__()
+        if not self._admit(block):
+            block.__exit__(Cancelled, Cancelled(), None)
+            self._refuse_overlap()
+        return leadership
+
+    def __exit__(self, *error: Any) -> None:
+        self._leave().__exit__(*error)
+
+    def __call__(self, function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
+        self._begin_decorating(function)
+        if inspect.iscoroutinefunction(function):
+            raise TypeError(_USE_AIO)
+
+        @wraps(function)
+        def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
+            with self._new_block():
+                result = function(*args, **kwargs)
+                self._check_has_run(function, result)
+                return result
+
+        return locked
+
+    def _check_has_run(self, function: Callable[..., object], result: object) -> None:
+        """Another decorator may hide an async function or a generator. Only the result tells whether that has run."""
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError(_USE_AIO)
+        is_lazy = inspect.isgenerator(result) or inspect.isasyncgen(result)
+        is_manager = isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
+        if (is_lazy or is_manager) and _is_generator(inspect.unwrap(function)):
+            raise TypeError(_IS_GENERATOR)
+        if is_lazy:
+            # The function may have done its work, and only return its results this way.
+            warn_once(f"the lock {self._options.stream!r} does not cover the generator that its function returns")
+
+    if not TYPE_CHECKING:
+
+        def __aenter__(self, *_: object) -> NoReturn:
+            raise TypeError(_USE_AIO)
+
+        __aexit__ = __aenter__
+
+
+class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
+    _usage = "async with aio.lock(...)"
+
+    async def __aenter__(self) -> _Held:
+        block = self._new_block()
+        leadership = await block.__aenter__()
+        if not self._admit(block):
+            await block.__aexit__(Cancelled, Cancelled(), None)
+            self._refuse_overlap()
+        return leadership
+
+    async def __aexit__(self, *error: Any) -> None:
+        await self._leave().__aexit__(*error)
+
+    def __call__(
+        self, function: Callable[_Arguments, Awaitable[_Result]]
+    ) -> Callable[_Arguments, Coroutine[Any, Any, _Result]]:
+        self._begin_decorating(function)
+        is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
+        if inspect.isfunction(function) and not is_async:
+            raise TypeError(_USE_ASYNC_WITH)
+
+        @wraps(function)
+        async def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
+            async with self._new_block():
+                return await function(*args, **kwargs)
+
+        return locked
+
+    if not TYPE_CHECKING:
+
+        def __enter__(self, *_: object) -> NoReturn:
+            raise TypeError(_USE_ASYNC_WITH)
+
+        __exit__ = __enter__
+
+
+def _is_generator(function: object) -> bool:
+    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
