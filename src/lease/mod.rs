@@ -12,6 +12,7 @@
 // |---|---|
 // | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
 // | `learn` | passes on what replies and the watch say about each Lease, and forgets unused streams |
+// | `race` | how long a standby backs off before it races for a free lock |
 // | `known` | remembers what it has seen of a Lease and what was granted, and decides what to do next |
 // | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
 // | `evidence` | decides whether clocks prove an expiry |
@@ -42,6 +43,7 @@ mod name;
 mod notes;
 mod overload;
 mod permissions;
+mod race;
 mod read;
 mod service;
 mod slow;

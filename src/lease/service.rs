@@ -315,7 +315,7 @@ impl LeaseLockService {
                         continue;
                     }
                     if operation == Operation::Acquire && answer.is_ok() {
-                        stream.won_race();
+                        stream.races().shrink_backoff();
                     }
                     return answer;
                 }
@@ -355,7 +355,7 @@ impl LeaseLockService {
                 // Another contender or another copy of this write was first. A read shows which.
                 stream.known().mark_stale();
                 if operation == Operation::Acquire {
-                    stream.lost_race();
+                    stream.races().grow_backoff();
                 }
             }
         }

@@ -2,10 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -14,16 +11,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     known::{InstanceState, Known},
+    race::Races,
     twin::Twin,
+    wire::Lease,
 };
 use crate::{
     lock::{InstanceId, Moment},
     support::mutex::lock,
 };
-
-/// The smallest and largest range of the random wait after a lost race, in microseconds.
-const BACKOFF_MIN: u32 = 10_000;
-const BACKOFF_MAX: u32 = 500_000;
 
 /// The Lease of a stream as this process last saw it, and the state of each instance that uses it in this process.
 pub(super) struct StreamState {
@@ -34,8 +29,7 @@ pub(super) struct StreamState {
     /// Notified after each change of `known`.
     pub(super) changes: Notify,
     instances: Mutex<HashMap<InstanceId, Arc<AsyncMutex<InstanceState>>>>,
-    /// The range of the random wait before the next acquisition, in microseconds. Zero until a race was lost.
-    backoff: AtomicU32,
+    races: Mutex<Races>,
     /// The task that watches only this Lease, if this process may not watch all. Each waiting standby has a reference.
     pub(super) named_watch: Mutex<Option<Arc<AbortOnDropHandle<()>>>>,
     /// Whether the API server has permitted that watch.
@@ -52,7 +46,7 @@ impl StreamState {
             twin: twin.map(Box::new),
             changes: Notify::new(),
             instances: Mutex::default(),
-            backoff: AtomicU32::new(0),
+            races: Mutex::default(),
             named_watch: Mutex::default(),
             is_watched_by_name: AtomicBool::new(false),
             is_listed: AtomicBool::new(false),
@@ -103,20 +97,15 @@ impl StreamState {
         self.changes.notify_waiters();
     }
 
-    /// The range of the random wait before the next acquisition. If many standbys wait, the random times let only a few of them
-    /// write. The range doubles after each lost race, and shrinks to a quarter after a win.
+    /// The range of the random wait after the present holder's release.
     pub(super) fn backoff(&self) -> Duration {
-        Duration::from_micros(self.backoff.load(Relaxed).into())
+        let known = self.known();
+        self.races()
+            .backoff_after(known.lease.as_ref().map_or("", Lease::holder))
     }
 
-    pub(super) fn lost_race(&self) {
-        let backoff = self.backoff.load(Relaxed).saturating_mul(2);
-        self.backoff
-            .store(backoff.clamp(BACKOFF_MIN, BACKOFF_MAX), Relaxed);
-    }
-
-    pub(super) fn won_race(&self) {
-        self.backoff.store(self.backoff.load(Relaxed) / 4, Relaxed);
+    pub(super) fn races(&self) -> MutexGuard<'_, Races> {
+        lock(&self.races)
     }
 }
 
