@@ -45,6 +45,9 @@ use crate::program::{http::listen::Listen, log::Log};
 /// Your user or service account needs the permissions get, create, update, list and
 /// watch on leases.coordination.k8s.io.
 ///
+/// After SIGTERM, the server waits up to 20 seconds for services. It waits for jobs
+/// and plain locks until they end, or until it gets a second signal.
+///
 /// Exit codes: 0 after SIGTERM, 1 for a failure, 2 for wrong usage.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
@@ -70,7 +73,7 @@ pub(crate) struct Args {
     pub(crate) label_leader: bool,
 
     /// Spread the streams over all servers that have this option, so that each leads about as many. A client whose stream moves gets the
-    /// event stopping, and must ask to lead again.
+    /// event stopping, and must ask to lead again. Jobs and plain locks do not move.
     #[arg(long, env = "LEASEWARDEN_SPREAD")]
     pub(crate) spread: bool,
 

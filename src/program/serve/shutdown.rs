@@ -15,6 +15,8 @@ use crate::{lock::Moment, program::targets, support::log::emit};
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// How long it waits for each other step, such as the release after a job, or the last replies.
 pub(super) const END_LIMIT: Duration = Duration::from_secs(3);
+/// A stop that takes longer logs what it waits for.
+const FIRST_REMINDER: Duration = Duration::from_secs(1);
 /// Work that begins during a stop gets at least this long before it is asked to stop. Most such work is over by then, and a client does not even
 /// begin work that is already asked to stop.
 const SHORT_WORK: Duration = Duration::from_secs(10);
@@ -57,7 +59,18 @@ impl App {
     pub(super) async fn shut_down(&self, second_signal: impl Future<Output = ()>) -> bool {
         let shutdown = &self.shutdown;
         let abandon = async {
-            second_signal.await;
+            let reminders = async {
+                sleep(FIRST_REMINDER).await;
+                loop {
+                    self.log_finite_work();
+                    sleep(STOP_LIMIT).await;
+                }
+            };
+            select! {
+                biased;
+                () = second_signal => {}
+                () = reminders => {}
+            }
             shutdown.finite_abandoned.cancel();
             std::future::pending().await
         };
@@ -76,17 +89,13 @@ impl App {
         shutdown.requested.cancel();
         shutdown.leads.close();
         shutdown.finite_leads.close();
-        self.log_finite_work();
         let released = async {
             shutdown.leads.wait().await;
             self.held.all_released().await;
         };
         let _ = timeout(STOP_LIMIT, released).await;
         shutdown.services_abandoned.cancel();
-        while !shutdown.finite_leads.is_empty() {
-            self.log_finite_work();
-            let _ = timeout(STOP_LIMIT, shutdown.finite_leads.wait()).await;
-        }
+        shutdown.finite_leads.wait().await;
     }
 
     fn log_finite_work(&self) {

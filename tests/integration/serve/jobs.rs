@@ -157,3 +157,44 @@ async fn a_wrong_time_is_named() {
     let mut longest = ask(&server, json!({"wait_ms": u64::MAX, "min_hold_ms": u64::MAX})).await;
     longest.hears("leading").await;
 }
+
+#[tokio::test]
+async fn a_job_that_finishes_despite_a_transfer_keeps_its_minimum_hold() {
+    let ns = Namespace::new("serve-unmoved").await;
+    let server = Server::start(&ns, &[]).await;
+    let job = json!({"wait_ms": 0, "min_hold_ms": 3_600_000});
+    let mut caller = ask(&server, job.clone()).await;
+    caller.hears("leading").await;
+    let mut transfer = ns.command(&["transfer", "orders", "--timeout=1h"]);
+    let (transfer, ()) = tokio::join!(output(&mut transfer), async {
+        let instance = caller.hears("stopping").await["instance"].take();
+        report(
+            &server,
+            "outcome",
+            json!({"instance": instance, "outcome": "finished"}),
+        )
+        .await;
+        drop(caller);
+    });
+    assert!(
+        transfer.stderr.contains("only its minimum hold is left"),
+        "{transfer}"
+    );
+    assert_eq!(ask(&server, job).await.hears("ended").await["code"], "held");
+}
+
+#[tokio::test]
+async fn a_second_signal_ends_the_server_but_does_not_free_the_lock_of_a_job() {
+    let ns = Namespace::new("serve-twice").await;
+    let mut server = Server::start(&ns, &[]).await;
+    let mut caller = ask(&server, json!({"wait_ms": 0})).await;
+    caller.hears("leading").await;
+    server.process.signal(Signal::TERM);
+    server
+        .process
+        .logs("waiting for the job or plain lock orders")
+        .await;
+    assert!(server.process.ends_after(Signal::INT).await.success());
+    assert_eq!(caller.hears("ended").await["code"], "stopping");
+    assert!(!ns.is_free("orders").await);
+}

@@ -83,6 +83,45 @@ async fn slow_clients_are_cut_off() {
 }
 
 #[tokio::test]
+async fn headers_are_refused_as_soon_as_they_reach_32_kib() {
+    let ns = Namespace::new("http-headers").await;
+    let server = Server::start(&ns, &[]).await;
+    let start = "GET /healthz HTTP/1.1\r\nConnection: close\r\nCookie: ";
+    for (head, status) in [
+        (format!("{start:a<32000}\r\n\r\n"), 200),
+        (format!("{start:a<32768}"), 431),
+    ] {
+        let mut connection = TcpStream::connect(&server.address).await.unwrap();
+        connection.write_all(head.as_bytes()).await.unwrap();
+        let mut reply = String::new();
+        within("it answers", connection.read_to_string(&mut reply))
+            .await
+            .unwrap();
+        assert!(reply.starts_with(&format!("HTTP/1.1 {status} ")), "{reply}");
+    }
+}
+
+#[tokio::test]
+async fn a_low_soft_limit_of_open_files_refuses_no_probe() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = format!("local:{}/locks.db", folder.path().display());
+    let mut shell = leasewarden_harness::command("sh");
+    shell
+        .args(["-c", r#"ulimit -Sn 64 && exec "$0" "$@""#])
+        .arg(leasewarden_harness::built("leasewarden"));
+    let server = Server::run(shell.args([
+        "serve",
+        "--log-format=json",
+        "--listen=127.0.0.1:0",
+        "--store",
+        &store,
+    ]))
+    .await;
+    let _callers = futures_util::future::join_all((0..100).map(|_| server.lead("orders", 3_600_000))).await;
+    assert_eq!(server.get_as(None, "/healthz").await.status, 200);
+}
+
+#[tokio::test]
 async fn other_machines_need_the_token() {
     let ns = Namespace::new("http-token").await;
     let said = refusal(&mut Server::command(&ns, &["--listen=:0"])).await;
