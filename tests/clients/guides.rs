@@ -118,6 +118,24 @@ async fn python_with_asyncio_and_as_a_scheduled_job() {
 }
 
 #[tokio::test]
+async fn under_a_plain_lock_only_one_replica_sells_the_last_item() {
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+    let folder = folder_with("stock.txt", "1\n");
+    let sell = async || {
+        let mut python = command("python3");
+        python
+            .args(["-c", &program("locks.md", "python")])
+            .current_dir(&folder);
+        python.env("PYTHONPATH", installed("python", None));
+        output(python.env("LEASEWARDEN_URL", &server.url)).await.stdout
+    };
+    let mut printed: [_; 2] = tokio::join!(sell(), sell()).into();
+    printed.sort();
+    assert_eq!(printed, ["out of stock\n", "sold\n"]);
+}
+
+#[tokio::test]
 async fn the_pytest_fixture_gives_a_test_its_server() {
     let folder = folder_with("test_orders.py", &block("python.md", "python", 2));
     let mut pytest = command("sh");
