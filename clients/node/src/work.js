@@ -39,7 +39,8 @@ async function withLock(name, work, given) {
     if (!isAbort(error, options.signal, leadership)) throw error;
   }
   const event = leadership.wasLost ? "was lost" : `was released ${leadership.ending ? "by its work" : "after a request to stop"}`;
-  throw new LockError({ status: 409, code: "interrupted", detail: `${lock} ${event}, so its work may be unfinished. Run it again` });
+  const detail = `${lock} ${event}, so its work may be unfinished. Check that before you repeat it`;
+  throw new LockError({ status: 409, code: "interrupted", detail });
 }
 
 /** @type {typeof api.runJob} */

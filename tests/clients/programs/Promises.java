@@ -231,7 +231,7 @@ final class Promises {
                 },
                 held -> client.shutdown());
         for (var end : endings) {
-            isInterrupted(client, stream, "Run it again", leadership -> {
+            isInterrupted(client, stream, "before you repeat it", leadership -> {
                 stopUnseen(stream, leadership);
                 end.run(leadership);
             });

@@ -69,7 +69,7 @@ def any_other_stop_interrupts(stream: str) -> None:
         lambda _: shutdown.set(),
     ]
     for end in endings:
-        with raises(LockError, "Run it again"), lock(stream, shutdown=shutdown) as leadership:
+        with raises(LockError, "before you repeat it"), lock(stream, shutdown=shutdown) as leadership:
             stop_unseen(leadership)
             end(leadership)
     has_outcomes(stream, "stopped", "stopped", "stopped", "failed no disk", "failed lost the lock", "stopped")
@@ -239,7 +239,7 @@ async def any_other_use_says_how_to_go_on(stream: str) -> None:
         async with for_threads:
             pass
     for each in for_threads, for_tasks:
-        with raises(TypeError, "Use `async with aio.lock"):
+        with raises(TypeError, "await"):
             await each
         for method in "acquire", "release", "locked":
             with raises(AttributeError, "lock(...) as leadership"):

@@ -116,7 +116,7 @@ class Campaign:
             event = "was released after a request to stop"
         else:
             return
-        detail = f"the lock {self.stream!r} {event}, so its work may be unfinished. Run it again"
+        detail = f"the lock {self.stream!r} {event}, so its work may be unfinished. Check that before you repeat it"
         raise LockError({"status": 409, "code": "interrupted", "detail": detail})
 
     def check_held(self) -> None:

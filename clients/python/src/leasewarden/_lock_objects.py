@@ -48,14 +48,11 @@ class _Reusable(Generic[_Block]):
         if _is_generator(function):
             raise TypeError(_IS_GENERATOR)
 
-    # Type checkers must still report these mistakes.
+    # Type checkers must still report this mistake.
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> NoReturn:
             raise AttributeError(f"a lock has no `{name}`. Use `{self._usage} as leadership`. To try once, pass wait=0")
-
-        def __await__(self) -> NoReturn:
-            raise TypeError("a lock cannot be awaited. Use `async with aio.lock(...)`")
 
 
 class Lock(_Reusable[AbstractContextManager[_Held]]):

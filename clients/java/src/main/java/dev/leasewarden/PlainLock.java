@@ -45,7 +45,7 @@ final class PlainLock {
             return result.get();
         }
         throw new LockException(409, "interrupted",
-                "the lock " + Json.quote(name) + " " + interruption(leadership) + ", so its work may be unfinished. Run it again");
+                "the lock " + Json.quote(name) + " " + interruption(leadership) + ", so its work may be unfinished. Check that before you repeat it");
     }
 
     /** The thread would wait forever, and so would all other replicas. The code is "held", as at the end of a limited wait. */
