@@ -122,11 +122,11 @@ async fn under_a_plain_lock_only_one_replica_sells_the_last_item() {
     let server = Server::on(Store::file());
     let _sidecar = server.start().await;
     let folder = folder_with("stock.txt", "1\n");
+    // Neither time limit may elapse on a slow machine.
+    let program = program("locks.md", "python").replace("wait=60", "ttl=3600, wait=3600");
     let sell = async || {
         let mut python = command("python3");
-        python
-            .args(["-c", &program("locks.md", "python")])
-            .current_dir(&folder);
+        python.args(["-c", &program]).current_dir(&folder);
         python.env("PYTHONPATH", installed("python", None));
         output(python.env("LEASEWARDEN_URL", &server.url)).await.stdout
     };

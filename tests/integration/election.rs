@@ -86,6 +86,31 @@ async fn r10_a_standby_knows_who_leads_without_a_request() {
 }
 
 #[tokio::test]
+async fn a_standby_that_has_lost_races_no_longer_backs_off_if_the_same_replica_keeps_winning() {
+    let ns = Namespace::new("same-winner").await;
+    let proxy = ns.proxy();
+    let [winner, loser] = [ns.locks(), ns.locks_behind(&proxy)];
+    let conflict = Fault::Respond(Canned::status(StatusCode::CONFLICT, "Conflict"));
+    let _lost_races = proxy.rule(Match::put(ns.path("orders")), conflict);
+    assert!(acquire(&loser, "orders", "loser", secs(HOUR)).await.is_err());
+
+    let orders = &stream("orders");
+    let loser_id = instance("loser");
+    let mut is_at_once = false;
+    for _ in 0..4 {
+        let id = leasewarden::InstanceId::unique("winner").unwrap();
+        granted(&winner, "orders", id.as_str(), secs(HOUR)).await;
+        refused_by(&loser, "orders", "loser", secs(HOUR)).await;
+        let mut turn = loser.changed(orders, &loser_id, false);
+        assert!(futures_util::poll!(&mut turn).is_pending());
+        release(&winner, "orders", id.as_str()).await;
+        loser.lock_state(orders).await.unwrap();
+        is_at_once = futures_util::poll!(&mut turn).is_ready();
+    }
+    assert!(is_at_once);
+}
+
+#[tokio::test]
 async fn a_release_before_forty_standbys_that_have_lost_races_causes_a_handful_of_writes() {
     /// How long it takes until the others know the winner. The test pauses its clock, so the speed of the machine does not matter.
     const RACE: Duration = Duration::from_millis(10);

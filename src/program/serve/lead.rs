@@ -113,9 +113,8 @@ pub(super) async fn lead(
 impl App {
     /// Leads until the caller has closed its connection, which also closes `tell`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, tell: watch::Sender<Line>) {
-        // A stopping server waits for these tokens.
+        // A stopping server waits for this token, and for the next one.
         let mut limited_wait = Some(self.shutdown.leads.token());
-        let mut unlimited_wait = (options.kind == Kind::Finite).then(|| self.shutdown.finite_leads.token());
         let leadership = match self.compete(stream, options, &tell).await {
             Ok(leadership) => leadership,
             Err(problem) => {
@@ -123,6 +122,7 @@ impl App {
                 return;
             }
         };
+        let mut unlimited_wait = (options.kind == Kind::Finite).then(|| self.shutdown.finite_leads.token());
         let key = (stream.clone(), leadership.instance().to_owned());
         let work = ClientWork::new(leadership.clone(), options);
         self.led().insert(key.clone(), Some(work));

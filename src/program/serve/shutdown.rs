@@ -28,7 +28,7 @@ pub(super) struct Shutdown {
     began: OnceLock<Moment>,
     /// Has a token for each request to lead, until its lock is released. A stop waits for these for [`STOP_LIMIT`].
     pub(super) leads: TaskTracker,
-    /// Has another token for each job and plain lock. A stop waits for these without a limit.
+    /// Has another token for each job and plain lock that has begun. A stop waits for these without a limit.
     pub(super) finite_leads: TaskTracker,
     services_abandoned: CancellationToken,
     finite_abandoned: CancellationToken,
@@ -109,7 +109,7 @@ impl App {
             emit(move || {
                 tracing::info!(
                     target: targets::SERVE, %stream, others,
-                    "waiting for the job or plain lock {stream} to end. A second signal ends this wait, but the work may then run twice"
+                    "waiting for the job or plain lock {stream} to end. No service can lead through this server meanwhile. A second signal ends this wait, but the work may then run twice"
                 );
             });
         }

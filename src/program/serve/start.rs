@@ -17,6 +17,8 @@ use crate::program::{
 
 /// `timeout`, npm and other wrappers pass on a signal that the whole process group has already got. That is no second signal.
 const SAME_SIGNAL: Duration = Duration::from_millis(100);
+/// Enough for each caller to have a second connection.
+const OPEN_FILES: u64 = 2048;
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     if args.token_file.is_none() && !args.listen.is_local() {
@@ -33,7 +35,10 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
 /// With the usual soft limit of 1,024 open files, waiting callers could leave no connection for a holder's reports or a probe.
 fn raise_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
+    if limit.current.is_none_or(|current| current >= OPEN_FILES) {
+        return;
+    }
+    limit.current = Some(limit.maximum.unwrap_or(OPEN_FILES).min(OPEN_FILES));
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::debug!(target: targets::SERVE, %error, "cannot raise the limit of open files");
     }

@@ -13,6 +13,12 @@ pub(super) enum Work {
     ServiceWithHold,
 }
 
+impl Work {
+    pub(super) fn is_job(self) -> bool {
+        matches!(self, Self::Job | Self::ReleasedJob)
+    }
+}
+
 /// What the work does after `stopping`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Manner {
@@ -42,11 +48,14 @@ impl Server {
         let mut request =
             Request::post(format!("/v1/streams/{stream}/lead")).header(Reports::HEADER, "outcome");
         match work {
-            Work::Service => {}
+            Work::Service | Work::ReleasedJob => {}
             Work::Job => request = request.header(Kind::HEADER, "job"),
             Work::Lock => request = request.header(Kind::HEADER, "lock"),
-            Work::ReleasedJob => body["wait_ms"] = json!(3_600_000),
             Work::ServiceWithHold => body["min_hold_ms"] = json!(1000),
+        }
+        if work.is_job() {
+            body["wait_ms"] = json!(0);
+            body["min_hold_ms"] = json!(500);
         }
         self.send(request, body).await
     }

@@ -94,9 +94,11 @@ async fn check(work: Work, is_local: bool, &(event, manner, heard, [local, remot
     }
     let options = json!({"watchdog_ms": (event == Watchdog).then_some(10_000)});
     let holder = first.try_hold("orders", work, options).await.unwrap();
+    // A job would not wait.
+    let rival = if work.is_job() { Work::Lock } else { work };
     let (story, (_rival, rival_began), (report, reported_at)) = tokio::join!(
         holder.work(80.0, manner),
-        async { (second.hold("orders", work).await, Instant::now()) },
+        async { (second.hold("orders", rival).await, Instant::now()) },
         async { (cause(event, &first, locks).await, Instant::now()) },
     );
 
@@ -163,4 +165,30 @@ async fn a_pause_of_an_outer_lock_waits_for_the_inner_one_and_leaves_it_alone() 
     let story = outer.work_until(nested, Ignores).await;
     assert_eq!(story.heard, "stopping, finished");
     assert!(paused.await.unwrap() >= story.ended);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_and_plain_locks_in_rust_keep_their_locks_too() {
+    use crate::{DeploymentMode::SingleLeader, LeaderElectionCoordinator, Leadership};
+    let locks = InMemoryLockService::new();
+    let elector = LeaderElector::new(locks.clone());
+    let coordinator = LeaderElectionCoordinator::new(elector.clone()).spread();
+    let service = |leadership: Leadership| async move { leadership.stop_requested().await };
+    coordinator.register("another", SingleLeader, service).unwrap();
+    coordinator.start_all().unwrap();
+    let rival = Server::new(locks.clone());
+    rival.app.elector.spread(false);
+    for work in [Work::Job, Work::Lock] {
+        let leadership = if work.is_job() {
+            elector.try_lead("orders").await
+        } else {
+            elector.lead("orders").await
+        };
+        let _standby = rival.ask("orders", Work::Service, json!({})).await;
+        for event in [Transfer(99.0), Pause(99.0)] {
+            let report = cause(event, &rival, locks.clone()).await;
+            assert!(report.contains("has not handed over"), "{report}");
+        }
+        assert!(leadership.unwrap().is_valid());
+    }
 }

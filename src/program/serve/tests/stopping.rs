@@ -120,13 +120,13 @@ async fn a_second_signal_ends_the_wait_for_a_job_but_neither_frees_its_lock_nor_
         assert_took(began, exit);
         assert_eq!(service.heard, "stopping, finished");
         assert!(job.heard == "stopping, ended: stopping" && !has_released);
-        Server::new(store).hold("report", Work::Job).await;
+        Server::new(store).hold("report", Work::Lock).await;
         assert_took(job.promised, 0.0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_without_a_client_delays_the_stop_for_at_most_twenty_seconds() {
+async fn locks_without_work_delay_the_stop_for_at_most_twenty_seconds() {
     // A local client's lock cannot be released in the outage, and a remote client may still work.
     for is_local in [true, false] {
         let store = Store::new();
@@ -136,6 +136,10 @@ async fn a_lock_without_a_client_delays_the_stop_for_at_most_twenty_seconds() {
             .await;
         store.fail(Outage::Vanishes, 600.0);
         drop(holder.unwrap());
+        let _waiter = server
+            .ask("schema", Work::Lock, json!({"ttl_ms": 3_600_000}))
+            .await;
+        sleep(secs(1.0)).await;
         let began = Instant::now();
         assert!(!server.terminate(0.0).await.1);
         assert_took(began, 20.0);
