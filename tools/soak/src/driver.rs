@@ -3,27 +3,27 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    path::PathBuf,
     process::ExitCode,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::{try_join_all, try_join3};
 use leasewarden::LeaderElector;
 use tokio::task::JoinSet;
 
 use crate::{
     Error, Run,
     checker::Checker,
+    client,
     cluster::Cluster,
     commands::{Command, Commander, wait_for_leaders},
     evidence::Evidence,
     faults::{Kind, Target},
     node::{Locks, Options},
     process::{Node, Output, number_of},
-    released,
     report::{Minimum, Report, damage_after},
+    server::{self, Server},
     store::Store,
     streams::{Group, Streams, Turns},
 };
@@ -63,7 +63,8 @@ impl Faults<'_> {
             && self.target.output.checker(Checker::hand_overs) >= run.hand_overs
             && enough_faults(&self.state.borrow())
             && self.damage() > 0;
-        enough || elapsed >= run.at_most
+        // After a problem there may never be enough, as when each stop request cuts a job short.
+        enough || elapsed >= run.at_most || !self.target.output.problems().is_empty()
     }
 
     /// Writes that did damage in the store that does not check tokens, because their process was paused. Without any, the pauses
@@ -90,9 +91,12 @@ impl Faults<'_> {
             tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
             let mut order: Vec<usize> = (0..self.nodes.len()).collect();
             random.shuffle(&mut order);
-            // There are more processes of this version than faults at once, so one is free.
+            // The clients of a server have no watchdog. They are not paused with it either, so they never do the damage that a run needs.
+            let needs_library =
+                matches!(kind, Kind::Stall(_)) || (kind == Kind::LongPause && self.damage() == 0);
+            // There are more processes with the library than faults at once, so one is free.
             let mut free = order.iter().filter_map(|nth| self.nodes[*nth].try_lock().ok());
-            let Some(mut node) = free.find(|node| node.can_stall() || !matches!(kind, Kind::Stall(_))) else {
+            let Some(mut node) = free.find(|node| !(needs_library && node.is_server())) else {
                 continue;
             };
             let id = node.id();
@@ -104,7 +108,7 @@ impl Faults<'_> {
     }
 
     /// Gives one command after another, beside the faults.
-    async fn command(&self, commander: Commander<'_>) -> Result<(), Error> {
+    async fn command(&self, commander: &Commander<'_>) -> Result<(), Error> {
         let mut random = self.state.borrow_mut().random.fork();
         while self.streams.spread > 0 && !self.is_over() {
             tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
@@ -120,6 +124,21 @@ impl Faults<'_> {
             let happened = commander.give(command, &stream, &mut random).await?;
             self.record(command.name(), &stream, happened);
             self.count_moves();
+        }
+        Ok(())
+    }
+
+    /// The same for jobs and plain locks. These commands wait for the work, so they would hold up the others.
+    async fn command_finite(&self, commander: &Commander<'_>) -> Result<(), Error> {
+        let mut random = self.state.borrow_mut().random.fork();
+        while self.streams.spread > 0 && !self.is_over() {
+            tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
+            if let Some(stream) = self.turns.take(&[Group::CommandedFinite], &mut random) {
+                // Only a service has standbys to choose from.
+                let command = [Command::Transfer, Command::Pause][random.usize(..2)];
+                commander.give(command, &stream, &mut random).await?;
+            }
+            self.state.borrow_mut().happened.extend(self.target.output.runs());
         }
         Ok(())
     }
@@ -185,6 +204,7 @@ fn needed(run: &Run) -> Happened {
     if run.spread > 0 {
         kinds.extend(Command::ALL.map(Command::name));
         kinds.extend([MOVED_BY_SPREADING, LED_BY_THE_RELEASE]);
+        kinds.extend(client::RUNS);
     }
     kinds.into_iter().map(|kind| (kind, 0)).collect()
 }
@@ -199,11 +219,12 @@ async fn end(nodes: &mut [tokio::sync::Mutex<Node>], output: &Output, streams: S
     Ok(())
 }
 
-/// The program of each process: `None` for this version. Version 0.1.0 comes last.
-async fn programs(nodes: usize, streams: Streams) -> Result<Vec<Option<PathBuf>>, Error> {
+/// The program of each process: `None` for the library. Version 0.1.0 comes last.
+async fn programs(nodes: usize, streams: Streams) -> Result<Vec<Option<Server>>, Error> {
     let mut programs = vec![None; nodes];
     if streams.spread > 0 {
-        programs.push(Some(released::program().await?));
+        let released = Server::Released(server::released().await?);
+        programs.extend([Server::Current, Server::Current, released].map(Some));
     }
     Ok(programs)
 }
@@ -265,7 +286,7 @@ async fn soak(run: &Run, seed: u64, output: Output, evidence: &mut Evidence) -> 
     let mut background = JoinSet::new();
     background.spawn(serving);
     let mut nodes = Vec::new();
-    for (number, released) in programs.into_iter().enumerate() {
+    for (number, server) in programs.into_iter().enumerate() {
         let name = format!("node-{number}");
         let options = Options {
             locks: match &mut cluster {
@@ -279,7 +300,7 @@ async fn soak(run: &Run, seed: u64, output: Output, evidence: &mut Evidence) -> 
             ttl: run.ttl,
             term_ms: u64::try_from(run.term.as_millis())?,
             seed,
-            released,
+            server,
         };
         let mut node = Node::new(number, options, output.clone());
         node.start()?;
@@ -315,7 +336,8 @@ async fn soak(run: &Run, seed: u64, output: Output, evidence: &mut Evidence) -> 
     };
     // In this task, and so on the main thread: see `Node::start`.
     let injecting = try_join_all((0..at_once).map(|_| faults.inject()));
-    try_join(injecting, Box::pin(faults.command(commander))).await?;
+    let commanding = Box::pin(faults.command(&commander));
+    try_join3(injecting, commanding, Box::pin(faults.command_finite(&commander))).await?;
     let (took, damage) = (begun.elapsed(), faults.damage());
     let State { happened, .. } = faults.state.into_inner();
     cluster.iter().for_each(Cluster::end_faults);

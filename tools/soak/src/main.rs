@@ -2,6 +2,7 @@
 //! two leaders at once, and for lost or doubled work.
 
 mod checker;
+mod client;
 mod cluster;
 mod commands;
 mod driver;
@@ -9,8 +10,8 @@ mod evidence;
 mod faults;
 mod node;
 mod process;
-mod released;
 mod report;
+mod server;
 mod store;
 mod streams;
 mod work;
@@ -30,10 +31,12 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// killed, and Leases are edited and deleted. Work stalls until the watchdog ends it, and a blocked thread then writes too late.
 /// Every leader writes to a store that checks fencing tokens, and to one that does not.
 /// Further streams are spread, transferred and paused, beside one more process that runs version 0.1.0.
+/// Two processes of `serve --spread` have services, and jobs and plain locks that ignore stop requests.
 ///
 /// It fails if two processes led a stream at once, if a token did not rise, if a paused stream was led, if a stream stayed without
-/// a leader, or if work was lost or doubled in the store that checks tokens. It also fails if it proves too little: too few
-/// hand-overs, faults or moves, or no damage in the store that does not check tokens.
+/// a leader, if a job or a plain lock was spread or cut short by a command, or if work was lost or doubled in the store that checks
+/// tokens. It also fails if it proves too little: too few hand-overs, faults, moves, jobs or plain locks, or no damage in the store
+/// that does not check tokens.
 #[derive(Debug, Parser)]
 #[command(name = "leasewarden-soak", version, args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -77,7 +80,7 @@ pub(crate) struct Run {
     #[arg(long, default_value_t = 24)]
     streams: usize,
     /// Spread 5 × N more streams. 2 × N of them are also transferred and paused, and version 0.1.0 competes for half of those.
-    /// 0 leaves all this out
+    /// Another 2 × N have jobs and plain locks. 0 leaves all this out
     #[arg(long, default_value_t = 2, value_name = "N")]
     spread: usize,
     /// The number of processes
@@ -104,6 +107,15 @@ pub(crate) struct Run {
 }
 
 fn main() -> ExitCode {
+    // See `Server::Current`.
+    if std::env::args_os()
+        .nth(1)
+        .is_some_and(|command| command == "serve")
+    {
+        // `ps` would show "exe".
+        let _ = rustix::thread::set_name(c"soak-serve");
+        return leasewarden::cli::main();
+    }
     match start(Cli::parse()) {
         Ok(code) => code,
         Err(error) => {

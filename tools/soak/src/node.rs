@@ -32,7 +32,7 @@ use crate::{
     evidence::entry,
     faults::part_of,
     process::END_WITHIN,
-    released,
+    server::{Server, serve},
     store::Client,
     streams::{Group, Streams},
     work::{Line, Next, Stall, Work},
@@ -50,8 +50,8 @@ pub(crate) struct Options {
     pub(crate) ttl: u64,
     pub(crate) term_ms: u64,
     pub(crate) seed: u64,
-    /// The program of version 0.1.0, if the process runs that instead.
-    pub(crate) released: Option<PathBuf>,
+    /// The server that the process becomes, unless it leads with the library.
+    pub(crate) server: Option<Server>,
 }
 
 /// Where the locks are.
@@ -97,11 +97,11 @@ type Wanted = Arc<Mutex<Option<Stall>>>;
 const NAME: &CStr = c"soak-node";
 
 /// Has the kernel end this process when the driver ends. The end of its standard input says so too, but a process that is paused
-/// just then would not notice. Does not return if the process becomes version 0.1.0.
+/// just then would not notice. Does not return if the process becomes a server.
 pub(crate) fn end_with_driver(options: &Options) -> Result<(), Error> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    match &options.released {
-        Some(program) => Err(released::serve(program, options)),
+    match &options.server {
+        Some(server) => Err(serve(server, options)),
         None => Ok(set_name(NAME)?),
     }
 }

@@ -20,9 +20,11 @@ use tokio::{
 use crate::{
     Error,
     checker::{Checker, Pause},
+    client,
+    driver::Happened,
     evidence::Timeline,
     node::Options,
-    released,
+    server,
     work::{Line, Stall},
 };
 
@@ -40,6 +42,8 @@ pub(crate) struct Output {
 struct Printed {
     checker: Checker,
     problems: Vec<String>,
+    /// The runs of jobs and plain locks.
+    runs: Happened,
     /// Processes whose last line is incomplete. Only a process that was killed may leave one.
     incomplete: BTreeSet<usize>,
     killed: BTreeSet<usize>,
@@ -69,11 +73,24 @@ impl Output {
         ask(&self.lock().checker)
     }
 
+    pub(crate) fn add_line(&self, process: usize, line: &Line) {
+        self.lock().checker.add(process, line);
+    }
+
+    pub(crate) fn count_run(&self, kind: &'static str) {
+        *self.lock().runs.entry(kind).or_default() += 1;
+    }
+
+    pub(crate) fn runs(&self) -> Happened {
+        self.lock().runs.clone()
+    }
+
     pub(crate) fn add_pause(&self, pause: Pause) {
         self.lock().checker.add_pause(pause);
     }
 
     pub(crate) fn add_problem(&self, problem: String) {
+        self.log(&problem);
         self.lock().problems.push(problem);
     }
 
@@ -118,7 +135,7 @@ pub(crate) struct Node {
     child: Option<Child>,
     output: Output,
     reading: JoinSet<()>,
-    /// Only for version 0.1.0.
+    /// Only for a server.
     clients: JoinSet<Result<(), Error>>,
 }
 
@@ -172,10 +189,9 @@ impl Node {
             .spawn()?;
         let stdout = child.stdout.take().ok_or("the process has no output")?;
         self.reading.spawn(read(stdout, self.output.clone(), self.id()));
-        if options.released.is_some() {
-            let (output, id) = (self.output.clone(), self.id());
-            let report = Arc::new(move |line: &Line| output.lock().checker.add(id, line));
-            self.clients.spawn(released::clients(options, report));
+        if self.is_server() {
+            self.clients
+                .spawn(client::run(options, self.output.clone(), self.id()));
         }
         self.child = Some(child);
         Ok(())
@@ -187,9 +203,8 @@ impl Node {
         Pid::from_raw(i32::try_from(id)?).ok_or_else(|| "no process".into())
     }
 
-    /// Version 0.1.0 has no watchdog.
-    pub(crate) fn can_stall(&self) -> bool {
-        self.options.released.is_none()
+    pub(crate) fn is_server(&self) -> bool {
+        self.options.server.is_some()
     }
 
     /// Lets the work hang that finishes a step next.
@@ -219,11 +234,11 @@ impl Node {
 
     /// Asks it to end, and waits until all its output was read.
     pub(crate) async fn end(&mut self) -> Result<(), Error> {
-        if self.options.released.is_some() {
+        if self.is_server() {
             self.clients.shutdown().await;
             // If it has just been started, SIGTERM would kill it.
             let options = self.process_options()?;
-            if !happens_within(END_WITHIN, async || released::is_serving(&options).await).await {
+            if !happens_within(END_WITHIN, async || server::is_serving(&options).await).await {
                 return Err(format!("{} does not listen on its socket", self.name()).into());
             }
             kill_process(self.pid()?, Signal::TERM)?;

@@ -13,10 +13,21 @@ pub(crate) enum Group {
     Commanded,
     /// The same, and version 0.1.0 competes for them. It would hide that no other process wants to lead, so it gets no more than these.
     Mixed,
+    /// Jobs and plain locks. No command names these streams, so nothing may ask their work to stop.
+    Finite,
+    /// Jobs and plain locks that are transferred and paused.
+    CommandedFinite,
 }
 
 impl Group {
-    pub(crate) const ALL: [Self; 4] = [Self::Plain, Self::Spread, Self::Commanded, Self::Mixed];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Plain,
+        Self::Spread,
+        Self::Commanded,
+        Self::Mixed,
+        Self::Finite,
+        Self::CommandedFinite,
+    ];
 }
 
 /// How many streams there are.
@@ -36,6 +47,8 @@ impl Streams {
                 Group::Spread => ("spread", 3 * self.spread),
                 Group::Commanded => ("commanded", self.spread),
                 Group::Mixed => ("mixed", self.spread),
+                Group::Finite => ("finite", self.spread),
+                Group::CommandedFinite => ("finite-cmd", self.spread),
             };
             (0..count).map(move |n| format!("{prefix}-{n:05}"))
         });

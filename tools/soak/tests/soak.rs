@@ -75,6 +75,9 @@ async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() 
         "work stalled in a future that never wakes",
         "work stalled in a thread that wakes late",
         "of them from a thread that woke after a stall",
+        "job run to its end",
+        "plain lock held to its end",
+        "job or plain lock kept for over a TTL after a stop request",
     ] {
         assert!(times(&report, what) >= 2, "{what}");
     }
@@ -102,12 +105,12 @@ fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
     let folder = tempfile::tempdir().unwrap();
     let mut driver = Process::start(soak(&folder).args(["--for", "10m", "--nodes", "3", "--quiet", "10m"]));
     let nodes = || {
-        ["soak-node", "leasewarden"]
+        ["soak-node", "soak-serve", "leasewarden"]
             .map(|name| processes_of(&driver, name))
             .concat()
     };
-    eventually_within(PATIENCE, "three processes and version 0.1.0 contend", || {
-        nodes().len() == 4
+    eventually_within(PATIENCE, "three processes and three servers contend", || {
+        nodes().len() == 6
     });
     let nodes = nodes();
     for &node in &nodes[1..] {
