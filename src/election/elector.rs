@@ -46,6 +46,7 @@ const CLEAN_UP: Duration = Duration::from_secs(2);
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
+#[allow(clippy::struct_excessive_bools, reason = "these are independent settings")]
 pub struct LeaderElector {
     pub(super) locks: Arc<dyn LockService>,
     pub(crate) name: String,

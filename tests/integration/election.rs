@@ -100,7 +100,7 @@ async fn a_standby_that_has_lost_races_no_longer_backs_off_if_the_same_replica_k
     for _ in 0..4 {
         let id = leasewarden::InstanceId::unique("winner").unwrap();
         granted(&winner, "orders", id.as_str(), secs(HOUR)).await;
-        refused_by(&loser, "orders", "loser", secs(HOUR)).await;
+        loser.lock_state(orders).await.unwrap();
         let mut turn = loser.changed(orders, &loser_id, false);
         assert!(futures_util::poll!(&mut turn).is_pending());
         release(&winner, "orders", id.as_str()).await;

@@ -5,6 +5,7 @@
 const load = process.getBuiltinModule ?? require;
 
 module.exports = {
+  asyncHooks: /** @type {import("node:async_hooks")} */ (load("node:async_hooks")),
   childProcess: /** @type {import("node:child_process")} */ (load("node:child_process")),
   consumers: /** @type {import("node:stream/consumers")} */ (load("node:stream/consumers")),
   events: /** @type {typeof import("node:events")} */ (load("node:events")),

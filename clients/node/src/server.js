@@ -6,7 +6,7 @@
 /** @import { IncomingMessage } from "node:http" */
 const { consumers, fs, http, https } = require("./builtins.js");
 
-/** A service has none. The server may give its lock to another replica after a request to stop. @typedef {"job" | "lock"} Kind */
+/** A service has none. The server may give its lock to another replica after a request to stop. @typedef {"job" | "lock" | "nested"} Kind */
 
 const ADDRESS = /^(https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?)(\/[\w.~%/-]*)?$/i;
 const NEWER_FIELDS = { watchdog_ms: "a watchdog", wait_ms: "a job or a limited wait", min_hold_ms: "a minimum hold" };

@@ -6,6 +6,7 @@
 /** @import { Leadership } from "./leadership.js" */
 const { describe, isAbortOf, typeOf } = require("./errors.js");
 const { RETRY_PAUSE_MS, compete } = require("./lead.js");
+const { isNested, tracked } = require("./nesting.js");
 const { checkOptions, checkWork, warnOnce } = require("./options.js");
 const { LockError, checkTarget } = require("./server.js");
 const { pause } = require("./signals.js");
@@ -29,11 +30,11 @@ async function withLock(name, work, given) {
   // We cannot tell a nested call from one that the holder has only started, and does not await.
   const warning = `waiting for ${lock}. It is not reentrant, so a call nested in withLock of the same name never gets it`;
   const notice = setTimeout(() => process.emitWarning(warning, "Leasewarden"), QUIET_WAIT_MS);
-  const leadership = await compete(name, options, "lock").finally(() => clearTimeout(notice));
+  const leadership = await compete(name, options, isNested() ? "nested" : "lock").finally(() => clearTimeout(notice));
   try {
     // Checked before our own release, because the work may have released the lock too.
     const watched = async () => ({ result: await work(leadership), isComplete: leadership.isUndisturbed() });
-    const { result, isComplete } = await perform(leadership, watched, options.signal);
+    const { result, isComplete } = await perform(leadership, tracked(watched), options.signal);
     if (isComplete) return result;
   } catch (error) {
     if (!isAbort(error, options.signal, leadership)) throw error;
@@ -49,8 +50,8 @@ async function runJob(stream, work, given) {
   const options = { ...checkOptions("runJob", given), waitMs: 0 };
   let leadership;
   try {
-    leadership = await compete(stream, options, "job");
-    await perform(leadership, work, options.signal, stream);
+    leadership = await compete(stream, options, isNested() ? "nested" : "job");
+    await perform(leadership, tracked(work), options.signal, stream);
   } catch (error) {
     const isHeld = !leadership && error instanceof LockError && error.code === "held";
     if (!isHeld && !isAbort(error, options.signal, leadership)) throw error;

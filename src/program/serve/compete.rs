@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{app::App, kind::Kind, lead::Line, options::Options, problem::Problem, work::ClientWork};
+use super::{app::App, lead::Line, options::Options, problem::Problem, work::ClientWork};
 use crate::{
     Leadership, LockError, StreamName,
     election::ElectionEvent,
@@ -33,7 +33,7 @@ impl App {
         let mut elector = self.elector.clone().ttl(options.ttl).min_hold(options.min_hold);
         let trouble = Trouble::default();
         elector = elector.on_event_immediately(remember(Arc::clone(&trouble)));
-        if options.kind == Kind::Finite {
+        if options.kind.is_finite() {
             elector = elector.for_finite_work();
         }
         if !options.has_reports() {
@@ -71,7 +71,7 @@ impl App {
         loop {
             select! {
                 () = tell.closed() => return,
-                () = self.turns_away(options.kind) => return,
+                () = self.shutdown.turns_away(options.kind) => return,
                 () = sleep(options.line_pause()) => {
                     let detail = lock(trouble).as_ref().map(ToString::to_string);
                     tell.send_replace(Line::Waiting { detail });

@@ -154,15 +154,6 @@ impl Held {
         valid.map(|(stream, _)| stream.clone()).collect()
     }
 
-    /// Whether any caller that may still act meets the condition.
-    pub(super) fn any_work(&self, condition: impl Fn(Tenure) -> bool) -> bool {
-        let now = self.locks.clock().now();
-        let held = self.streams.borrow();
-        held.entries.values().flatten().any(|holder| {
-            matches!(holder.activity, Activity::Works(tenure) if now < holder.until && condition(tenure))
-        })
-    }
-
     /// Notifies of acquisitions and releases, but not of renewals or expiries.
     pub(super) fn changes(&self) -> watch::Receiver<impl Sized> {
         self.streams.subscribe()

@@ -11,15 +11,22 @@ pub(super) enum Kind {
     Service,
     /// A job or a plain lock. It ends by itself and may never check its leadership, so it keeps its lock while it is connected.
     Finite,
+    /// The same, inside other work of the client, which cannot end without it.
+    Nested,
 }
 
 impl Kind {
     pub(super) const HEADER: &str = "Leasewarden-Kind";
-    pub(super) const VALUES: [(&str, Self); 3] = [
+    pub(super) const VALUES: [(&str, Self); 4] = [
         ("service", Self::Service),
         ("job", Self::Finite),
         ("lock", Self::Finite),
+        ("nested", Self::Nested),
     ];
+
+    pub(super) fn is_finite(self) -> bool {
+        self != Self::Service
+    }
 }
 
 impl<S: Sync> OptionalFromRequestParts<S> for Kind {

@@ -94,7 +94,7 @@ pub(super) async fn lead(
 ) -> Result<Lines, Problem> {
     let asked = app.now();
     let options = Options::new(&lead, reports, kind)?;
-    app.admit(options.kind)?;
+    app.shutdown.admit(options.kind)?;
     let Ok(place) = Arc::clone(&app.callers).try_acquire_owned() else {
         return Err(Problem::unavailable(
             Code::Busy,
@@ -122,7 +122,10 @@ impl App {
                 return;
             }
         };
-        let mut unlimited_wait = (options.kind == Kind::Finite).then(|| self.shutdown.finite_leads.token());
+        let mut unlimited_wait = options
+            .kind
+            .is_finite()
+            .then(|| self.shutdown.finite_leads.token());
         let key = (stream.clone(), leadership.instance().to_owned());
         let work = ClientWork::new(leadership.clone(), options);
         self.led().insert(key.clone(), Some(work));
@@ -178,7 +181,8 @@ impl App {
         };
         // With a watchdog, a drain may take as long as it shows progress.
         let can_be_overdue = options.kind == Kind::Service && options.watchdog.is_none();
-        let asked_to_stop = || self.asks_to_stop(options.kind, tenure.began);
+        let (_early_work, asked_to_stop) = self.shutdown.begin_work(options);
+        let mut asked_to_stop = Box::pin(asked_to_stop.fuse());
         let mut promised = Moment::ORIGIN;
         let ending = loop {
             let seen = leadership.renewed(None).await;
@@ -187,7 +191,7 @@ impl App {
             promised = promised.max(now + left);
             self.held
                 .insert(stream, leadership.instance(), Activity::Works(tenure), now + left);
-            if asked_to_stop().now_or_never().is_some() {
+            if (&mut asked_to_stop).now_or_never().is_some() {
                 stop.request(StopReason::Shutdown);
             }
             let term = Term {
@@ -220,7 +224,7 @@ impl App {
                 }
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
-                () = asked_to_stop(), if !stopping => {}
+                () = &mut asked_to_stop => stop.request(StopReason::Shutdown),
                 () = stop.requested(), if !stopping => {}
                 () = sleep(options.line_pause()) => {}
             }

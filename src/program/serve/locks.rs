@@ -142,7 +142,7 @@ pub(super) async fn acquire(
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
     // A stop waits for such a caller no longer than for a service.
-    app.admit(Kind::Service)?;
+    app.shutdown.admit(Kind::Service)?;
     app.claim(Operation::Acquire, &stream, claim, reports).await
 }
 

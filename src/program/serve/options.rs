@@ -66,7 +66,7 @@ impl Options {
 
     /// A service with a minimum hold may do one run of a job each time that it leads.
     pub(super) fn may_be_job(self) -> bool {
-        self.kind == Kind::Finite || !self.min_hold.is_zero()
+        self.kind.is_finite() || !self.min_hold.is_zero()
     }
 
     /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.

@@ -246,7 +246,7 @@ async fn a_busy_server_takes_the_reports_of_a_holder() {
     };
     tokio::select! {
         _ = reads => panic!("the reads must hang"),
-        story = reports => assert_eq!(story.heard, "finished"),
+        run = reports => assert_eq!(run.heard, "finished"),
     }
 }
 
@@ -260,6 +260,6 @@ async fn an_unknown_kind_is_refused() {
         .await;
     assert_eq!(
         problem["detail"],
-        r#"the header Leasewarden-Kind must be "service" or "job" or "lock""#
+        r#"the header Leasewarden-Kind must be "service" or "job" or "lock" or "nested""#
     );
 }

@@ -89,7 +89,9 @@ final class Promises {
             client.runWithLock(stream, defaults(), leadership -> {});
             client.leadOnce(stream, defaults().waitAtMost(Duration.ZERO), leadership -> {});
             client.runJob(stream, JOB, leadership -> {});
-            assert ask(stream, "kinds").equals("lock,none,job,");
+            client.runWithLock(stream, defaults(), outer -> client.runJob(stream, JOB, inner -> {}));
+            client.runWithLock(stream, defaults(), leadership -> {});
+            assert ask(stream, "kinds").equals("lock,none,job,lock,nested,lock,");
         });
         promise("a stop that the work cannot have seen is excused except for a service", (client, stream) -> {
             client.runWithLock(stream, defaults(), leadership -> stopUnseen(stream, leadership));

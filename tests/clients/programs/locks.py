@@ -33,14 +33,16 @@ def stop_unseen(leadership: Leadership | aio.Leadership) -> None:
 def the_server_learns_the_kind_of_work(stream: str) -> None:
     with lock(stream), lead(stream, wait=0):
         run_job(stream, lambda _: None, min_hold=0)
-    assert ask(stream, "kinds") == "lock,none,job,"
+    run_job(stream, lambda _: run_job(stream, lambda _: None, min_hold=0), min_hold=0)
+    assert ask(stream, "kinds") == "lock,none,nested,job,nested,"
 
 
 @promise
 async def the_server_learns_the_kind_of_async_work(stream: str) -> None:
     async with aio.lock(stream), aio.lead(stream, wait=0):
         await aio.run_job(stream, lambda _: asyncio.sleep(0), min_hold=0)
-    assert ask(stream, "kinds") == "lock,none,job,"
+    await aio.run_job(stream, lambda _: aio.run_job(stream, lambda _: asyncio.sleep(0), min_hold=0), min_hold=0)
+    assert ask(stream, "kinds") == "lock,none,nested,job,nested,"
 
 
 @promise
@@ -216,6 +218,7 @@ def a_decorated_function_never_runs_unlocked_in_silence(stream: str) -> None:
         (lock, generator, "Take the lock inside it"),
         (lock, async_generator, "Take the lock inside it"),
         (lock, contextmanager(generator), "Take the lock inside it"),
+        (lock, classmethod(print), "directly above"),
         (lock, asyncio.sleep, "@aio.lock"),
         (lock, lambda: asyncio.sleep(0), "@aio.lock"),
         (aio.lock, async_generator, "Take the lock inside it"),
@@ -244,6 +247,8 @@ async def any_other_use_says_how_to_go_on(stream: str) -> None:
         for method in "acquire", "release", "locked":
             with raises(AttributeError, "lock(...) as leadership"):
                 getattr(each, method)()
+    with raises(TypeError, '@lock("name")'):
+        lock(for_threads)
     assert not ask(stream, "kinds")
 
 

@@ -150,7 +150,9 @@ const promises = {
     await withLock(stream, () => {});
     await leadOnce(stream, () => {}, { waitMs: 0 });
     await runJob(stream, () => {}, { minHoldMs: 0 });
-    assert.equal(await ask(stream, "kinds"), "lock,none,job,");
+    await withLock(stream, () => ask(stream, "kinds").then(() => withLock(stream, () => {})));
+    await withLock(stream, () => {});
+    assert.equal(await ask(stream, "kinds"), "lock,none,job,lock,nested,lock,");
   },
 
   async a_stop_that_the_work_cannot_have_seen_is_excused_except_for_a_service(stream) {

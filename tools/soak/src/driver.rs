@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::{try_join_all, try_join3};
+use futures_util::future::{try_join, try_join_all};
 use leasewarden::LeaderElector;
 use tokio::task::JoinSet;
 
@@ -109,6 +109,11 @@ impl Faults<'_> {
 
     /// Gives one command after another, beside the faults.
     async fn command(&self, commander: &Commander<'_>) -> Result<(), Error> {
+        try_join(self.command_services(commander), self.command_finite(commander)).await?;
+        Ok(())
+    }
+
+    async fn command_services(&self, commander: &Commander<'_>) -> Result<(), Error> {
         let mut random = self.state.borrow_mut().random.fork();
         while self.streams.spread > 0 && !self.is_over() {
             tokio::time::sleep(self.run.quiet.mul_f64(2.0 * random.f64())).await;
@@ -128,7 +133,7 @@ impl Faults<'_> {
         Ok(())
     }
 
-    /// The same for jobs and plain locks. These commands wait for the work, so they would hold up the others.
+    /// Commands for jobs and plain locks wait for the work, so they would hold up the others.
     async fn command_finite(&self, commander: &Commander<'_>) -> Result<(), Error> {
         let mut random = self.state.borrow_mut().random.fork();
         while self.streams.spread > 0 && !self.is_over() {
@@ -336,8 +341,7 @@ async fn soak(run: &Run, seed: u64, output: Output, evidence: &mut Evidence) -> 
     };
     // In this task, and so on the main thread: see `Node::start`.
     let injecting = try_join_all((0..at_once).map(|_| faults.inject()));
-    let commanding = Box::pin(faults.command(&commander));
-    try_join3(injecting, commanding, Box::pin(faults.command_finite(&commander))).await?;
+    try_join(injecting, Box::pin(faults.command(&commander))).await?;
     let (took, damage) = (begun.elapsed(), faults.damage());
     let State { happened, .. } = faults.state.into_inner();
     cluster.iter().for_each(Cluster::end_faults);

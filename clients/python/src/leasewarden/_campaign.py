@@ -50,7 +50,7 @@ class Campaign:
 
     def __init__(self, options: Options, shutdown: Flag | None, notify: Callable[[], None] = lambda: None) -> None:
         self.stream, self._url, self._body = options.stream, options.url, options.body
-        self._kind = options.kind
+        self._kind: str | None = options.kind
         self._deadline = None if options.wait is None else monotonic() + options.wait
         self.reports = Reports(self.stream, self._url)
         self.decided, self.stopping, self.lost, self._closed = Event(), _Latch(), _Latch(), Event()
@@ -63,7 +63,9 @@ class Campaign:
         self._until_lock = Lock()
         self._socket: socket.socket | None = None
 
-    def start(self) -> None:
+    def start(self, *, is_nested: bool) -> None:
+        if self._kind and is_nested:
+            self._kind = "nested"
         if self.is_shut_down():
             raise Cancelled
         _open.add(self)

@@ -10,7 +10,7 @@ from threading import Event, current_thread
 from ._campaign import QUIET_WAIT, Campaign
 from ._endings import disguised
 from ._lock_objects import Lock
-from ._nesting import note_hold, refuse_nesting
+from ._nesting import is_nested, note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._turns import Run, Turns
 
@@ -114,7 +114,6 @@ def _lock(options: Options, shutdown: Event | None) -> Iterator[Leadership]:
     refuse_nesting(options, current_thread())
     with _lead(options, shutdown, logs_wait=True) as leadership:
         leadership._campaign.check_held()
-        note_hold(options, leadership._campaign)
         yield leadership
     leadership._campaign.check_complete()
 
@@ -180,11 +179,12 @@ def _lead(options: Options, shutdown: Event | None, *, logs_wait: bool = False) 
         warn_once(f"leading {options.stream!r} blocks the event loop. In async code, use `leasewarden.aio`")
     campaign = Campaign(options, shutdown)
     try:
-        campaign.start()
+        campaign.start(is_nested=is_nested())
         if logs_wait:
             campaign.decided.wait(QUIET_WAIT)
             campaign.log_wait()
         campaign.decided.wait()
+        note_hold(options, campaign)
         yield Leadership(campaign)
     except BaseException as error:
         campaign.end(error)

@@ -45,6 +45,8 @@ class _Reusable(Generic[_Block]):
 
     def _begin_decorating(self, function: Callable[..., object]) -> None:
         self._options.is_entered = True
+        if isinstance(function, classmethod):
+            raise TypeError("a lock can only decorate a function. Put it directly above the `def`")
         if _is_generator(function):
             raise TypeError(_IS_GENERATOR)
 

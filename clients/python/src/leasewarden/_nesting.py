@@ -1,4 +1,4 @@
-"""Refuses a plain lock inside itself, which would wait forever, and so would all other replicas.
+"""Knows which locks the calling code is inside. A plain lock inside itself would wait forever, so it is refused.
 
 The thread alone does not tell who holds a lock. FastAPI enters a dependency in a thread of its pool, which then serves
 other requests, and gevent runs all greenlets in one thread. Each of those has its own context. The context alone does
@@ -31,6 +31,11 @@ def refuse_nesting(options: Options, owner: object) -> None:
         if hold.campaign.stream == options.stream and hold.url == normal_url(options.url) and owner in hold.owners:
             detail = f"this thread or task already holds the lock {options.stream!r}, which is not reentrant"
             raise LockError({"status": 409, "code": "held", "detail": f"{detail}. Take it only in the outer code"})
+
+
+def is_nested() -> bool:
+    """A stopping server waits for the outer work, so it must still grant the inner lock."""
+    return bool(_current())
 
 
 def note_hold(options: Options, campaign: Campaign) -> None:

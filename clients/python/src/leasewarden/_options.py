@@ -45,6 +45,8 @@ def milliseconds(name: str, value: object) -> int:
 
 
 def check_name(name: str, value: object) -> None:
+    if callable(value):
+        raise TypeError(f'{name} must be a string, but is {value!r}. As a decorator, write @lock("name")')
     if not isinstance(value, str | bytes):
         raise TypeError(f"{name} must be a string, but is {value!r}")
 

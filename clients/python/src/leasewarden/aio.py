@@ -33,7 +33,7 @@ from ._endings import disguised
 from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
 from ._lock_objects import AsyncLock
-from ._nesting import note_hold, refuse_nesting
+from ._nesting import is_nested, note_hold, refuse_nesting
 from ._options import Options, Seconds, check_work, must_enter, warn_once
 from ._server import LockError
 from ._turns import Run, Turns
@@ -128,7 +128,6 @@ async def _lock(options: Options, shutdown: asyncio.Event | None) -> AsyncIterat
     refuse_nesting(options, asyncio.current_task())
     async with _lead(options, shutdown, logs_wait=True) as leadership:
         leadership._campaign.check_held()
-        note_hold(options, leadership._campaign)
         with _until_lost(leadership):
             yield leadership
     leadership._campaign.check_complete()
@@ -232,8 +231,9 @@ async def _lead(
     jobs, is_held = Jobs(loop), False
     notice = loop.call_later(QUIET_WAIT, campaign.log_wait) if logs_wait else None
     try:
-        campaign.start()
+        campaign.start(is_nested=is_nested())
         await decided.wait()
+        note_hold(options, campaign)
         try:
             yield Leadership(campaign, stopping, lost)
         finally:

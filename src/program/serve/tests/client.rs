@@ -8,6 +8,7 @@ pub(super) enum Work {
     Service,
     Job,
     Lock,
+    Nested,
     /// The released clients name no kind.
     ReleasedJob,
     ServiceWithHold,
@@ -35,7 +36,7 @@ pub(super) struct Holder {
 }
 
 #[derive(Debug)]
-pub(super) struct Story {
+pub(super) struct Run {
     /// `stopping`, if the client has heard that, and then its outcome or the code of `ended`.
     pub(super) heard: String,
     pub(super) ended: Instant,
@@ -51,6 +52,7 @@ impl Server {
             Work::Service | Work::ReleasedJob => {}
             Work::Job => request = request.header(Kind::HEADER, "job"),
             Work::Lock => request = request.header(Kind::HEADER, "lock"),
+            Work::Nested => request = request.header(Kind::HEADER, "nested"),
             Work::ServiceWithHold => body["min_hold_ms"] = json!(1000),
         }
         if work.is_job() {
@@ -97,12 +99,12 @@ impl Server {
 }
 
 impl Holder {
-    pub(super) async fn work(self, seconds: f64, manner: Manner) -> Story {
+    pub(super) async fn work(self, seconds: f64, manner: Manner) -> Run {
         self.work_until(sleep(secs(seconds)), manner).await
     }
 
     /// Sends the outcome when the work has ended, and closes the connection.
-    pub(super) async fn work_until(mut self, done: impl Future<Output = ()>, manner: Manner) -> Story {
+    pub(super) async fn work_until(mut self, done: impl Future<Output = ()>, manner: Manner) -> Run {
         let mut done = std::pin::pin!(done);
         let mut promised = valid_until(&self.first_line);
         let mut notice = "";
@@ -123,7 +125,7 @@ impl Holder {
                 }
             }
         };
-        Story {
+        Run {
             heard: format!("{notice}{end}"),
             ended: Instant::now(),
             promised,

@@ -66,6 +66,7 @@ async fn each_kind_of_work_keeps_its_lock_as_the_table_says() {
         (Work::Service, SERVICE),
         (Work::Job, JOB_OR_LOCK),
         (Work::Lock, JOB_OR_LOCK),
+        (Work::Nested, JOB_OR_LOCK),
         (Work::ReleasedJob, JOB_OR_LOCK),
     ] {
         for row in rows {
@@ -96,26 +97,26 @@ async fn check(work: Work, is_local: bool, &(event, manner, heard, [local, remot
     let holder = first.try_hold("orders", work, options).await.unwrap();
     // A job would not wait.
     let rival = if work.is_job() { Work::Lock } else { work };
-    let (story, (_rival, rival_began), (report, reported_at)) = tokio::join!(
+    let (run, (_rival, rival_began), (report, reported_at)) = tokio::join!(
         holder.work(80.0, manner),
         async { (second.hold("orders", rival).await, Instant::now()) },
         async { (cause(event, &first, locks).await, Instant::now()) },
     );
 
-    assert_eq!(story.heard, heard, "{cell}");
+    assert_eq!(run.heard, heard, "{cell}");
     assert!(report.starts_with(reported), "{cell}: {report}");
     let mut free = match if is_local { local } else { remote } {
-        AtEnd => story.ended,
-        AtDeadline => story.promised,
+        AtEnd => run.ended,
+        AtDeadline => run.promised,
     };
     let follows = |time: Instant, cause: Instant| (cause..cause + secs(0.5)).contains(&time);
     if report == "succeeds" {
-        assert!(follows(reported_at, free), "{cell}: {reported_at:?} {story:?}");
+        assert!(follows(reported_at, free), "{cell}: {reported_at:?} {run:?}");
         if matches!(event, Pause(_)) {
             free += PAUSE;
         }
     }
-    assert!(follows(rival_began, free), "{cell}: {rival_began:?} {story:?}");
+    assert!(follows(rival_began, free), "{cell}: {rival_began:?} {run:?}");
 }
 
 const PAUSE: std::time::Duration = std::time::Duration::from_secs(60);
@@ -162,9 +163,9 @@ async fn a_pause_of_an_outer_lock_waits_for_the_inner_one_and_leaves_it_alone() 
         let inner = server.hold("inner", Work::Lock).await;
         assert_eq!(inner.work(30.0, Obeys).await.heard, "finished");
     };
-    let story = outer.work_until(nested, Ignores).await;
-    assert_eq!(story.heard, "stopping, finished");
-    assert!(paused.await.unwrap() >= story.ended);
+    let run = outer.work_until(nested, Ignores).await;
+    assert_eq!(run.heard, "stopping, finished");
+    assert!(paused.await.unwrap() >= run.ended);
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,35 +17,40 @@ async fn a_service_beside_a_job_is_replaced_while_the_server_waits_for_the_job()
         let job = server.hold("report", Work::Job).await;
         let began = Instant::now();
         let takeover = async {
-            let story = service.work(600.0, Ignores).await;
-            assert_eq!(story.heard, "stopping, ended: stopping");
+            let run = service.work(600.0, Ignores).await;
+            assert_eq!(run.heard, "stopping, ended: stopping");
             assert_took(began, 21.0);
             let refusal = server.ask("orders", Work::Service, json!({})).await.next().await;
             assert_eq!(refusal["code"], "stopping");
             Server::new(store).hold("orders", Work::Service).await;
-            assert_took(story.promised, 0.0);
+            assert_took(run.promised, 0.0);
         };
-        let (story, (_, has_released), ()) = join!(job.work(80.0, Ignores), server.terminate(1.0), takeover);
-        assert!(story.heard == "stopping, finished" && has_released);
+        let (run, (_, has_released), ()) = join!(job.work(80.0, Ignores), server.terminate(1.0), takeover);
+        assert!(run.heard == "stopping, finished" && has_released);
         assert_took(began, 80.0);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn work_that_is_finishing_gets_its_inner_locks_at_once() {
-    for (outer, delay) in [(Work::Lock, 40.0), (Work::Job, 40.0), (Work::Service, 2.0)] {
+    let any = [Work::Lock, Work::Job, Work::Nested];
+    for (outer, delay, inners) in [
+        (Work::Lock, 40.0, any),
+        (Work::Job, 40.0, any),
+        (Work::Service, 2.0, [Work::Nested; 3]),
+    ] {
         let server = Server::new(Store::new());
         let outer = server.hold("orders", outer).await;
         let began = Instant::now();
         let nested = async {
             sleep(secs(delay)).await;
-            for inner in [Work::Lock, Work::Job, Work::Lock] {
+            for inner in inners {
                 let inner = server.hold("inner", inner).await;
                 assert_eq!(inner.work(1.0, Obeys).await.heard, "finished");
             }
         };
-        let (story, (_, has_released)) = join!(outer.work_until(nested, Ignores), server.terminate(1.0));
-        assert!(story.heard == "stopping, finished" && has_released);
+        let (run, (_, has_released)) = join!(outer.work_until(nested, Ignores), server.terminate(1.0));
+        assert!(run.heard == "stopping, finished" && has_released);
         assert_took(began, delay + 3.0);
     }
 }
@@ -66,42 +71,68 @@ async fn a_caller_that_only_waits_does_not_delay_the_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_steady_flow_of_locks_does_not_keep_the_server_running() {
+async fn a_steady_flow_of_nested_locks_does_not_keep_the_server_running() {
     for length in [0.5, 8.0, 60.0] {
         let server = Server::new(Store::new());
         let began = Instant::now();
         let flow = join_all((0..10).map(async |thread| {
             sleep(secs(length * f64::from(thread) / 10.0)).await;
             while let Ok(holder) = server.try_hold(&thread.to_string(), Work::Lock, json!({})).await {
-                assert!(holder.work(length, Ignores).await.heard.ends_with("finished"));
+                let nested = async {
+                    sleep(secs(length / 2.0)).await;
+                    let inner = server.hold(&format!("inner-{thread}"), Work::Nested).await;
+                    inner.work(length / 2.0, Ignores).await;
+                };
+                assert!(
+                    holder
+                        .work_until(nested, Ignores)
+                        .await
+                        .heard
+                        .ends_with("finished")
+                );
             }
         }));
         let (_, (exit, has_released)) = join!(flow, server.terminate(10.005));
         assert!(
-            has_released && exit - began < secs(10.5 + 3.0 * length),
+            has_released && exit - began < secs(10.5 + 2.0 * length),
             "{length}"
         );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_work_that_begins_during_the_stop_is_asked_to_stop_and_can_nest_too() {
-    let server = Server::new(Store::new());
-    let first = server.hold("orders", Work::Lock).await;
-    let late = async {
-        sleep(secs(2.0)).await;
-        let nested = async {
-            sleep(secs(30.0)).await;
-            server.hold("inner", Work::Lock).await.work(1.0, Obeys).await;
+async fn a_job_that_begins_during_the_stop_is_not_cut_short_but_endless_work_is_asked_to_stop() {
+    for (work, heard, length) in [
+        (Work::Job, "finished", 80.0),
+        (Work::Lock, "stopping, stopped", 20.0),
+    ] {
+        let server = Server::new(Store::new());
+        let first = server.hold("orders", Work::Lock).await;
+        let began = Instant::now();
+        let late = async {
+            sleep(secs(2.0)).await;
+            server.hold("late", work).await.work(80.0, Obeys).await
         };
-        server
-            .hold("late", Work::Lock)
-            .await
-            .work_until(nested, Ignores)
-            .await
+        let (_, run, (_, has_released)) = join!(first.work(3.0, Ignores), late, server.terminate(1.0));
+        assert!(run.heard == heard && has_released, "{run:?}");
+        assert_took(began, 2.0 + length);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn while_only_a_service_finishes_new_work_is_left_to_other_replicas() {
+    let server = Server::new(Store::new());
+    let service = server.hold("orders", Work::Service).await;
+    let due = async {
+        sleep(secs(2.0)).await;
+        for work in [Work::Job, Work::Lock] {
+            assert_eq!(
+                server.ask("late", work, json!({})).await.next().await["code"],
+                "stopping"
+            );
+        }
     };
-    let (_, story, (_, has_released)) = join!(first.work(3.0, Ignores), late, server.terminate(1.0));
-    assert!(story.heard == "stopping, finished" && has_released);
+    join!(service.work(5.0, Ignores), due, server.terminate(1.0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,8 @@
 package dev.leasewarden;
 
+import dev.leasewarden.Leasewarden.Leadership;
+import dev.leasewarden.Leasewarden.Work;
+import java.io.IOException;
 import java.net.http.HttpRequest;
 import java.util.Locale;
 
@@ -7,8 +10,24 @@ import java.util.Locale;
 enum Kind {
     SERVICE, JOB, LOCK;
 
+    /** The work that this thread is inside. A stopping server waits for it, so it must still grant an inner lock. */
+    private static final ThreadLocal<Leadership> OUTER = new InheritableThreadLocal<>();
+
+    /** Runs the work, so that its own jobs and locks are announced as nested. */
+    static <E extends Exception> void runAsOuter(Work<E> work, Leadership leadership) throws E, IOException {
+        var before = OUTER.get();
+        OUTER.set(leadership);
+        try {
+            work.run(leadership);
+        } finally {
+            OUTER.set(before);
+        }
+    }
+
     /** An older server ignores a header, but would refuse a field. */
     HttpRequest.Builder announce(HttpRequest.Builder request) {
-        return this == SERVICE ? request : request.header("Leasewarden-Kind", name().toLowerCase(Locale.ROOT));
+        var outer = OUTER.get();
+        var isNested = outer != null && !outer.remaining().isZero();
+        return this == SERVICE ? request : request.header("Leasewarden-Kind", isNested ? "nested" : name().toLowerCase(Locale.ROOT));
     }
 }

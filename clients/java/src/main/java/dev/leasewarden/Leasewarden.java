@@ -190,7 +190,7 @@ public final class Leasewarden implements AutoCloseable {
         <E extends Exception> Turns.Ending perform(Work<E> work) throws E, IOException {
             worker = Thread.currentThread();
             try {
-                work.run(this);
+                Kind.runAsOuter(work, this);
                 var ending = reports.hasFailed() ? Turns.Ending.FAILED : isUndisturbed() ? Turns.Ending.RETURNED : Turns.Ending.STOPPED;
                 settle("finished");
                 return ending;
