@@ -169,18 +169,9 @@ impl Command {
                     break next;
                 }
                 Some(None) => self.has_stopped = true,
-                Some(Some(_)) => {
-                    // A job that runs to its end keeps its minimum hold.
-                    let hold = self.store.minimum_hold(&stream).await;
-                    if self
-                        .tolerate(hold)?
-                        .flatten()
-                        .is_some_and(|hold| hold.token == leader.token)
-                    {
-                        return Err(self.only_hold_is_left());
-                    }
-                }
-                None => {}
+                // A job that runs to its end keeps its minimum hold.
+                Some(Some(_)) if self.is_minimum_hold(&leader).await? => return Err(self.only_hold_is_left()),
+                _ => {}
             }
             if let Some(target) = target.as_ref().filter(|_| has_read)
                 && !self
@@ -229,6 +220,15 @@ impl Command {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whether `holder` has ended its work, and keeps the lock only for its minimum hold. False if the store does not answer.
+    async fn is_minimum_hold(&mut self, holder: &LockState) -> Result<bool, LockError> {
+        let hold = self.store.minimum_hold(&self.stream).await;
+        Ok(self
+            .tolerate(hold)?
+            .flatten()
+            .is_some_and(|hold| hold.token == holder.token))
     }
 
     fn only_hold_is_left(&self) -> LockError {

@@ -122,7 +122,7 @@ async fn under_a_plain_lock_only_one_replica_sells_the_last_item() {
     let server = Server::on(Store::file());
     let _sidecar = server.start().await;
     let folder = folder_with("stock.txt", "1\n");
-    // Neither time limit may elapse on a slow machine.
+    // This checks only that the sales never overlap, so both time limits are an hour.
     let program = program("locks.md", "python").replace("wait=60", "ttl=3600, wait=3600");
     let sell = async || {
         let mut python = command("python3");

@@ -98,11 +98,7 @@ impl Command {
         length: Ttl,
     ) -> Result<bool, LockError> {
         let Some(reason) = pause_reason(&other.holder) else {
-            let hold = self.store.minimum_hold(&self.stream).await;
-            return Ok(self
-                .tolerate(hold)?
-                .flatten()
-                .is_some_and(|hold| hold.token == other.token));
+            return self.is_minimum_hold(other).await;
         };
         self.has_met_pause = true;
         // The operator waits for the pause of a person, so that it never ends that.

@@ -132,7 +132,7 @@ struct Grant {
     valid_ms: u64,
 }
 
-/// What the server has said so far, with times of the boot clock.
+/// The deadline and the stop request from the server's lines, as times of the boot clock.
 #[derive(Default)]
 struct Leadership {
     valid_until: AtomicU64,

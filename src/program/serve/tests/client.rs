@@ -20,7 +20,7 @@ impl Work {
     }
 }
 
-/// What the work does after `stopping`.
+/// The work's reaction to `stopping`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Manner {
     Obeys,
