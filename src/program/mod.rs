@@ -9,6 +9,8 @@ mod dashboard;
 mod doctor;
 mod entry;
 mod http;
+#[cfg(unix)]
+mod label;
 mod log;
 #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
 mod name_service;

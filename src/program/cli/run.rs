@@ -101,6 +101,13 @@ pub(crate) struct Args {
     #[arg(long, env = "LEASEWARDEN_PROBE", hide_env_values = true, value_name = "URL")]
     pub(crate) probe: Option<String>,
 
+    /// While the command leads the stream orders, label its Pod leasewarden.dev/leads.orders=true, so that a Service can select the
+    /// leader. With --probe, the label waits for the first good answer. This needs the environment variable POD_NAME and the permissions
+    /// patch and list on pods.
+    // No variable, because Pods already set LEASEWARDEN_LABEL_LEADER for `serve`, and their `run` must not change.
+    #[arg(long)]
+    pub(crate) label_leader: bool,
+
     /// Send signals to the whole process group of the command. Use this for a script that traps signals, but does not pass them on.
     #[arg(long)]
     pub(crate) signal_group: bool,
@@ -147,6 +154,12 @@ pub(crate) struct Args {
 
     #[command(flatten)]
     pub(crate) log: Log,
+}
+
+impl Args {
+    pub(crate) fn is_job(&self) -> bool {
+        self.no_wait || !self.min_hold.is_zero()
+    }
 }
 
 /// `leasewarden run` calls this. Do not call it yourself.

@@ -68,7 +68,7 @@ pub(crate) struct Args {
     pub(crate) token_file: Option<PathBuf>,
 
     /// While a program leads the stream orders, label its Pod leasewarden.dev/leads.orders=true, so that a Service can select the
-    /// leader. This needs the environment variable POD_NAME and the permission patch on pods.
+    /// leader. This needs the environment variable POD_NAME and the permissions patch and list on pods.
     #[arg(long, env = "LEASEWARDEN_LABEL_LEADER")]
     pub(crate) label_leader: bool,
 

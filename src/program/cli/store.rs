@@ -128,12 +128,25 @@ impl Store {
         }
     }
 
+    /// A text without secrets that replicas share only if they share their locks. `None` if the locks are in Kubernetes.
+    #[cfg(unix)]
+    pub(crate) fn identity(&self) -> Result<Option<String>, Box<dyn Error>> {
+        let url = read_url(&self.store, "the store's URL")?;
+        let scope = match url.split(':').next() {
+            Some("" | "kubernetes") => return Ok(None),
+            // On another node, the same path is another file.
+            Some("local") => fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
+            _ => self.locks.name_prefix().unwrap_or_default().to_owned(),
+        };
+        Ok(Some(format!("{} {scope}", without_secrets(&url))))
+    }
+
     /// Returns `None` if the locks are in Kubernetes.
     pub(crate) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
         let store = &*read_url(&self.store, "the store's URL")?;
         let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
         let is_kubernetes = matches!(kind, "" | "kubernetes");
-        if !is_kubernetes && self.locks.has_namespace() {
+        if !is_kubernetes && self.locks.namespace().is_some() {
             return Err(usage(
                 "--namespace is only for kubernetes. Leave it out, or unset LEASEWARDEN_NAMESPACE",
             ));

@@ -31,6 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     exit::{LOST, OTHER_FAILURE, STALLED, code_of, is_interrupted, killed_by},
+    label::Label,
     probe::Probe,
     processes,
     progress::{self, Progress},
@@ -55,10 +56,11 @@ pub(super) async fn run_command(
     grace_period: Duration,
     probe: Option<&Probe>,
     leadership: &Leadership,
+    label: &Label,
     signals: &mut Signals,
 ) -> Result<(u8, Ending), Box<dyn Error>> {
     let progress = Progress::new(args.watchdog, probe)?;
-    let mut watch = pin!(progress.watch(leadership));
+    let mut watch = pin!(progress.watch(leadership, || label.set_ready()));
     // So that it knows the file from before the first touch.
     watch.as_mut().now_or_never();
     let mut valid_until = leadership.renewed(None).await;

@@ -5,6 +5,7 @@
 
 mod command;
 pub(super) mod exit;
+mod label;
 mod metrics;
 mod probe;
 mod processes;

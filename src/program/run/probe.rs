@@ -31,6 +31,9 @@ use crate::{cluster::choose_tls_provider, lock::chain};
 /// With a long watchdog, this still shows soon that the command has recovered.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// The pause while a label waits for the first good answer. The Service has no Pod in that time.
+const STARTUP_PAUSE: Duration = Duration::from_millis(200);
+
 /// How many bytes of an answer are enough.
 const BODY_MAX: usize = 1 << 20;
 
@@ -40,6 +43,8 @@ pub(super) struct Probe {
     url: Uri,
     authorization: Option<HeaderValue>,
     watchdog: Duration,
+    /// Whether to ask more often until the first good answer.
+    is_eager: bool,
 }
 
 impl Probe {
@@ -65,14 +70,24 @@ impl Probe {
             url,
             authorization,
             watchdog,
+            is_eager: false,
         })
+    }
+
+    pub(super) fn eager(self, is_eager: bool) -> Self {
+        Self { is_eager, ..self }
     }
 
     /// Asks again and again, and reports each result. One request at a time, so that none piles up in a slow server.
     pub(super) async fn repeat(&self, report: impl Fn(Result<(), String>)) {
+        let mut pause = if self.is_eager { STARTUP_PAUSE } else { PAUSE_MAX };
         loop {
-            report(self.ask().await);
-            sleep(PAUSE_MAX.min(self.watchdog / 10)).await;
+            let answer = self.ask().await;
+            if answer.is_ok() {
+                pause = PAUSE_MAX;
+            }
+            report(answer);
+            sleep(pause.min(self.watchdog / 10)).await;
         }
     }
 

@@ -78,8 +78,8 @@ impl<'a> Progress<'a> {
         self.probe_error.borrow().clone()
     }
 
-    /// Reports all progress from now on. It never completes.
-    pub(super) async fn watch(&self, leadership: &Leadership) {
+    /// Reports all progress from now on. It also calls `on_good_answer` after each good answer to the probe. It never completes.
+    pub(super) async fn watch(&self, leadership: &Leadership, on_good_answer: impl Fn()) {
         // Under another `leasewarden run`, we have replaced the variable that its watchdog depends on.
         let outer = env::var_os(VARIABLE);
         let report = || {
@@ -96,6 +96,7 @@ impl<'a> Progress<'a> {
             () = self.watch_file(report) => {}
             () = probe.repeat(|answer| {
                 if answer.is_ok() {
+                    on_good_answer();
                     report();
                 }
                 self.probe_error.replace(answer.err());

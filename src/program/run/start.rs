@@ -3,7 +3,7 @@
 use std::{error::Error, process::ExitCode, sync::Arc, time::Duration};
 
 use tokio::{
-    select,
+    join, select,
     sync::oneshot,
     time::{Instant, sleep, timeout},
 };
@@ -11,6 +11,7 @@ use tokio::{
 use super::{
     command::run_command,
     exit::{LOST, OTHER_FAILURE, UNREACHABLE, USAGE},
+    label::Label,
     metrics::Metrics,
     probe::Probe,
     processes,
@@ -80,7 +81,7 @@ fn probe(args: &Args) -> Result<Option<Probe>, String> {
     let watchdog = args.watchdog.ok_or(
         "--probe (LEASEWARDEN_PROBE) needs --watchdog, which says how long the probe may fail. Add, for example, --watchdog 1m",
     )?;
-    Probe::new(url, watchdog).map(Some)
+    Ok(Some(Probe::new(url, watchdog)?.eager(args.label_leader)))
 }
 
 async fn lead(
@@ -90,13 +91,15 @@ async fn lead(
     mut signals: Signals,
 ) -> Result<u8, Box<dyn Error>> {
     processes::adopt_orphans()?;
+    let connect =
+        async { Ok::<_, Box<dyn Error>>((args.store.connect().await?, Label::start(&args).await?)) };
     let connected = select! {
-        connected = args.store.connect() => connected,
+        connected = connect => connected,
         // A credential plugin may wait for a login.
         signal = signals.next_end() => return Ok(signal.exit_code()),
     };
-    let locks = match connected {
-        Ok(locks) => locks,
+    let (locks, label) = match connected {
+        Ok(connected) => connected,
         Err(error) if is_usage(&*error) => return Err(error),
         Err(error) => {
             note(chain(&*error));
@@ -134,8 +137,17 @@ async fn lead(
             .serve(address, &args.stream, StandbysMetric(elector.replica.clone()))
             .await?;
     }
-    let code = take_turns(&args, grace_period, probe, &elector, &metrics, &mut signals).await;
-    elector.leave(EXIT_TIMEOUT).await;
+    let code = take_turns(
+        &args,
+        grace_period,
+        probe,
+        &elector,
+        &metrics,
+        &label,
+        &mut signals,
+    )
+    .await;
+    join!(elector.leave(EXIT_TIMEOUT), label.stop());
     code
 }
 
@@ -146,6 +158,7 @@ async fn take_turns(
     probe: Option<&Probe>,
     elector: &LeaderElector,
     metrics: &Metrics,
+    label: &Label,
     signals: &mut Signals,
 ) -> Result<u8, Box<dyn Error>> {
     let mut restarts = 0;
@@ -157,11 +170,13 @@ async fn take_turns(
         let begun = Instant::now();
         let stop = Arc::clone(leadership.stop());
         metrics.lead(&leadership);
-        let (code, ending) = match run_command(args, grace_period, probe, &leadership, signals).await {
+        label.lead(args, &leadership);
+        let (code, ending) = match run_command(args, grace_period, probe, &leadership, label, signals).await {
             Ok((code, ending)) => (Ok(code), ending),
             Err(error) => (Err(error), Ending::failed("could not start the command")),
         };
-        if ending == Ending::Stopped && (args.no_wait || !args.min_hold.is_zero()) {
+        label.end();
+        if ending == Ending::Stopped && args.is_job() {
             leadership.warn_of_stopped_job();
         }
         // We exit before the lock expires, which is when the election would warn.

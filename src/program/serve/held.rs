@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::{expiring::Expiring, work::Reports};
-use crate::{FencingToken, LockService, StreamName, lock::Moment};
+use crate::{FencingToken, LockService, StreamName, lock::Moment, program::label::Lead};
 
 /// You hold the lock.
 #[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
@@ -44,6 +44,8 @@ pub(super) struct Tenure {
     pub(super) token: Option<FencingToken>,
     pub(super) began: Moment,
     pub(super) reports: Reports,
+    /// Whether it is neither a job nor a plain lock.
+    pub(super) is_service: bool,
 }
 
 /// Whether a caller works, or only keeps its lock.
@@ -69,15 +71,13 @@ pub(super) struct Held {
     locks: Arc<dyn LockService>,
 }
 
-/// The grant of the latest holder that may still act.
-fn current(holders: &[Holder], now: Moment) -> Option<Grant> {
-    let grants = holders.iter().filter_map(|holder| match holder.activity {
-        Activity::Works(tenure) if now < holder.until => {
-            Some(Grant::new(tenure.token, holder.until.since(now)))
-        }
+/// The latest holder that may still act, and for how long it may.
+fn current(holders: &[Holder], now: Moment) -> Option<(Tenure, Duration)> {
+    let working = holders.iter().filter_map(|holder| match holder.activity {
+        Activity::Works(tenure) if now < holder.until => Some((tenure, holder.until.since(now))),
         _ => None,
     });
-    grants.max_by_key(|grant| grant.token)
+    working.max_by_key(|(tenure, _)| tenure.token)
 }
 
 impl Holder {
@@ -138,24 +138,35 @@ impl Held {
 
     /// The grant of the caller that leads `stream` now.
     pub(super) fn get(&self, stream: &StreamName) -> Option<Grant> {
-        current(
+        let (tenure, left) = current(
             self.streams.borrow().entries.get(stream)?,
             self.locks.clock().now(),
-        )
+        )?;
+        Some(Grant::new(tenure.token, left))
     }
 
-    /// The streams that callers lead now. This scans all locks.
-    pub(super) fn now(&self) -> BTreeSet<StreamName> {
+    /// The leaderships of callers now. This scans all locks.
+    pub(super) fn leads(&self) -> Vec<Lead> {
         let (held, now) = (self.streams.borrow(), self.locks.clock().now());
-        let valid = held
-            .entries
-            .iter()
-            .filter(|(_, holders)| current(holders, now).is_some());
-        valid.map(|(stream, _)| stream.clone()).collect()
+        let leads = held.entries.iter().filter_map(|(stream, holders)| {
+            let (tenure, _) = current(holders, now)?;
+            Some(Lead {
+                stream: stream.clone(),
+                token: tenure.token,
+                is_service: tenure.is_service,
+                is_ready: true,
+            })
+        });
+        leads.collect()
+    }
+
+    /// The streams that callers lead now.
+    pub(super) fn now(&self) -> BTreeSet<StreamName> {
+        self.leads().into_iter().map(|lead| lead.stream).collect()
     }
 
     /// Notifies of acquisitions and releases, but not of renewals or expiries.
-    pub(super) fn changes(&self) -> watch::Receiver<impl Sized> {
+    pub(super) fn changes(&self) -> watch::Receiver<impl Send + Sync + use<>> {
         self.streams.subscribe()
     }
 
@@ -196,6 +207,7 @@ mod tests {
             token: None,
             began: Moment::ORIGIN,
             reports: Reports::Nothing,
+            is_service: true,
         };
         let insert = |instance, until| held.insert(&stream, instance, Activity::Works(tenure), until);
         insert("former", Moment::ORIGIN);

@@ -178,6 +178,7 @@ impl App {
             token: leadership.token(),
             began: self.now(),
             reports: options.reports,
+            is_service: options.kind == Kind::Service,
         };
         // With a watchdog, a drain may take as long as it shows progress.
         let can_be_overdue = options.kind == Kind::Service && options.watchdog.is_none();

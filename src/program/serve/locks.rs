@@ -128,6 +128,8 @@ impl App {
             token,
             began,
             reports,
+            // These callers name no kind. A job announces its outcome, and a short lock is never renewed.
+            is_service: so_far.is_some() && reports == Reports::Nothing,
         });
         self.held
             .insert(stream, instance.as_str(), works, grant.valid_until);

@@ -11,7 +11,6 @@
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
 //! | `held`, `expiring` | remember the locks that callers hold, until they expire |
-//! | `label` | labels the Pod while one of its programs leads |
 //! | `json`, `problem`, `openapi` | bodies, errors, and the description of the interface |
 //! | `guard` | the limits and the bearer token |
 
@@ -22,7 +21,6 @@ mod guard;
 mod held;
 mod json;
 mod kind;
-mod label;
 mod lead;
 mod leader;
 mod locks;

@@ -4,12 +4,12 @@ use std::{error::Error, sync::Arc, time::Duration};
 
 use axum_server::Control;
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::sleep;
 
-use super::{app::App, guard::Guard, label::Pod, routes::routes, shutdown::END_LIMIT};
+use super::{app::App, guard::Guard, routes::routes, shutdown::END_LIMIT};
 use crate::program::{
     cli::serve::Args,
+    label::Labeler,
     process::{block_on_threads, start_log, stop_signal},
     targets,
     usage::usage,
@@ -48,8 +48,8 @@ fn raise_file_limit() {
 async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let stop = stop_signal()?;
     let guard = Guard::new(args.token_file).map_err(usage)?;
-    let pod = if args.label_leader {
-        Some(Pod::of_this_process(args.store.locks.cluster.clone()).await?)
+    let labeler = if args.label_leader {
+        Some(Labeler::new(&args.store, None).await?)
     } else {
         None
     };
@@ -57,16 +57,15 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     if args.spread {
         app.elector.spread(false);
     }
-    let (control, ended) = (Control::new(), CancellationToken::new());
+    let control = Control::new();
     let serving = args.listen.serve(routes(&app, guard), control.clone()).await?;
-    let labelling =
-        pod.map(|pod| tokio::spawn(pod.label(app.held.clone(), args.store.locks.exact_name, ended.clone())));
+    let held = app.held.clone();
+    let labels = labeler.map(|labeler| labeler.start(held.changes(), move || held.leads()));
 
     stop.await;
     let has_released = app.shut_down(second_signal()).await;
-    ended.cancel();
-    if let Some(labelling) = labelling {
-        let _ = timeout(END_LIMIT, labelling).await;
+    if let Some(labels) = labels {
+        labels.stop().await;
     }
     control.graceful_shutdown(Some(END_LIMIT));
     serving.await?;

@@ -1,0 +1,150 @@
+//! The label of a stream, and the annotation beside it. All of it is pure.
+//!
+//! The label leaves out the name prefix, so two applications may share it. An annotation with the same key has the [`Term`], which tells a
+//! former leader from the leader of another lock.
+
+use std::{collections::BTreeMap, fmt};
+
+use kube::api::ObjectMeta;
+
+use crate::{
+    FencingToken, StreamName,
+    lease::{Naming, lease_name},
+};
+
+/// The start of each label. The name of the stream's Lease follows, without its name prefix.
+pub(super) const PREFIX: &str = "leasewarden.dev/leads.";
+/// The longest name that fits into a label, which has 63 characters after the slash.
+const NAME_MAX: usize = 63 - "leads.".len();
+
+/// A stream that this process leads.
+#[derive(Debug, Clone)]
+pub(crate) struct Lead {
+    pub(crate) stream: StreamName,
+    pub(crate) token: Option<FencingToken>,
+    /// A job or a plain lock gets its label too, but is not worth a list of Pods.
+    pub(crate) is_service: bool,
+    /// Whether the program takes requests. Former leaders lose their label before that.
+    pub(crate) is_ready: bool,
+}
+
+/// One leadership of one lock. Its annotation is `TOKEN LOCK`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Term {
+    token: i64,
+    lock: String,
+}
+
+impl Term {
+    fn supersedes(&self, annotation: &str) -> bool {
+        annotation.split_once(' ').is_some_and(|(token, lock)| {
+            lock == self.lock && token.parse().is_ok_and(|token: i64| token < self.token)
+        })
+    }
+}
+
+impl fmt::Display for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.token, self.lock)
+    }
+}
+
+/// The terms of the services that this process leads, by their labels.
+pub(super) type Terms = BTreeMap<String, Term>;
+/// The labels of a Pod, each with its annotation.
+pub(super) type Labels = BTreeMap<String, Option<Term>>;
+
+/// Names the labels and the locks of a process.
+#[derive(Debug)]
+pub(super) struct Names {
+    /// The namespace of the Leases, or a name for another store.
+    pub(super) place: String,
+    pub(super) naming: Naming,
+}
+
+impl Names {
+    pub(super) fn label(&self, stream: &str) -> String {
+        if self.naming == Naming::Exact && stream.len() <= NAME_MAX {
+            format!("{PREFIX}{stream}")
+        } else {
+            format!("{PREFIX}{}", lease_name(stream))
+        }
+    }
+
+    /// The labels that the own Pod should have, and the terms whose former leaders should have none.
+    pub(super) fn wanted(&self, leads: Vec<Lead>) -> (Labels, Terms) {
+        let mut labels = Labels::new();
+        let mut terms = Terms::new();
+        for lead in leads {
+            let label = self.label(lead.stream.as_str());
+            if lead.is_service
+                && let Some(token) = lead.token.map(FencingToken::get)
+            {
+                let lock = format!("{}/{}", self.place, self.naming.lease(lead.stream.as_str()));
+                terms.insert(label.clone(), Term { token, lock });
+            }
+            if lead.is_ready {
+                let term = terms.get(&label).cloned();
+                labels.insert(label, term);
+            }
+        }
+        (labels, terms)
+    }
+}
+
+/// The labels that `pod` has from leaderships before `terms`. A label without an annotation is never among them.
+pub(super) fn outdated<'a>(pod: &'a ObjectMeta, terms: &Terms) -> Vec<&'a String> {
+    let annotations = pod.annotations.iter().flatten();
+    annotations
+        .filter(|(label, annotation)| terms.get(*label).is_some_and(|term| term.supersedes(annotation)))
+        .map(|(label, _)| label)
+        .collect()
+}
+
+/// Whether `pod` has the label and the annotation of each term.
+pub(super) fn shows(pod: &ObjectMeta, terms: &Terms) -> bool {
+    let (Some(labels), Some(annotations)) = (&pod.labels, &pod.annotations) else {
+        return false;
+    };
+    terms.iter().all(|(label, term)| {
+        labels.get(label).is_some_and(|value| value == "true")
+            && annotations.get(label) == Some(&term.to_string())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exact_name_is_in_the_label_if_it_fits() {
+        let [exact, derived] = [Naming::Exact, Naming::Derived].map(|naming| Names {
+            place: "shop".to_owned(),
+            naming,
+        });
+        let (fits, long) = ("a.b".repeat(19), "a".repeat(58));
+        assert_eq!(exact.label(&fits), format!("{PREFIX}{fits}"));
+        assert_eq!(derived.label(&fits), format!("{PREFIX}{}", lease_name(&fits)));
+        assert_eq!(exact.label(&long), derived.label(&long));
+    }
+
+    #[test]
+    fn a_term_supersedes_only_lower_tokens_of_its_own_lock() {
+        let term = Term {
+            token: 10,
+            lock: "shop/orders".to_owned(),
+        };
+        assert!(term.supersedes("9 shop/orders"));
+        for kept in [
+            "10 shop/orders",
+            "11 shop/orders",
+            "9 shop/blog.orders",
+            "9 test/orders",
+            "x shop/orders",
+            "9",
+            "",
+        ] {
+            assert!(!term.supersedes(kept), "{kept}");
+        }
+    }
+}

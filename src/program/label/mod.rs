@@ -1,0 +1,20 @@
+//! `--label-leader` of `run` and `serve`: keeps a label on the leader's Pod, and on no other, so that a Service can select it.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `marks` | names the label of a stream, and decides whose label is outdated |
+//! | `labeler` | finds the Pod of this process, and runs the two loops below. A slow request of one never delays the other |
+//! | `own` | labels this Pod while it leads |
+//! | `former` | removes the labels of former leaders, which may be frozen or cut off |
+//! | `pods` | sends the requests, each with a deadline |
+
+mod former;
+mod labeler;
+mod marks;
+mod own;
+mod pods;
+
+#[cfg(target_os = "linux")]
+pub(crate) use labeler::LabelTask;
+pub(crate) use labeler::Labeler;
+pub(crate) use marks::Lead;

@@ -1,0 +1,100 @@
+//! The requests about Pods. They read only metadata, and so never the variables of a container.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::{
+    Api,
+    api::{ListParams, ObjectMeta, PartialObjectMeta, Patch, PatchParams},
+};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::marks::Labels;
+use crate::{lock::chain, program::targets, support::log::emit};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The backoff after a failed request.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    /// An admission policy answers like this too, so the server's text comes first.
+    #[error("{0}. Check that the Pod's Role allows `patch` and `list` on pods")]
+    Forbidden(String),
+    #[error("there is no such Pod. Check the variables POD_NAME and POD_NAMESPACE")]
+    NotFound,
+    #[error("the Pod has changed meanwhile")]
+    Conflict,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Error {
+    pub(super) fn log(&self, text: String) {
+        let error = self.to_string();
+        emit(move || tracing::warn!(target: targets::LABEL, error, "{text}"));
+    }
+}
+
+/// The Pods in the namespace of this process.
+pub(super) struct Pods {
+    pub(super) api: Api<PartialObjectMeta<Pod>>,
+    /// The name of the Pod that this process runs in.
+    pub(super) own: String,
+}
+
+impl Pods {
+    /// This reads the API server's cache. Before Kubernetes 1.31, any other list reads all Pods of the namespace from etcd.
+    pub(super) async fn with_label(&self, label: &str) -> Result<Vec<ObjectMeta>, Error> {
+        let params = ListParams::default().labels(label).match_any();
+        let pods = send(self.api.list(&params)).await?;
+        Ok(pods.into_iter().map(|pod| pod.metadata).collect())
+    }
+
+    /// Replaces the labels `old` of the own Pod with `new`, and returns the Pod.
+    pub(super) async fn relabel_own(&self, old: &Labels, new: &Labels) -> Result<ObjectMeta, Error> {
+        let mut metadata = removal(old.keys());
+        for (label, term) in new {
+            metadata["labels"][label] = "true".into();
+            metadata["annotations"][label] = term.as_ref().map(ToString::to_string).into();
+        }
+        self.patch(&self.own, metadata).await
+    }
+
+    /// Removes labels from this version of `pod`. In a later one, it may lead again.
+    pub(super) async fn unlabel(&self, pod: &ObjectMeta, labels: &[&String]) -> Result<(), Error> {
+        let mut metadata = removal(labels.iter().copied());
+        metadata["resourceVersion"] = pod.resource_version.clone().into();
+        self.patch(pod.name.as_deref().unwrap_or_default(), metadata)
+            .await
+            .map(drop)
+    }
+
+    async fn patch(&self, pod: &str, metadata: Value) -> Result<ObjectMeta, Error> {
+        let patch = Patch::Merge(json!({"metadata": metadata}));
+        Ok(send(self.api.patch(pod, &PatchParams::default(), &patch))
+            .await?
+            .metadata)
+    }
+}
+
+fn removal<'a>(labels: impl Iterator<Item = &'a String>) -> Value {
+    let nulls: Value = labels.map(|label| (label, Value::Null)).collect();
+    json!({"labels": nulls, "annotations": nulls})
+}
+
+async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Error> {
+    let Ok(reply) = timeout(REQUEST_TIMEOUT, request).await else {
+        return Err(Error::Other("the API server does not respond".to_owned()));
+    };
+    reply.map_err(|error| match error {
+        kube::Error::Api(status) => match status.code {
+            403 => Error::Forbidden(status.message),
+            404 => Error::NotFound,
+            409 => Error::Conflict,
+            code => Error::Other(format!("the API server answered {code}: {}", status.message)),
+        },
+        error => Error::Other(chain(&error)),
+    })
+}
