@@ -345,6 +345,8 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             }
             Ok(Decision::Skip) => {
                 tracing::error!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and skips it");
+                // Before the save, because that may move the checkpoint even if its reply is lost.
+                leadership.add_skips(1);
                 checkpoint.record(error, Some(event), None).await?;
                 checkpoint.mark_handled(&event.position);
                 checkpoint.save().await?;

@@ -219,9 +219,26 @@ impl Leadership {
         });
     }
 
-    /// Reports how far the work is behind its input, with the next renewal.
-    pub(crate) fn set_lag(&self, lag: Duration) {
+    /// Reports how far the work is behind its input, such as the age of the message that it handles. `leasewarden status`, the
+    /// dashboard and the alert `LeasewardenLagging` show that.
+    ///
+    /// **The lag grows until your next call**, so that work which hangs falls behind. So keep reporting [`Duration::ZERO`] while there is
+    /// nothing to do. The next renewal carries the lag, so you can call this for each message. It is no [progress](Self::progress).
+    ///
+    /// ```
+    /// # use std::time::{Duration, SystemTime};
+    /// # fn example(leadership: &leasewarden::Leadership, oldest_message: Option<SystemTime>) {
+    /// let lag = oldest_message.and_then(|sent_at| sent_at.elapsed().ok());
+    /// leadership.set_lag(lag.unwrap_or(Duration::ZERO));
+    /// # }
+    /// ```
+    pub fn set_lag(&self, lag: Duration) {
         self.0.work.set_lag(self.now(), lag);
+    }
+
+    /// Counts events that the work has just skipped. The next renewal carries the sum.
+    pub(crate) fn add_skips(&self, count: u64) {
+        self.0.work.add_skips(self.0.locks.clock().wall(), count);
     }
 
     /// Says what keeps work that still runs from getting on, or that nothing does. A problem that lasts shows the stream as `Failing`.

@@ -6,13 +6,14 @@ use std::{
         Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
+use jiff::Timestamp;
 use tokio::sync::Notify;
 
 use crate::{
-    lock::{Message, Moment, Outcome, WorkReport},
+    lock::{Message, Moment, Outcome, Skips, WorkReport},
     support::mutex::lock,
 };
 
@@ -83,6 +84,7 @@ struct Facts {
     moved: Option<Moment>,
     /// The lag when it was last known, and that time. It grows while the work does not get on.
     lag: Option<(Moment, Duration)>,
+    skips: Option<Skips>,
     /// When `Election::is_leader` last returned true.
     vouched: Option<Moment>,
     /// How long a clone may outlive the loss of the lock, before the instance ends without a release. `None` is without a limit.
@@ -177,6 +179,13 @@ impl Work {
         lock(&self.facts).lag = Some((now, lag));
     }
 
+    pub(super) fn add_skips(&self, wall: SystemTime, count: u64) {
+        let mut facts = lock(&self.facts);
+        let skips = facts.skips.get_or_insert_default();
+        skips.count = skips.count.saturating_add(count);
+        skips.last_at = Timestamp::try_from(wall).unwrap_or_default().as_second();
+    }
+
     pub(super) fn vouch(&self, now: Moment) {
         let mut facts = lock(&self.facts);
         facts.vouched = facts.vouched.max(Some(now));
@@ -230,7 +239,8 @@ impl Work {
             problem,
             has_recovered: is_well && well_until.since(self.began) >= RECOVERY,
             watchdog,
-            lag: facts.lag.map(|(at, lag)| lag + now.since(at)),
+            lag: facts.lag.map(|(at, lag)| lag.saturating_add(now.since(at))),
+            skips: facts.skips,
             ..WorkReport::default()
         }
     }

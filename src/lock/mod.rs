@@ -39,4 +39,4 @@ pub use request::{LockRequest, Operation};
 pub(crate) use request::{granted, send};
 pub use service::{Grant, LockService, LockState};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
-pub(crate) use work::{Message, Outcome, WorkProblem, WorkRecord, WorkReport};
+pub(crate) use work::{Message, Outcome, Skips, WorkProblem, WorkRecord, WorkReport};

@@ -109,6 +109,24 @@ impl WorkProblem {
     }
 }
 
+/// The events that a follower has given up on, because its failure hook or its dead letters have accepted them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Skips {
+    /// In this leadership. Each request has the whole count, so one that is lost or repeated does no harm.
+    pub(crate) count: u64,
+    /// In the leaderships before it. Only a record knows that.
+    pub(crate) earlier: u64,
+    /// The time of the last one, in seconds since 1970, by the clock of its leader.
+    pub(crate) last_at: i64,
+}
+
+impl Skips {
+    pub(crate) fn total(self) -> u64 {
+        self.earlier.saturating_add(self.count)
+    }
+}
+
 /// A leader's account of its own work. With a report, it announces that it will tell how the work ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WorkReport {
@@ -121,6 +139,7 @@ pub(crate) struct WorkReport {
     pub(crate) watchdog: Option<Duration>,
     /// How far the work is behind its input.
     pub(crate) lag: Option<Duration>,
+    pub(crate) skips: Option<Skips>,
     /// Whether the holder takes the lock for the whole length of its job, as `ShedLock` does. Then no renewal is ever overdue.
     pub(crate) never_renews: bool,
     /// Whether the lock only stays held so that the job does not run again too soon. An outcome alone does not prove that no work runs:
@@ -152,6 +171,8 @@ pub(crate) struct WorkRecord {
     pub(crate) watchdog_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag_s: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) skips: Option<Skips>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) never_renews: bool,
     /// The holder says that no work runs, so a pause may take the lock from it.
@@ -186,6 +207,11 @@ impl WorkRecord {
             failures: last.failures,
             failure: last.failure,
             finished: last.finished,
+            skips: last.skips.map(|skips| Skips {
+                count: 0,
+                earlier: skips.total(),
+                ..skips
+            }),
             ..Self::default()
         };
         if pause_reason(holder).is_some() {
@@ -239,6 +265,10 @@ impl WorkRecord {
         let is_running = report.outcome.is_none();
         self.problem = report.problem.clone().filter(|_| is_running);
         self.lag_s = report.lag.filter(|_| is_running).map(|lag| lag.as_secs());
+        if let Some(own) = report.skips {
+            let earlier = self.skips.unwrap_or_default().earlier;
+            self.skips = Some(Skips { earlier, ..own });
+        }
         self.watchdog_ms = report
             .watchdog
             .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));

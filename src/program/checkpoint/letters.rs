@@ -5,7 +5,10 @@ use mongodb::bson::{Document, doc};
 use serde_json::json;
 
 use super::stored::date;
-use crate::{StreamName, change_stream::letters_after};
+use crate::{
+    StreamName,
+    change_stream::{DEAD_LETTERS, letters_after},
+};
 
 /// The dead letters of one stream in one database.
 pub(crate) struct Letters {
@@ -14,6 +17,8 @@ pub(crate) struct Letters {
     pub(crate) incomplete: i64,
     /// When the first of them was stored.
     pub(crate) oldest: Option<Timestamp>,
+    /// The query that lists them in mongosh.
+    pub(crate) query: String,
     /// The replay in Rust, given a `client` and a function `handle`.
     pub(crate) rust: String,
     /// The same in Python.
@@ -41,6 +46,11 @@ impl Letters {
             count: sums.get_i64("count").unwrap_or_default(),
             incomplete: sums.get_i64("incomplete").unwrap_or_default(),
             oldest: date(sums),
+            query: format!(
+                "db.getSiblingDB({}).getCollection({DEAD_LETTERS:?}).find({{stream: {}}}, {{event: 0}})",
+                json!(database),
+                json!(stream)
+            ),
             rust: format!(
                 "DeadLetters::new(&client.database({database:?})).replay({stream:?}, handle).await"
             ),

@@ -237,6 +237,7 @@ fn letter_fields(letters: &Result<Letters, String>, now: Timestamp) -> Fields {
     };
     let mut fields = first(letters.count.to_string());
     fields.push(("  Oldest:", letters.oldest.map(|time| with_age(time, now))));
+    fields.push(("  List:", Some(format!("in mongosh, run {}", letters.query))));
     if letters.incomplete > 0 {
         let advice = "MongoDB could not send their events, so a replay leaves them. Repair your results, and delete them";
         fields.push(("  Incomplete:", Some(format!("{}. {advice}", letters.incomplete))));

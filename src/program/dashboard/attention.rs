@@ -29,6 +29,7 @@ pub(super) enum Filter {
     Overdue,
     NoLeader,
     Paused,
+    Skipping,
     Flapping,
     Behind,
     UnplannedMove,
@@ -57,6 +58,7 @@ pub(super) fn tags(stream: &ObservedStream, state: State, now: Timestamp) -> Vec
     let is_behind = lag >= Some(BEHIND_SECONDS);
     let past = (state == State::Leading).then_some(stream);
     let tags = [
+        stream.recent_skips(now).map(|_| Filter::Skipping),
         past.filter(|past| is_flapping(past, now))
             .map(|_| Filter::Flapping),
         is_behind.then_some(Filter::Behind),

@@ -78,6 +78,9 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         State::Failing => Fix(format!(
             "{text} Read the logs of its replicas. The last leader was {replica}"
         )),
+        State::Leading | State::Idle if stream.recent_skips(now).is_some() => {
+            Hint(format!("{text} The logs of its replicas name each skipped event"))
+        }
         State::Leading
             if is_named && !stream.is_foreign() && work.is_none_or(|work| work.watchdog_ms.is_none()) =>
         {

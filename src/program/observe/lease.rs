@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     lease::{mark::MarkHash, wire},
-    lock::{FencingToken, LockError, WorkRecord, pause_reason},
+    lock::{FencingToken, LockError, Skips, WorkRecord, pause_reason},
     program::{
         admin::HIDDEN,
         text::{printable, shorten},
@@ -192,9 +192,10 @@ impl ObservedLease {
         let transitions = self.transitions.filter(|_| self.lock.term.is_none());
         let times = (transitions, self.duration, self.lock.ttl);
         let names = (&self.metadata.uid, &self.named_stream, &self.container);
-        // The lag may differ with each renewal.
+        // The lag and the skips may differ with each renewal.
         let work = self.lock.work.as_deref().map(|work| WorkRecord {
             lag_s: work.lag_s.map(|_| 0),
+            skips: work.skips.map(|_| Skips::default()),
             ..work.clone()
         });
         (names, self.lock.holding, times, &self.token, flags, work)

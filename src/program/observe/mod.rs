@@ -7,6 +7,7 @@
 //! | `timeline` | **decides who leads, who led, and how each leadership ended** |
 //! | `state` | **decides the conditions of a stream on Kubernetes**, and names their reasons |
 //! | `work` | **decides whether the work gets done**: the one state of a stream, and why |
+//! | `skips` | decides whether a follower has skipped events lately |
 //! | `stream` | [`ObservedStream`]: a stream with all that |
 //! | `resource` | writes a stream as a `ChangeStreamLeader`, and reads it back |
 //! | `standbys` | reads the standbys from the notes of replicas |
@@ -37,6 +38,7 @@ pub(crate) mod observation;
 mod reader;
 mod records;
 pub(crate) mod resource;
+mod skips;
 mod standbys;
 pub(crate) mod state;
 mod stream;

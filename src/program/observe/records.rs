@@ -98,7 +98,7 @@ async fn changes(
             stream.holder().map(str::to_owned),
             stream.token(),
             // These stores do not tell a TTL, so no state depends on the time.
-            stream.state(Timestamp::MIN),
+            stream.state_without_skips(Timestamp::MIN),
             stream.expires_at.filter(|_| renewals),
         )
     };

@@ -258,7 +258,16 @@ pub(crate) fn status(
             add_condition(&mut status, type_, condition);
         }
     }
+    if let Some((why, details)) = why_mut(&mut status).zip(stream.details.as_ref()) {
+        *why += &stream.skips_note(details.observed_at, policy == StatusPolicy::Full);
+    }
     status
+}
+
+/// The text of the column WHY.
+pub(crate) fn why_mut(status: &mut ChangeStreamLeaderStatus) -> Option<&mut String> {
+    let mut conditions = status.conditions.iter_mut();
+    Some(&mut conditions.find(|condition| condition.type_ == WORKING)?.message)
 }
 
 /// The longest time that a lock can have left. Without a TTL in the Lease, standbys assume the default.
@@ -270,9 +279,8 @@ fn within(ttl: Option<Duration>) -> String {
 
 /// For what the Lease alone does not show. WHY gets the message too, because the table has no column for `Ready`.
 pub(crate) fn replace_ready(status: &mut ChangeStreamLeaderStatus, ready: &Condition) {
-    let mut conditions = status.conditions.iter_mut();
-    if let Some(working) = conditions.find(|condition| condition.type_ == WORKING) {
-        working.message = format!("{} {}", working.message, ready.message);
+    if let Some(why) = why_mut(status) {
+        *why = format!("{why} {}", ready.message);
     }
     status.conditions.retain(|condition| condition.type_ != READY);
     add_condition(status, READY, ready);

@@ -212,7 +212,7 @@ impl ObservedStream {
         // The condition of an earlier version must play no part in the state.
         let earlier = details.working.take();
         self.details = Some(details);
-        let working = Condition::working(self.state(overdue_by), now).after(earlier.as_ref());
+        let working = Condition::working(self.state_without_skips(overdue_by), now).after(earlier.as_ref());
         if let Some(details) = &mut self.details {
             details.working = Some(working);
         }

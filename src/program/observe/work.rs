@@ -67,9 +67,14 @@ impl ObservedStream {
         matches!(self.phase, Phase::Hold { .. }) || self.work.as_ref().is_some_and(|work| work.minimum_hold)
     }
 
-    /// The state at the store's time `now`, and a sentence that says why. The sentence is safe to print. It has no times, so it
-    /// does not change with a renewal.
+    /// The state at the store's time `now`, and a text that says why. The text is safe to print.
     pub(crate) fn state(&self, now: Timestamp) -> (State, String) {
+        let (state, why) = self.state_without_skips(now);
+        (state, why + &self.skips_note(now, true))
+    }
+
+    /// The same with a text that does not change with a renewal.
+    pub(super) fn state_without_skips(&self, now: Timestamp) -> (State, String) {
         let work = self.work.as_deref();
         let trouble = work.and_then(trouble);
         let outcome = work.and_then(|work| work.outcome);

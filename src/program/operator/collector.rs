@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use jiff::Timestamp;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},
@@ -11,6 +12,7 @@ use prometheus_client::{
 use super::{context::Operator, entry::Entry, scope::Scope};
 use crate::{
     crd::{ChangeStreamLeaderStatus, READY, WORKING},
+    lock::Skips,
     program::{
         http::STANDBYS_HELP,
         observe::{
@@ -67,9 +69,20 @@ impl Collector for StreamMetrics {
         if !is_writing {
             return Ok(());
         }
-        let mut objects: Vec<_> = scopes.iter().flat_map(|scope| scope.objects.state()).collect();
-        objects.retain(|object| !object.is_only_shown());
-        let streams: Vec<_> = objects.iter().filter_map(|object| Stream::new(object)).collect();
+        let mut objects = Vec::new();
+        for scope in scopes.iter() {
+            let shown = scope
+                .objects
+                .state()
+                .into_iter()
+                .filter(|object| !object.is_only_shown());
+            objects.extend(shown.map(|object| (skips(scope, &object), object)));
+        }
+        let now = self.operator.connection.now();
+        let streams: Vec<_> = objects
+            .iter()
+            .filter_map(|(skips, object)| Stream::new(object, *skips, now))
+            .collect();
         let mut page = Page {
             encoder,
             streams: &streams,
@@ -92,17 +105,30 @@ impl StreamMetrics {
     }
 }
 
+/// These come from the Lease, so that lost events show with any status policy and budget.
+fn skips(scope: &Scope, object: &Entry) -> Option<Skips> {
+    let lease = scope
+        .lease(&object.lease())
+        .filter(|lease| lease.may_lock(&object.spec.stream_name))?;
+    let work = lease.lock.work.as_ref()?;
+    // Each follower reports a lag. Its counter begins at 0, or else `increase` would miss the first skips.
+    work.skips.or(work.lag_s.map(|_| Skips::default()))
+}
+
 /// A stream that has metrics.
 struct Stream<'a> {
     object: &'a Entry,
     status: &'a ChangeStreamLeaderStatus,
     /// Whether the last leader released the lock, and nobody misses a new one. If a person wrote the object, somebody may.
     is_resting: bool,
+    skips: Option<Skips>,
+    /// The same, if the last one is recent.
+    recent_skips: Option<Skips>,
 }
 
 impl<'a> Stream<'a> {
     /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
-    fn new(object: &'a Entry) -> Option<Self> {
+    fn new(object: &'a Entry, skips: Option<Skips>, now: Timestamp) -> Option<Self> {
         // Until the operator writes it, the status is the CRD's default.
         let status = Some(&object.status).filter(|status| !status.conditions.is_empty())?;
         let is_resting = object.is_discovered
@@ -113,8 +139,10 @@ impl<'a> Stream<'a> {
             object,
             status,
             is_resting,
+            skips,
+            recent_skips: skips.filter(|skips| skips.are_recent(now)),
         };
-        (!is_resting || stream.finished_runs().is_some()).then_some(stream)
+        (!is_resting || stream.finished_runs().is_some() || stream.recent_skips.is_some()).then_some(stream)
     }
 
     fn labels(&self) -> [(&'a str, &'a str); 3] {
@@ -133,12 +161,13 @@ impl<'a> Stream<'a> {
     }
 
     /// The numbers that the chart's alerts read, by their label `state`.
-    fn alert_inputs(&self, standbys: &Standbys) -> [(&'static str, Option<i64>); 8] {
+    fn alert_inputs(&self, standbys: &Standbys) -> [(&'static str, Option<i64>); 9] {
         let leader = self.object.state.map(|state| i64::from(state != State::NoLeader));
         [
             ("Leader", leader.or(self.held())),
             ("Failures", self.failures()),
             ("Lag", self.lag()),
+            ("Skips", self.recent_skips.map(total)),
             ("Standbys", self.standbys(standbys)),
             ("Paused", self.paused()),
             ("TTLTooLong", self.ttl_too_long()),
@@ -200,6 +229,10 @@ impl<'a> Stream<'a> {
     }
 }
 
+fn total(skips: Skips) -> i64 {
+    skips.total().try_into().unwrap_or(i64::MAX)
+}
+
 fn is_blocked(status: &ChangeStreamLeaderStatus) -> bool {
     resource::reason(status, READY) == Some(Reason::TTLTooLong)
 }
@@ -247,6 +280,8 @@ impl<'a> Page<'a, '_> {
         self.counter("stream_finished_runs", finished, Stream::finished_runs)?;
         let lag = "How far the work is behind its input";
         self.gauge("stream_lag_seconds", lag, Stream::lag)?;
+        let skipped = "How many events the failure hook or the dead letters have accepted";
+        self.counter("stream_skipped_events", skipped, |stream| stream.skips.map(total))?;
         let labels = "The labels for the alerts about the stream";
         self.info("stream_alert_labels", labels, |stream| {
             let labels: Vec<_> = stream.alert_labels().collect();

@@ -1,7 +1,7 @@
 //! Decides which statuses may be written now. A change always may. The other writes are limited, each by its [`Priority`].
 //!
 //! A budget limits how many statuses show an `expirationTime`, because each one has to be written again before that time passes. Writes
-//! that only bring a lag up to date get the rest of the budget.
+//! that only bring a lag or a count of skips up to date get the rest of the budget.
 //!
 //! All namespaces share one budget. It follows the statuses that the watches report, so a replica that takes over knows it already.
 //!

@@ -2,7 +2,7 @@
 //! object and the time.
 //!
 //! A status is written on every change of leadership or state. In between, it is written only shortly before its
-//! `expirationTime`, or when its lag is far off. Otherwise each status would be a second heartbeat of its Lease.
+//! `expirationTime`, or when its lag or its count of skips is off. Otherwise each status would be a second heartbeat of its Lease.
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -17,7 +17,7 @@ use super::{
     entry::Entry,
 };
 use crate::{
-    crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WorkStatus},
+    crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WORKING, WorkStatus},
     program::observe::{
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
@@ -34,7 +34,7 @@ const LOOK_AT_UNLABELLED: Duration = Duration::from_secs(15);
 /// How soon to look again if a leader is late with a renewal.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// How often to compare the lag, at least. A renewal causes no reconciliation.
+/// How often to compare the lag and the skips, at least. A renewal causes no reconciliation.
 const LOOK_AT_LAG: Duration = Duration::from_secs(30);
 /// A shown lag may be off by this many seconds, or by a tenth.
 const LAG_TOLERANCE: u64 = 5;
@@ -42,13 +42,13 @@ const LAG_TOLERANCE: u64 = 5;
 /// Why a status is written, the most urgent first. The [`limiter`](super::limiter) may hold back the last two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Something other than the lag and the times of the last renewal has changed.
+    /// Something other than the lag, the count of skips and the times of the last renewal has changed.
     Change,
     /// The `expirationTime` has nearly passed, or promises too much.
     Refresh,
     /// It is missing or has passed. After a start, hundreds are due at once, and must not delay changes of leadership.
     LateRefresh,
-    /// The lag is far off.
+    /// The lag is far off, or more events were skipped.
     Lag,
 }
 
@@ -113,7 +113,8 @@ pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Fa
     // An older CRD drops the field, so writing it again would not help.
     let is_column_wrong =
         (facts.crd_has_expires || shown.expires.is_some()) && shown.expires != column(shown);
-    let priority = priority(shown, &status, facts.is_over_budget, now)
+    let counts_skips = facts.policy == StatusPolicy::Full && stream.recent_skips(as_of).is_some();
+    let priority = priority(shown, &status, facts.is_over_budget, counts_skips, now)
         .or(is_column_wrong.then_some(Priority::LateRefresh));
     status.expiration_time.take_if(|_| facts.is_over_budget);
     status.expires = column(&status);
@@ -143,11 +144,12 @@ pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
     lease.lock.overdue_at().is_some_and(|at| at <= now) && !lease.lock.has_expired(now)
 }
 
-/// Whether to write the status `wanted` over `before`, and why.
+/// Whether to write the status `wanted` over `before`, and why. If it `counts_skips`, its WHY may change with each renewal.
 fn priority(
     before: &ChangeStreamLeaderStatus,
     wanted: &ChangeStreamLeaderStatus,
     is_over_budget: bool,
+    counts_skips: bool,
     now: Timestamp,
 ) -> Option<Priority> {
     // These and the lag change with each renewal.
@@ -169,6 +171,13 @@ fn priority(
             (past.outcome, past.failure) = (None, None);
         }
     }
+    let mut is_count_off = false;
+    if counts_skips
+        && let Some((why, shown)) = resource::why_mut(&mut unchanged).zip(before.condition(WORKING))
+    {
+        is_count_off = *why != shown.message;
+        why.clone_from(&shown.message);
+    }
     if unchanged != *before {
         return Some(Priority::Change);
     }
@@ -188,7 +197,7 @@ fn priority(
         _ => false,
     };
     match &before.expiration_time {
-        _ if !refresh => is_lag_off.then_some(Priority::Lag),
+        _ if !refresh => (is_lag_off || is_count_off).then_some(Priority::Lag),
         Some(shown) if shown.0 > now => Some(Priority::Refresh),
         _ => Some(Priority::LateRefresh),
     }
@@ -218,9 +227,16 @@ pub(crate) fn requeue_after(
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();
     // The server's time may have gone back a little since the timer was set. A refresh has no second to lose then.
     let next = next.map(|at| if at > now { until(at) } else { LOOK_AGAIN });
-    let has_lag = expiry.is_some() && lease.lock.work.as_ref().is_some_and(|work| work.lag_s.is_some());
+    let work = lease.lock.work.as_deref();
+    let has_numbers =
+        expiry.is_some() && work.is_some_and(|work| work.lag_s.is_some() || work.skips.is_some());
+    // Skips become old without an event, perhaps since `shown` was computed.
+    let planned_at = now.checked_sub(LOOK_AT_LAG).unwrap_or(now);
+    let shows_skips = work
+        .and_then(|work| work.skips)
+        .is_some_and(|skips| skips.are_recent(planned_at));
     next.into_iter()
-        .chain(has_lag.then_some(LOOK_AT_LAG))
+        .chain((has_numbers || shows_skips).then_some(LOOK_AT_LAG))
         .chain((!lease.is_labelled).then_some(LOOK_AT_UNLABELLED))
         .min()
 }

@@ -18,7 +18,7 @@ use super::{
     kind::Kind,
     lead::{Line, Lines},
     problem::Problem,
-    work::Reports,
+    work::{Reports, Skipped},
 };
 
 /// A type that a route can return.
@@ -66,6 +66,15 @@ impl Headers for (Reports, Option<Kind>) {
         let mut headers = Reports::describe();
         headers.push(header(Kind::HEADER, text, &Kind::VALUES));
         headers
+    }
+}
+
+impl Headers for Skipped {
+    fn describe() -> Vec<Value> {
+        let text = "How many events your work has skipped since this leadership began.";
+        vec![
+            json!({"name": Self::HEADER, "in": "header", "description": text, "schema": {"type": "integer", "minimum": 0}}),
+        ]
     }
 }
 

@@ -39,12 +39,12 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
             "Wait until you lead the stream, and lead it until you close the connection",
             lead::lead,
         )
-        .post(
+        .post_with_headers(
             PROGRESS,
             "Say that your work under /lead has begun, or has shown progress",
             work::progress,
         )
-        .post(
+        .post_with_headers(
             OUTCOME,
             "Say how your work under /lead has ended. Then close that connection",
             work::outcome,

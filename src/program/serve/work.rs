@@ -1,6 +1,6 @@
 //! The reports of callers about their work: the announcement, progress, and the outcome.
 //!
-//! Released servers refuse unknown fields in a body. So the announcement is a header, and the reports have routes of their own.
+//! Released servers refuse unknown fields in a body. So the announcement and the count of skips are headers, and the reports have routes of their own.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,6 +59,28 @@ impl<S: Sync> FromRequestParts<S> for Reports {
     }
 }
 
+/// How many events a caller has skipped in its leadership.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Skipped(u64);
+
+impl Skipped {
+    pub(super) const HEADER: &str = "Leasewarden-Skipped";
+}
+
+impl<S: Sync> FromRequestParts<S> for Skipped {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let Some(sent) = parts.headers.get(Self::HEADER) else {
+            return Ok(Self(0));
+        };
+        let count = sent.to_str().ok().and_then(|text| text.parse().ok());
+        count.map(Self).ok_or_else(|| {
+            Problem::bad_request(format!("the header {} must be a count, such as 3", Self::HEADER))
+        })
+    }
+}
+
 /// How your work has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -93,6 +115,7 @@ pub(super) struct ClientWork {
     options: Options,
     /// A client that gives up its wait may close the connection just as it gets the lock. Only progress proves that it knew.
     has_begun: bool,
+    skipped: u64,
     ending: Option<Ending>,
 }
 
@@ -102,6 +125,7 @@ impl ClientWork {
             leadership,
             options,
             has_begun: false,
+            skipped: 0,
             ending: None,
         }
     }
@@ -166,6 +190,7 @@ impl App {
         &self,
         stream: StreamName,
         instance: String,
+        Skipped(skipped): Skipped,
         update: impl FnOnce(&mut ClientWork),
     ) -> Result<NoContent, Problem> {
         // Clients take a conflict for the end of their leadership. This one they must log, and try again.
@@ -187,6 +212,11 @@ impl App {
             );
             return Err(Problem::new(StatusCode::CONFLICT, Code::NotHeld, text));
         };
+        // Reports may be repeated, or overtake each other.
+        if skipped > work.skipped {
+            work.leadership.add_skips(skipped - work.skipped);
+            work.skipped = skipped;
+        }
         update(work);
         Ok(NoContent)
     }
@@ -195,11 +225,12 @@ impl App {
 pub(super) async fn progress(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
+    skipped: Skipped,
     Json(progress): Json<Progress>,
 ) -> Result<NoContent, Problem> {
     let age = Duration::from_millis(progress.age_ms.unwrap_or(0));
     let at = Moment::from_origin(app.now().since_origin().saturating_sub(age));
-    app.update_work(stream, progress.instance, |work| {
+    app.update_work(stream, progress.instance, skipped, |work| {
         work.has_begun = true;
         work.leadership.progress_at(at);
         work.leadership.set_problem(progress.problem);
@@ -212,10 +243,11 @@ pub(super) async fn progress(
 pub(super) async fn outcome(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
+    skipped: Skipped,
     Json(report): Json<Report>,
 ) -> Result<NoContent, Problem> {
     let ending = report.outcome.with(report.message.as_deref())?;
-    app.update_work(stream, report.instance, |work| {
+    app.update_work(stream, report.instance, skipped, |work| {
         // The first failure stays, as with `Leadership::fail`.
         if !matches!(work.ending, Some(Ending::Failed(_))) {
             work.ending = Some(ending);

@@ -249,7 +249,8 @@ def _terms(
 ) -> Iterator[tuple[Json, float]]:
     """Yields each line that grants the lock, and the end of its validity. Ends only with an error."""
     asked, is_outage = monotonic(), False
-    reply = server.post(connection, stream, "lead", options, kind)
+    headers = {"Leasewarden-Reports": "outcome"} | ({"Leasewarden-Kind": kind} if kind else {})
+    reply = server.post(connection, stream, "lead", options, headers)
     while (text := reply.readline()).endswith(b"\n"):
         line = server.parse(text, "event")
         if line["event"] == "ended":

@@ -32,6 +32,7 @@ class Reports:
         self._behind_since: float | None = None
         self._problem: tuple[str, float] | None = None
         self._takes_lag = True
+        self._skipped = 0
 
     def begin(self, progress_ms: int | None, remaining: float) -> None:
         """From now on, the server takes a close without an outcome for a crash."""
@@ -46,6 +47,10 @@ class Reports:
     def set_lag(self, seconds: float) -> None:
         self._behind_since = monotonic() - seconds
         self._relay_every(_LAG_PAUSE)
+        self._wake()
+
+    def count_skip(self) -> None:
+        self._skipped += 1
         self._wake()
 
     def set_problem(self, problem: str | None) -> None:
@@ -111,10 +116,11 @@ class Reports:
         """Returns false if another try may succeed."""
         if self.instance is None:
             return True
+        headers = {"Leasewarden-Skipped": str(self._skipped)} if self._skipped else {}
         try:
             server = Server(self._url)
             with closing(server.connect(max(timeout, 0.001))) as connection:
-                server.post(connection, self._stream, action, {"instance": self.instance, **body})
+                server.post(connection, self._stream, action, {"instance": self.instance, **body}, headers)
         except (OSError, HTTPException, LockError, ValueError) as error:
             if isinstance(error, LockError) and error.status == 400 and body.keys() & {"lag_ms", "problem"}:
                 # An older server refuses these fields, but its watchdog needs the progress.

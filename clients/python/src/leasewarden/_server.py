@@ -69,14 +69,11 @@ class Server:
         return connection
 
     def post(
-        self, connection: HTTPConnection, stream: str, action: str, body: Json, kind: str | None = None
+        self, connection: HTTPConnection, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
     ) -> HTTPResponse:
+        """Newer facts belong in `headers`, because an older server ignores a header, but would refuse a field."""
         path = f"{self._path}/v1/streams/{quote(stream, safe='')}/{action}"
-        announcement = {"Leasewarden-Reports": "outcome"} if action == "lead" else {}
-        if kind:
-            # An older server ignores a header, but would refuse a field.
-            announcement["Leasewarden-Kind"] = kind
-        connection.request("POST", path, json.dumps(body), self._headers | announcement)
+        connection.request("POST", path, json.dumps(body), self._headers | (headers or {}))
         reply = connection.getresponse()
         if reply.status >= 300:
             problem = self.parse(reply.read(), "status", "code", "detail", status=reply.status)

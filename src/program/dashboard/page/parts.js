@@ -82,6 +82,7 @@ export function row(stream, view, span) {
     const standbysTitle = standbys?.join(", ") ?? "Unknown, because the replicas do not use --spread";
     const isCalm = work.state === "Leading" || work.state === "Idle";
     const hasRecentFailure = work.state === "Leading" && Boolean(work.failures);
+    const showsWhy = !isCalm || hasRecentFailure || work.tags.includes("Skipping");
     return element(
         "tr",
         { class: isCalm ? "" : `marked ${work.state}` },
@@ -93,7 +94,7 @@ export function row(stream, view, span) {
         element("td", { class: "extra number" }, held?.token ?? NONE),
         element("td", { class: "extra number", title: standbysTitle }, standbys ? number(standbys.length) : NONE),
         element("td", { class: "history" }, timeline(stream, view, span)),
-        element("td", { class: "cause" }, (!isCalm || hasRecentFailure) && element("p", {}, work.why), ...tags(stream)),
+        element("td", { class: "cause" }, showsWhy && element("p", {}, work.why), ...tags(stream)),
     );
 }
 
@@ -113,6 +114,7 @@ function leader({ terms: [term] }) {
  */
 export function tags({ work, terms: [, before] }) {
     return work.tags.map((tag) => {
+        if (tag === "Skipping") return element("p", {}, badge(tag));
         if (tag === "Behind") return element("p", {}, badge(tag, `${short((work.lagSeconds ?? 0) * 1000)} behind`));
         return element("p", { class: tag === "PlannedMove" ? "quiet" : "" }, badge(tag), " ", ...explain(tag, before));
     });

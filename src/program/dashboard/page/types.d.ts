@@ -3,7 +3,7 @@
 /** The one state of a stream, as in `leasewarden status`. */
 export type State = "Failing" | "Overdue" | "NoLeader" | "Paused" | "Leading" | "Idle";
 /** What else is worth a look at a stream that has a leader. */
-export type Tag = "Flapping" | "Behind" | "UnplannedMove" | "UnknownMove" | "PlannedMove";
+export type Tag = "Skipping" | "Flapping" | "Behind" | "UnplannedMove" | "UnknownMove" | "PlannedMove";
 export type Ending = "Finished" | "Released" | "Failed" | "Stalled" | "Crashed" | "Expired" | "Changed" | "Unknown";
 /** What the lock alone says. The page does not use it, but scripts may. */
 export type LockState = "no-leader" | "paused" | "flapping" | "moved" | "steady";

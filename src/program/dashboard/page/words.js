@@ -16,6 +16,7 @@ export const STATES = {
 
 /** @type {Record<Tag, Label>} */
 export const TAGS = {
+    Skipping: ["»", "Skipping events", "The follower has skipped an event in the last 15 minutes"],
     Flapping: ["▲", "Flapping", "More than 5 new leaders in 10 minutes"],
     Behind: ["«", "Behind", "The work is at least a minute behind its input"],
     UnplannedMove: ["✕", "Unplanned move", "A new leader in the last 10 minutes, because the one before it was lost"],

@@ -155,6 +155,8 @@ class Run:
                 raise Fatal(kind, error, event, event.position, text)
             if isinstance(decision, Skip):
                 _log.error("%s failed on the %s, and skips it: %s", self._stream, event, describe(error))
+                # Before the save, because that may move the checkpoint even if its reply is lost.
+                self._reports.count_skip()
                 self._save()
                 self._checkpoint.record(describe(error), event, None)
                 self._unsaved, self._skips = event.position, self._skips + 1
