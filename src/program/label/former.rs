@@ -3,11 +3,11 @@
 //! A selector cannot ask for any of several labels. So each round lists the Pods with one label, and checks all labels of those Pods. A new
 //! leadership gets its round at once. After that, the labels take turns.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, future::ready, time::Duration};
 
 use tokio::{
     select,
-    time::{Instant, sleep, sleep_until},
+    time::{MissedTickBehavior, interval, sleep},
 };
 
 use super::{
@@ -49,14 +49,13 @@ impl Rounds {
         self.terms = terms;
     }
 
-    fn next(&mut self) -> Option<String> {
-        self.urgent.pop_front().or_else(|| {
-            self.resyncs += 1;
-            self.terms
-                .keys()
-                .nth(self.resyncs.checked_rem(self.terms.len())?)
-                .cloned()
-        })
+    fn next(&mut self, is_resync: bool) -> Option<String> {
+        if !is_resync {
+            return self.urgent.pop_front();
+        }
+        self.resyncs += 1;
+        let index = self.resyncs.checked_rem(self.terms.len())?;
+        self.terms.keys().nth(index).cloned()
     }
 }
 
@@ -65,22 +64,21 @@ impl Labeler {
     pub(super) async fn unlabel_former_leaders(&self) {
         let mut terms = self.terms.subscribe();
         let mut rounds = Rounds::default();
-        let mut resync_at = Instant::now();
+        let mut resync = interval(RESYNC);
+        resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_logged = LastLogged::default();
         let mut was_forbidden = false;
         loop {
             rounds.update(terms.borrow_and_update().clone());
-            if rounds.urgent.is_empty() {
-                select! {
-                    _ = terms.changed() => continue,
-                    () = sleep_until(resync_at) => {}
-                }
-            }
-            // The label of a new leadership may still be on its way.
-            let checks_own_pod = rounds.urgent.is_empty();
-            resync_at = Instant::now() + RESYNC;
-            let Some(label) = rounds.next() else { continue };
-            let result = self.round(&label, &rounds.terms, checks_own_pod).await;
+            let is_resync = select! {
+                _ = terms.changed() => continue,
+                _ = resync.tick() => true,
+                () = ready(()), if !rounds.urgent.is_empty() => false,
+            };
+            let Some(label) = rounds.next(is_resync) else {
+                continue;
+            };
+            let result = self.round(&label, &rounds.terms, is_resync).await;
             let text = || {
                 format!(
                     "cannot remove the label {label} from former leaders, so a frozen one would stay behind its Service"
@@ -103,7 +101,7 @@ impl Labeler {
                     RETRY
                 }
             };
-            if result.is_err() {
+            if result.is_err() && !rounds.urgent.contains(&label) {
                 rounds.urgent.push_back(label);
             }
             sleep(pause).await;
@@ -111,7 +109,7 @@ impl Labeler {
     }
 
     /// Returns the last error. A Pod that cannot be changed does not keep the others from it.
-    async fn round(&self, label: &str, terms: &Terms, checks_own_pod: bool) -> Result<(), Error> {
+    async fn round(&self, label: &str, terms: &Terms, is_resync: bool) -> Result<(), Error> {
         let mut is_labelled = false;
         let mut result = Ok(());
         for pod in self.pods.with_label(label).await? {
@@ -129,10 +127,13 @@ impl Labeler {
                     move || tracing::info!(target: targets::LABEL, "removed the label from {name}, a former leader"),
                 ),
                 Err(Error::NotFound) => {}
+                // A policy may refuse only this Pod, so the rounds must not pause as for a forbidden list.
+                Err(error @ Error::Forbidden(_)) => result = Err(Error::Other(error.to_string())),
                 Err(error) => result = Err(error),
             }
         }
-        if checks_own_pod && !is_labelled {
+        // The label of a new leadership may still be on its way.
+        if is_resync && !is_labelled {
             self.label_missing.notify_one();
         }
         result

@@ -77,14 +77,16 @@ impl Names {
         let mut terms = Terms::new();
         for lead in leads {
             let label = self.label(lead.stream.as_str());
+            let term = lead.token.map(|token| Term {
+                token: token.get(),
+                lock: format!("{}/{}", self.place, self.naming.lease(lead.stream.as_str())),
+            });
             if lead.is_service
-                && let Some(token) = lead.token.map(FencingToken::get)
+                && let Some(term) = &term
             {
-                let lock = format!("{}/{}", self.place, self.naming.lease(lead.stream.as_str()));
-                terms.insert(label.clone(), Term { token, lock });
+                terms.insert(label.clone(), term.clone());
             }
             if lead.is_ready {
-                let term = terms.get(&label).cloned();
                 labels.insert(label, term);
             }
         }

@@ -85,6 +85,7 @@ pub(super) async fn run_command(
                 valid_until = renewed;
             }
             lost = leadership.lost(), if kill_at.is_none() => {
+                label.end();
                 // By now, the supervisor has ended the command, unless it was stopped, or another instance already holds the lock.
                 if !lost.is_stall() {
                     break None;

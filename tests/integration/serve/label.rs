@@ -1,5 +1,8 @@
 //! The label of the leader's Pod.
 
+#[cfg(target_os = "linux")]
+mod takeovers;
+
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
