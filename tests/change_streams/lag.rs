@@ -1,4 +1,4 @@
-//! What users see of a follower that is behind or stuck, with a real API server and operator.
+//! What users see of a follower that is behind, is stuck or skips events, with a real API server and operator.
 
 use std::time::{Duration, Instant};
 
@@ -105,7 +105,9 @@ async fn w12_a_follower_of_mongodb_shows_its_lag_and_its_failure_everywhere() {
         Shop::new(&mongo, "behind").await,
         Shop::new(&mongo, "stuck").await,
     );
+    let skipping = Shop::new(&mongo, "skipping").await;
     join!(
+        skipped_events_show_while_the_state_stays(skipping),
         the_lag_shows(behind),
         a_hook_that_retries_for_ever_shows_as_failing(stuck)
     );
@@ -210,4 +212,48 @@ async fn a_hook_that_retries_for_ever_shows_as_failing(shop: Shop) {
         ended = following => panic!("{ended:?}"),
         () = watching => assert!(leadership.is_valid()),
     }
+}
+
+async fn skipped_events_show_while_the_state_stays(shop: Shop) {
+    backlog(&shop, (1..=8).map(|id| doc! { "_id": id })).await;
+    let stage = Stage::new("skips").await;
+    let leadership = stage.lead().await;
+    let mut watch = Process::start(&mut stage.ns.command(&["status", "--watch", "-owide"]));
+    watch.prints(STREAM).await;
+    let follower = shop.orders().on_failure(async |_| Ok(Decision::Skip));
+    let following = follower.run(&leadership, |event| async move {
+        match event.document_key.unwrap().get_i32("_id")? % 4 {
+            0 => Ok(()),
+            _ => Err("a bad order".into()),
+        }
+    });
+    let shows = |text: String| {
+        let parts = ["Skipped 6 events", "`leasewarden checkpoint audit`"];
+        parts
+            .iter()
+            .all(|part| text.contains(part))
+            .then_some(())
+            .ok_or(text)
+    };
+    let watching = async {
+        eventually("kubectl", async || shows(stage.wide_table().await)).await;
+        shows(stage.status_table().await).unwrap();
+        shows(output(&mut stage.ns.command(&["status"])).await.stderr).unwrap();
+        shows(output(&mut stage.ns.command(&["doctor"])).await.stdout).unwrap();
+        eventually("the dashboard", async || {
+            let work = stage.on_dashboard().await;
+            work["state"] == "Leading" && work["tags"][0] == "Skipping" && shows(work.to_string()).is_ok()
+        })
+        .await;
+        eventually("the watch", async || watch.stdout().contains("Skipped")).await;
+        let counter = stage.metric("stream_skipped_events_total").await.unwrap();
+        assert!(counter.ends_with(" 6"), "{counter}");
+    };
+    select! {
+        ended = following => panic!("{ended:?}"),
+        () = watching => {}
+    }
+    leadership.release().await;
+    let _next = stage.lead().await;
+    shows(stage.status_table().await).unwrap();
 }

@@ -77,3 +77,21 @@ import leasewarden.change_stream
         .fails_with("clients/python[mongodb]")
         .await;
 }
+
+#[tokio::test]
+async fn the_last_skips_of_each_python_leader_add_up() {
+    let server = Server::new().await;
+    let _sidecar = server.start().await;
+    let code = "
+for count in (2, 3):
+    with lead('orders', ttl=3600) as leadership:
+        for _ in range(count):
+            leadership._campaign.reports.count_skip()
+";
+    let _program = script(&server.url, "python", code);
+    eventually("the sum shows", async || {
+        let status = output(&mut server.namespace().command(&["status", "orders", "-owide"])).await;
+        status.stdout.contains("Skipped 5 events")
+    })
+    .await;
+}

@@ -56,7 +56,11 @@ async fn lead(server: &Server, stream: &str, options: Value, mut progress: Value
     })
     .await;
     progress["instance"] = leading["instance"].clone();
-    let reply = request(server, stream, "progress", progress).send().await;
+    // A release must ignore this header, and the count that this version then stores.
+    let reply = request(server, stream, "progress", progress)
+        .header("Leasewarden-Skipped", "3")
+        .send()
+        .await;
     assert_eq!(reply.status, 204, "{reply:?}");
     (lines, leading)
 }

@@ -241,3 +241,18 @@ async fn a_watchdog_of_zero_is_refused_and_the_longest_one_works() {
     sleep(secs(3600.0)).await;
     assert!(leadership.is_valid());
 }
+
+#[tokio::test(start_paused = true)]
+async fn skips_and_lags_cause_no_request_and_the_release_carries_the_last_ones() {
+    let locks = Store::new();
+    let leadership = locks.elector(3600).lead("orders").await.unwrap();
+    let requests = locks.state().requests;
+    for _ in 0..100 {
+        leadership.add_skips(1);
+        leadership.set_lag(Duration::MAX);
+        sleep(secs(1.0)).await;
+    }
+    assert_eq!(locks.state().requests, requests);
+    leadership.release().await;
+    assert_eq!(locks.last(Operation::Release).skips.unwrap().count, 100);
+}

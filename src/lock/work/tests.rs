@@ -96,3 +96,29 @@ fn a_record_of_a_later_version_is_read_and_an_unreadable_one_is_none() {
         assert_eq!(read(json), None);
     }
 }
+
+#[test]
+fn skips_count_once_and_outlast_takeovers_and_pauses() {
+    let skipped = |count, last_at| WorkReport {
+        skips: Some(Skips {
+            count,
+            last_at,
+            earlier: 0,
+        }),
+        ..WorkReport::default()
+    };
+    let shown = |record: &WorkRecord| record.skips.map(|skips| (skips.total(), skips.last_at));
+    let first = after(&WorkRecord::default(), &skipped(3, 100));
+    assert_eq!(
+        WorkRecord::next(Some(&first), Some(&skipped(3, 100))).unwrap(),
+        first
+    );
+    assert_eq!(shown(&begun(Some(&first), Some("a_1"))), Some((3, 100)));
+    let paused = WorkRecord::begin(Some(&first), None, "paused: why (kim)", None).unwrap();
+    let second = after(&paused, &skipped(2, 200));
+    let renewed = WorkRecord::next(Some(&second), Some(&skipped(4, 300))).unwrap();
+    assert_eq!(
+        [shown(&second), shown(&renewed)],
+        [Some((5, 200)), Some((7, 300))]
+    );
+}

@@ -169,9 +169,12 @@ impl<'a> Printer<'a> {
     /// A narrow table has no room for the causes of trouble.
     fn note_causes(&self, rows: &[ObservedStream], now: Timestamp) {
         let states = rows.iter().map(|row| (row, row.state(now)));
-        let mut troubled = states.filter(|(row, (state, _))| {
-            matches!(state, State::Failing | State::Overdue) || row.recent_skips(now).is_some()
-        });
+        let (failing, others): (Vec<_>, Vec<_>) =
+            states.partition(|(_, (state, _))| matches!(state, State::Failing | State::Overdue));
+        let skipping = others
+            .into_iter()
+            .filter(|(row, _)| row.recent_skips(now).is_some());
+        let mut troubled = failing.into_iter().chain(skipping);
         for (row, (_, why)) in troubled.by_ref().take(CAUSES_MAX) {
             match row.namespace().filter(|_| self.all_namespaces) {
                 Some(namespace) => note(format!("{namespace}/{}: {why}", row.name)),

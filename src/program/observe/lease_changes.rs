@@ -97,6 +97,7 @@ fn news(stream: &ObservedStream, renewals: bool) -> impl PartialEq + use<> {
             details.ready.clone(),
             details.held.clone(),
             details.working.clone(),
+            stream.recent_skips(details.observed_at).is_some(),
         )
     });
     let lease = stream.lease().map(|lease| {

@@ -99,6 +99,8 @@ async fn changes(
             stream.token(),
             // These stores do not tell a TTL, so no state depends on the time.
             stream.state_without_skips(Timestamp::MIN),
+            // The store's time would cost a request.
+            stream.recent_skips(Timestamp::now()).is_some(),
             stream.expires_at.filter(|_| renewals),
         )
     };

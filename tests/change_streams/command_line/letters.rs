@@ -44,7 +44,9 @@ pub(super) async fn it_counts_dead_letters_and_shows_their_replay(shop: Shop, ap
     assert!(letters["oldest"].is_string(), "{letters}");
     let [rust, python] = ["rust", "python"].map(|language| letters["replay"][language].as_str().unwrap());
     let text = run(&shop, &[]).await.success();
-    for part in ["Dead letters: 7\n", rust, python] {
+    let query =
+        r#"db.getSiblingDB("letters").getCollection("_leasewarden_dead_letters").find({stream: "audit"}"#;
+    for part in ["Dead letters: 7\n", query, rust, python] {
         assert!(text.contains(part), "{text}");
     }
     let printed = run(&apart, &[]).await;

@@ -64,7 +64,9 @@ pub(super) async fn a_quiet_stream_shows_its_skips_and_its_lag_and_does_not_stal
     sleep(Duration::from_secs(WATCHDOG + 1)).await;
     eventually_within(LIMIT, "the skips and the lag show", async || {
         let status = scene.leasewarden(&["status", "-owide"]).await;
-        let shows = status.contains("skips all its events") && !status.contains("<none>");
+        let shows = status.contains("skips all its events")
+            && status.contains("Skipped 10 events")
+            && !status.contains("<none>");
         shows.then_some(()).ok_or(status)
     })
     .await;

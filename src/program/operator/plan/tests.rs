@@ -1,5 +1,7 @@
 //! Tables: a Lease, a time, and the status, the priority and the Events that follow.
 
+mod skips;
+
 use kube::Resource as _;
 use serde_json::{from_value, json};
 
