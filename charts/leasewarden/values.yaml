@@ -238,7 +238,7 @@ metrics:
     # @schema {format: uri, minLength: 1}
     # -- URL of the folder with the runbooks. The chart adds the alert's name and `.md`.
     runbookUrl: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks
-    # @schema {items: {type: string, enum: [LeasewardenWorkFailing, LeasewardenLagging, LeasewardenNoLeader, LeasewardenLeaderFlapping, LeasewardenTTLTooLong, LeasewardenNoStandby, LeasewardenPaused, LeasewardenOperatorDown, LeasewardenOperatorBlind]}, uniqueItems: true}
+    # @schema {items: {type: string, enum: [LeasewardenWorkFailing, LeasewardenLagging, LeasewardenSkippingEvents, LeasewardenNoLeader, LeasewardenLeaderFlapping, LeasewardenTTLTooLong, LeasewardenNoStandby, LeasewardenPaused, LeasewardenOperatorDown, LeasewardenOperatorBlind]}, uniqueItems: true}
     # -- Alerts to leave out.
     disabled: []
   dashboard:

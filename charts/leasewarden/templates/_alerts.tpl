@@ -47,6 +47,19 @@
       The leader of the stream {{ $stream }} {{ $object }} is
       {{ "{{ $value | humanizeDuration }}" }} behind its input. For 10 minutes, its lag has been above {{ $maxLag }} seconds.
 
+# The input lasts for 15 minutes after a skip, so one skip is enough. Without `for`, a new Pod of the operator would revive an alert that just ended.
+- alert: LeasewardenSkippingEvents
+  expr: |-
+    max without (state) (leasewarden:stream_input:last4m{job={{ $job }},state="Skips"}) > 0
+  for: 5m
+  labels:
+    severity: warning
+  annotations:
+    summary: The stream {{ $stream }} skips events
+    description: >-
+      The stream {{ $stream }} {{ $object }} has recently skipped an event that it could not handle.
+      Skipped so far: {{ `{{ $value | printf "%.0f" }}` }}. `leasewarden checkpoint {{ $stream }}` shows the last error and the dead letters.
+
 - alert: LeasewardenNoLeader
   expr: |-
     count without (state) (leasewarden:stream_input:last4m{job={{ $job }},state="Leader"} == 0)

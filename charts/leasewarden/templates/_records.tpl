@@ -23,23 +23,15 @@ if a Pod is scraped both through that Service and directly. */ -}}
 {{- $copyService := `"endpoint", "$1", "service", "(.+)"` -}}
 {{- $dropService := printf `"service", "", "service", "%s-metrics"` (include "leasewarden.fullname" .) -}}
 
-# Operators before 0.1.4 lack leasewarden_stream_alert_input. These rules stand in for it, for NoLeader and LeaderFlapping.
+# Operators before 0.1.4 lack leasewarden_stream_alert_input. This rule stands in for it, for NoLeader and LeaderFlapping.
 - record: leasewarden:stream_input:fallback
-  labels: {state: Leader}
   expr: |-
-    leasewarden_stream_held{job={{ $job }}}
-    unless ignoring (state) leasewarden_stream_state{job={{ $job }},state="Idle"}
-    unless on ({{ $pod }}) leasewarden_stream_alert_input{job={{ $job }}}
-- record: leasewarden:stream_input:fallback
-  labels: {state: Transitions}
-  expr: |-
-    leasewarden_stream_transitions_total{job={{ $job }}}
-    unless on ({{ $pod }}) leasewarden_stream_alert_input{job={{ $job }}}
-- record: leasewarden:stream_input:fallback
-  labels: {state: FinishedRuns}
-  expr: |-
-    leasewarden_stream_finished_runs_total{job={{ $job }}}
-    unless on ({{ $pod }}) leasewarden_stream_alert_input{job={{ $job }}}
+    (
+      label_replace(leasewarden_stream_held{job={{ $job }}}, "state", "Leader", "", "")
+      unless ignoring (state) leasewarden_stream_state{job={{ $job }},state="Idle"}
+      or label_replace(leasewarden_stream_transitions_total{job={{ $job }}}, "state", "Transitions", "", "")
+      or label_replace(leasewarden_stream_finished_runs_total{job={{ $job }}}, "state", "FinishedRuns", "", "")
+    ) unless on ({{ $pod }}) leasewarden_stream_alert_input{job={{ $job }}}
 
 # Only the Pod that writes has metrics of streams, but two may overlap during a takeover.
 - record: leasewarden:stream_input:max
@@ -92,20 +84,15 @@ if a Pod is scraped both through that Service and directly. */ -}}
       unless ignoring (state) leasewarden:stream_input:max{job={{ $job }},state="Paused"}
     )[2m:30s])
 
-# This adds up the time instead of using `for`, because work that fails again and again looks healthy in between. One lost node or one stall
-# counts for at most a TTL, a minute and a renewal.
-- record: leasewarden:stream_failing_minutes:sum15m
-  expr: |-
-    max without (state) (count_over_time((
-      leasewarden:stream_input:max{job={{ $job }},state="Failures"}
-      unless ignoring (state) leasewarden:stream_input:max{job={{ $job }},state="Paused"}
-    )[15m:30s])) / 2
-
-# The value is the failures in a row, so it is 0 for work that recovers each time.
+# This adds up the minutes with failures instead of using `for`, because work that fails again and again looks healthy in between. One lost node
+# or one stall counts for at most a TTL, a minute and a renewal. The value is the failures in a row, so it is 0 for work that recovers each time.
 - record: leasewarden:stream_failures:persistent
   expr: |-
     leasewarden:stream_failures:max2m{job={{ $job }}}
-    and leasewarden:stream_failing_minutes:sum15m{job={{ $job }}} > 5
+    and ignoring (state) count_over_time((
+      leasewarden:stream_input:max{job={{ $job }},state="Failures"}
+      unless ignoring (state) leasewarden:stream_input:max{job={{ $job }},state="Paused"}
+    )[15m:30s]) / 2 > 5
     unless ignoring (state) leasewarden:stream_input:last4m{job={{ $job }},state="Paused"}
     or 0 * (leasewarden:stream_failure_starts:count1h{job={{ $job }}} >= 3)
 

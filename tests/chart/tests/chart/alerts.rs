@@ -83,7 +83,7 @@ fn alerts_can_be_left_out_and_labelled() {
         "disabled": ["LeasewardenNoLeader"], "runbookUrl": "https://example.com/",
     }}});
     let rules = rules(&values);
-    assert_eq!(names(&rules).len(), 8);
+    assert_eq!(names(&rules).len(), 9);
     assert!(!names(&rules).contains("LeasewardenNoLeader"));
     for rule in alerts(&rules) {
         // A stream may name another team. `../monitoring` tests that with promtool.
@@ -109,6 +109,23 @@ fn the_person_on_call_can_read_each_rule() {
         let limit = if rule["alert"].is_string() { 400 } else { 1000 };
         let expr = rule["expr"].as_str().unwrap();
         assert!(expr.len() <= limit, "{} characters: {expr}", expr.len());
+    }
+}
+
+/// By default, Mimir refuses a larger group (`ruler_max_rules_per_rule_group`).
+#[test]
+fn no_group_has_more_than_20_rules() {
+    for group in rules(&on())["groups"].as_array().unwrap() {
+        let count = group["rules"].as_array().unwrap().len();
+        assert!(count <= 20, "{} has {count} rules", group["name"]);
+    }
+}
+
+/// Prometheus keeps the state of an alert by the name of its group, and orders rules only within a group.
+#[test]
+fn an_upgrade_moves_no_rule_to_another_group() {
+    for group in rules(&on())["groups"].as_array().unwrap() {
+        assert_eq!(group["name"], "leasewarden");
     }
 }
 

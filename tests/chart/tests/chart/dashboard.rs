@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The operator's metrics and their labels, as it serves them.
-pub(crate) const METRICS: [(&str, &[&str]); 22] = [
+pub(crate) const METRICS: [(&str, &[&str]); 23] = [
     (
         "leasewarden_stream_alert_input",
         &["namespace", "name", "stream", "state"],
@@ -31,6 +31,10 @@ pub(crate) const METRICS: [(&str, &[&str]); 22] = [
     ("leasewarden_stream_lag_seconds", &["namespace", "name", "stream"]),
     (
         "leasewarden_stream_alert_labels",
+        &["namespace", "name", "stream"],
+    ),
+    (
+        "leasewarden_stream_skipped_events_total",
         &["namespace", "name", "stream"],
     ),
     ("leasewarden_crash_releases_total", &["namespace", "reason"]),

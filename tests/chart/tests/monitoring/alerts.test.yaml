@@ -50,6 +50,28 @@ tests:
         alertname: LeasewardenLagging
         exp_alerts: []
 
+  - name: a follower that skips events for a moment
+    interval: 1m
+    input_series:
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Skips"}'
+        values: '1234567x14 stale'
+      - series: 'leasewarden_operator_leader{job="leasewarden-system/lw-leasewarden",instance="a"}'
+        values: '1x15'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: LeasewardenSkippingEvents
+        exp_alerts:
+          - exp_labels: { severity: warning, job: leasewarden-system/lw-leasewarden, namespace: shop, name: orders, stream: orders }
+            exp_annotations:
+              summary: The stream orders skips events
+              description: >-
+                The stream orders (ChangeStreamLeader shop/orders) has recently skipped an event that it could not handle.
+                Skipped so far: 1234567. `leasewarden checkpoint orders` shows the last error and the dead letters.
+              runbook_url: https://github.com/leasewarden/leasewarden/blob/main/docs/runbooks/LeasewardenSkippingEvents.md
+      - eval_time: 15m
+        alertname: LeasewardenSkippingEvents
+        exp_alerts: []
+
   - name: a PodMonitor replaces the ServiceMonitor, and both scrape the Pod for a moment
     interval: 1m
     input_series:

@@ -51,6 +51,11 @@ impl Operator {
         Self { namespace, process }
     }
 
+    /// The `HOST:PORT` of its metrics.
+    pub(crate) async fn address(&self) -> String {
+        self.process.address().await
+    }
+
     /// Applies an object in the operator's namespace.
     pub(crate) async fn apply(&self, object: &Value) -> Result<String, String> {
         let file = values_file(object);
@@ -69,7 +74,7 @@ impl Operator {
 
     /// The metrics of a stream. In them, it is `shop/orders`.
     pub(crate) async fn scrape(&self, stream: &str) -> Scrape {
-        let page = http::get(&format!("http://{}/metrics", self.process.address().await)).await;
+        let page = http::get(&format!("http://{}/metrics", self.address().await)).await;
         let namespace = self.namespace.name();
         let own = format!("{{namespace={namespace:?},name={stream:?},stream={stream:?}");
         let lines = page.body.lines().filter(|line| line.contains(&own));

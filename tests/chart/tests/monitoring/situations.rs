@@ -113,11 +113,11 @@ impl Stories {
     }
 
     async fn record(&self, stream: &str, lock: Lock) -> Scrape {
-        let (operator, Lock(holding, _, state)) = (&self.operator, lock);
+        let (operator, Lock(holding, work, state)) = (&self.operator, lock);
         if let Some(labels) = &self.declared {
             operator.declare(stream, labels).await.unwrap();
         }
-        operator.apply(&lease(stream, lock)).await.unwrap();
+        operator.apply(&lease(stream, holding, work)).await.unwrap();
         let must_be_held = !matches!(holding, Holding::Expired | Holding::Released);
         eventually(lock, async || {
             let scrape = operator.scrape(stream).await;
@@ -132,7 +132,7 @@ impl Stories {
     }
 }
 
-fn lease(stream: &str, Lock(holding, work, _): Lock) -> Value {
+pub(crate) fn lease(stream: &str, holding: Holding, work: &str) -> Value {
     let (holder, ttl) = match holding {
         Holding::Held | Holding::Released => ("worker-1", 3600),
         // The leader is overdue for the last third of the TTL.

@@ -142,7 +142,11 @@ pub(crate) async fn troubles(stories: &mut Stories, healthy: &[Scrape]) -> Vec<(
     ] {
         troubles.push((alert, stories.scrapes(&[step], 0).await));
     }
-    for (alert, state, value) in [("NoStandby", "Standbys", 0), ("TTLTooLong", "TTLTooLong", 1)] {
+    for (alert, state, value) in [
+        ("NoStandby", "Standbys", 0),
+        ("TTLTooLong", "TTLTooLong", 1),
+        ("SkippingEvents", "Skips", 37),
+    ] {
         let line = format!(
             r#"leasewarden_stream_alert_input{{namespace="shop",name="orders",stream="orders",state="{state}"{TEAM}}} {value}"#
         );
