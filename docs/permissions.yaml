@@ -20,10 +20,10 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list, watch]
-  # Only with `leasewarden serve --label-leader`.
+  # Only with --label-leader. This allows changes to any Pod in the namespace: see leader-service.md.
   # - apiGroups: [""]
   #   resources: [pods]
-  #   verbs: [patch]
+  #   verbs: [patch, list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -137,7 +137,7 @@ tests=$(cargo build --quiet ${WORKSPACE:?run it by: make e2e} --test "$suite" --
     sed -n 's/.*"executable":"\([^"]*\/'"$suite"'-[^"]*\)".*/\1/p' | tail -1)
 [ -x "$tests" ] || die "cargo did not say where the tests are"
 "$tests" --list "$@" | grep ': test$' >/dev/null || die "no test matches: $*. Correct ARGS, or run a skipped test with make e2e-release"
-for program in kubelet kube-scheduler helm promtool ${PROGRAMS:-}; do
+for program in kubelet kube-proxy kube-scheduler helm promtool ${PROGRAMS:-}; do
     "$BIN/controlplane" path "$program" >/dev/null
 done
 LEASEWARDEN_E2E_HELM3=$(hack/tools.sh helm@3.19.0) || die "Helm 3 is missing, and hack/tools.sh cannot install it"
@@ -166,6 +166,7 @@ cmp "$work/images/leasewarden.tar" "$work/again.tar" || die "two images of the s
 ! readelf --program-headers "$work/bin/leasewarden" | grep -q INTERP || die "the program is not static"
 hack/image.sh "$work/images/coordinator.tar" leasewarden.local/coordinator:1 "$BIN/examples/coordinator"
 hack/image.sh "$work/images/shipping.tar" docker.io/library/shipping:1 "$BIN/examples/shipping"
+hack/image.sh "$work/images/shop.tar" docker.io/library/shop:1 "$BIN/examples/order_server"
 hack/image.sh "$work/images/pause.tar" leasewarden.local/pause:1 "$work/bin/pause"
 
 echo "e2e: starting the node"

@@ -22,6 +22,7 @@ mod election;
 mod environment;
 mod giving_up;
 mod kubectl_edits;
+mod leader_service;
 mod lease_contract;
 mod lease_expiry;
 mod lease_faults;

@@ -7,11 +7,13 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod handovers;
+mod kube_proxy;
 mod node;
 mod policies;
 mod wait;
 
 pub use handovers::handovers;
+pub use kube_proxy::KubeProxy;
 pub use node::{Error, Node};
 pub use policies::Policies;
 pub use wait::eventually;

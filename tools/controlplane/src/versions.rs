@@ -78,6 +78,7 @@ pub(crate) const PROGRAMS: &[Program] = &[
         3,
     ),
     kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl", true, 2),
+    kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy", false, 2),
     kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler", false, 2),
     kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet", false, 3),
     apart(

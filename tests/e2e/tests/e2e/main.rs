@@ -10,6 +10,7 @@ mod attacks;
 mod failing;
 mod getting_started;
 mod installing;
+mod leader_service;
 mod leading;
 mod migrations;
 mod namespaced;

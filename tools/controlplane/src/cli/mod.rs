@@ -54,7 +54,7 @@ enum Subcommands {
     ///
     /// You can interrupt this, and programs that are finished are kept. If another build is running, this waits for it.
     Build {
-        /// etcd, kube-apiserver, kube-controller-manager, kube-scheduler, kubectl, kubelet,
+        /// etcd, kube-apiserver, kube-controller-manager, kube-proxy, kube-scheduler, kubectl, kubelet,
         /// clientgo-elector, controller-runtime-controller, helm, helm-docs, kube-router, promtool
         programs: Vec<String>,
     },
