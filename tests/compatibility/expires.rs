@@ -7,7 +7,7 @@ use kube::{
 };
 use leasewarden::crd::ChangeStreamLeader;
 use leasewarden_controlplane::ControlPlane;
-use leasewarden_harness::{Namespace, Release, Store, eventually};
+use leasewarden_harness::{LIMIT, Namespace, Release, Store, eventually, eventually_within};
 use serde_json::Value;
 
 use crate::{
@@ -118,16 +118,14 @@ async fn with_an_older_crd_the_operator_works_and_fills_the_field_after_an_updat
     assert_eq!(status["expires"], Value::Null);
 
     today.install_crd().await;
-    // The operator learns of the new CRD from a write. The API server uses the old one for a moment longer.
     let attempts = std::cell::Cell::new(0);
-    eventually("a stream that has not changed gets the field too", async || {
-        attempts.set(attempts.get() + 1);
-        write(
-            namespace,
-            &format!("new-{}", attempts.get()),
-            Term("b", 1).held(HOUR),
-        )
-        .await;
+    eventually_within(3 * LIMIT, "an unchanged stream gets the field", async || {
+        // The operator learns of the new CRD from a write, or else from a dry run. That takes 30 s, so only one release waits for it.
+        if !release.is_at_least("0.1.3") {
+            attempts.set(attempts.get() + 1);
+            let stream = format!("new-{}", attempts.get());
+            write(namespace, &stream, Term("b", 1).held(HOUR)).await;
+        }
         objects.get("quiet").await.unwrap().data["status"]["expires"].is_string()
     })
     .await;

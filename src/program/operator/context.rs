@@ -8,7 +8,8 @@ use std::{
 use kube::{Client, Config, api::PostParams};
 
 use super::{
-    crash_takeover::Takeover, events::Events, limiter::Limiter, metrics::Metrics, requests::Requests,
+    crash_takeover::Takeover, crd_probe::CrdProbe, events::Events, limiter::Limiter, metrics::Metrics,
+    requests::Requests,
 };
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
@@ -29,6 +30,7 @@ pub(crate) struct Operator {
     /// `None` if the operator sends no Events.
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
+    pub(crate) crd_probe: CrdProbe,
     /// For each namespace with crash takeover.
     pub(crate) takeovers: HashMap<String, Takeover>,
 }

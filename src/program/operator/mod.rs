@@ -6,6 +6,7 @@
 //! | `limiter` | **decides which statuses may be written now**, and how many show an `expirationTime` |
 //! | `queue` | decides when each object or Lease is reconciled, and shares that out among the namespaces |
 //! | `reconcile` | carries out the plan for each object |
+//! | `crd_probe` | knows whether the installed CRD has `status.expires`, and limits the dry runs that find out |
 //! | `discovery` | creates an object for each Lease, and deletes unused Leases |
 //! | `adoption` | hands a discovered object over to the person who has applied or changed it |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
@@ -32,6 +33,7 @@ mod change;
 mod collector;
 mod context;
 mod crash_takeover;
+mod crd_probe;
 mod discovery;
 mod election;
 mod entry;

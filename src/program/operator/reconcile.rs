@@ -1,13 +1,13 @@
 //! Keeps the statuses up to date: looks at an object and its Lease, and carries out the [`plan`] as far as the limiter allows.
 
 use std::{
-    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use futures_util::future::{BoxFuture, Shared};
 use kube::{Resource, ResourceExt, api::PostParams, runtime::reflector::Store};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
 use super::{
@@ -72,6 +72,7 @@ pub(crate) async fn run(scope: &Scope, stop: Stopping) {
         () = crash_takeover::watch_pods(scope) => {}
         () = pauses => {}
         () = find_overdue(scope) => {}
+        () = fill_expires(scope) => {}
         () = late => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
     }
 }
@@ -91,6 +92,37 @@ async fn find_overdue(scope: &Scope) {
             .filter(|object| object.status.holder_identity.is_some() && object.state != Some(State::Overdue));
         for object in unshown.take(OVERDUE_PER_SECOND.into()) {
             scope.object_queue.add(Key::of(&*object));
+        }
+    }
+}
+
+/// Queues the objects whose column EXPIRES is empty as soon as the CRD has its field, until dropped. Their own timers may be hours away.
+async fn fill_expires(scope: &Scope) {
+    let probe = &scope.operator.crd_probe;
+    let mut has_expires = probe.subscribe();
+    let unfilled = || scope.objects.state_filter(|object| lacks_expiry(&object.status));
+    loop {
+        // The time and the object are random, so that a namespace or an object whose writes fail does not get every dry run.
+        let _ = timeout(random_below(Duration::from_secs(4)), has_expires.changed()).await;
+        while *has_expires.borrow_and_update() {
+            for object in unfilled() {
+                scope.object_queue.recheck(Key::of(&*object));
+            }
+            let _ = has_expires.changed().await;
+        }
+        if let Some(object) = fastrand::choice(unfilled())
+            && probe.admit(Instant::now())
+        {
+            let status = ChangeStreamLeaderStatus {
+                expires: Some("never".to_owned()),
+                ..object.status.clone()
+            };
+            let dry_run = PostParams {
+                dry_run: true,
+                ..write_params()
+            };
+            // The client logs a refusal, and the next dry run is the retry.
+            let _ = write(scope, &object, &status, dry_run).await;
         }
     }
 }
@@ -174,7 +206,7 @@ async fn reconcile(scope: &Scope, object: &Entry) -> Reconciled {
             now,
             policy,
             is_over_budget: lease.is_some_and(|lease| is_over_budget(scope, &key, lease)),
-            crd_has_expires: scope.crd_has_expires.load(Relaxed),
+            crd_has_expires: operator.crd_probe.has_expires(),
             crash_takeover: lease.and_then(|lease| crash_takeover::condition(scope, lease, now)),
             unmet_pause: pause::condition(scope, object, lease.map(Arc::as_ref), now),
             defers_overdue,
@@ -201,17 +233,6 @@ async fn reconcile(scope: &Scope, object: &Entry) -> Reconciled {
             &plan.status
         }
         Some(Priority::LateRefresh) => return Ok(Some(random_below(ASK_AGAIN))),
-        None if lacks_expiry(&object.status) => {
-            let dry_run = PostParams {
-                dry_run: true,
-                ..write_params()
-            };
-            scope
-                .crd_probe
-                .get_or_try_init(|| write(scope, object, &plan.status, dry_run))
-                .await?;
-            &object.status
-        }
         _ => &object.status,
     };
     Ok(requeue_after(shown, lease.as_deref(), operator.connection.now()))
@@ -261,12 +282,7 @@ async fn write(
         .await?;
     if status.expires.is_some() {
         let is_kept = stored.status.is_some_and(|stored| stored.expires.is_some());
-        if !scope.crd_has_expires.swap(is_kept, Relaxed) && is_kept {
-            // A long pause has no timer that would do this soon.
-            for object in scope.objects.state_filter(|object| lacks_expiry(&object.status)) {
-                scope.object_queue.recheck(Key::of(&*object));
-            }
-        }
+        scope.operator.crd_probe.record(is_kept, Instant::now());
     }
     Ok(())
 }

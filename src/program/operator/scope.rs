@@ -5,7 +5,7 @@
 use std::{
     collections::BTreeSet,
     pin::pin,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, Mutex},
 };
 
 use futures_util::StreamExt;
@@ -20,7 +20,7 @@ use kube::{
         watcher::{Config, Event},
     },
 };
-use tokio::sync::{OnceCell, watch::Sender};
+use tokio::sync::watch::Sender;
 
 use super::{
     context::Operator,
@@ -55,10 +55,6 @@ pub(crate) struct Scope {
     pub(crate) lease_queue: Queue,
     pub(crate) object_queue: Queue,
     pub(crate) pauses: Pauses,
-    /// Whether the last write of `status.expires` has stored it. An older CRD drops that field.
-    pub(crate) crd_has_expires: AtomicBool,
-    /// Set after the one dry run that finds this out if no status needs a write.
-    pub(crate) crd_probe: OnceCell<()>,
     /// The Lease and the object, for those objects that are not named after their Lease.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
     /// Whether the Leases and the objects have a first list. kube's `wait_until_ready` wakes only the last task that has asked.
@@ -77,8 +73,6 @@ impl Scope {
             namespace,
             leases,
             objects,
-            crd_has_expires: AtomicBool::default(),
-            crd_probe: OnceCell::new(),
             by_lease: Mutex::default(),
             listed: Sender::default(),
             lease_queue: Queue::default(),
