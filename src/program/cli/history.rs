@@ -37,7 +37,7 @@ use crate::{
 /// This needs Leases. Other stores keep no earlier leaders.
 ///
 /// The operator records the last 10 leaders. Without it, you see only the last one.
-/// If your terminal is narrow, long names are shortened. This shows them in full:
+/// A narrow terminal gets shorter names and fewer columns. This shows everything:
 ///
 ///   leasewarden history orders | cat
 ///
@@ -80,9 +80,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         .map(str::to_owned)
         .to_vec();
     let rows = found[0].timeline.terms().map(row);
-    // A cause is of no use if its middle is left out.
-    let mut table = Table::new(false).fitting(header.len() - 1);
-    table.print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
+    Table::new(false).print(&[header].into_iter().chain(rows).collect::<Vec<_>>())?;
     Ok(())
 }
 

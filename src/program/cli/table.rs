@@ -1,4 +1,4 @@
-//! Aligns the columns of a table, and shortens names if a terminal is too narrow for them. A pipe or a file gets whole names.
+//! Aligns the columns of a table. To fit a terminal, it shortens names, and then omits columns. A pipe or a file gets everything.
 
 use std::{
     collections::HashSet,
@@ -9,7 +9,10 @@ use terminal_size::terminal_size_of;
 use unicode_segmentation::UnicodeSegmentation;
 use unicode_width::UnicodeWidthStr;
 
-use crate::{lock::replica_name, program::text::printable};
+use crate::{
+    lock::replica_name,
+    program::{print::note, text::printable},
+};
 
 /// For a terminal that does not tell its width.
 const COLUMNS: usize = 80;
@@ -20,13 +23,23 @@ const HOLDER: &str = "HOLDER";
 const NAMES: [&str; 3] = ["NAMESPACE", "STREAM", HOLDER];
 /// Room for the start of a Pod's name, and for the five random characters at its end.
 const NAME_MIN: usize = 12;
+/// These columns are omitted in this order if short names are not enough.
+const OPTIONAL: [&str; 7] = [
+    "REASON",
+    "TOKEN",
+    "EXPIRES IN",
+    "STANDBYS",
+    "SINCE",
+    "LED FOR",
+    "FROM",
+];
+/// A last column with a word and a cause. A shortened cause is of no use, so a long one continues below its row.
+const OUTCOME: &str = "OUTCOME";
 
 /// A table whose columns stay aligned when more rows follow later.
 pub(crate) struct Table {
     columns: Vec<Column>,
     limit: usize,
-    /// How many columns have to fit. Those after them go beyond the limit.
-    fitted: usize,
 }
 
 struct Column {
@@ -34,6 +47,7 @@ struct Column {
     width: usize,
     /// Whether holders are shown without their random part.
     shows_replicas: bool,
+    is_omitted: bool,
 }
 
 impl Table {
@@ -47,31 +61,37 @@ impl Table {
         Self {
             columns: Vec::new(),
             limit,
-            fitted: usize::MAX,
-        }
-    }
-
-    /// The same, but only the first `columns` have to fit.
-    pub(crate) fn fitting(self, columns: usize) -> Self {
-        Self {
-            fitted: columns,
-            ..self
         }
     }
 
     /// The first row of the first call is the header.
     pub(crate) fn print(&mut self, rows: &[Vec<String>]) -> io::Result<()> {
         let mut out = io::stdout().lock();
-        self.lines(rows).try_for_each(|line| writeln!(out, "{line}"))
+        let before = self.omitted();
+        for line in self.lines(rows) {
+            writeln!(out, "{line}")?;
+        }
+        if self.omitted() != before {
+            note(format!("add `| cat` to see {}", self.omitted().join(", ")));
+        }
+        Ok(())
+    }
+
+    fn omitted(&self) -> Vec<String> {
+        let omitted = self.columns.iter().filter(|column| column.is_omitted);
+        omitted.map(|column| column.header.clone()).collect()
     }
 
     fn lines(&mut self, rows: &[Vec<String>]) -> impl Iterator<Item = String> {
-        if self.columns.is_empty() {
+        let is_first = self.columns.is_empty();
+        let omitted = self.omitted();
+        if is_first {
             self.columns
                 .extend(rows.iter().take(1).flatten().map(|header| Column {
                     header: header.clone(),
                     width: 0,
                     shows_replicas: false,
+                    is_omitted: false,
                 }));
         }
         self.widen(rows);
@@ -87,23 +107,51 @@ impl Table {
         if self.is_too_wide() {
             self.narrow(rows);
         }
-        rows.iter().map(|row| {
-            let cells = self.columns.iter().zip(row).map(|(column, cell)| {
-                let text = elide(&column.text(cell), column.width);
-                let padding = " ".repeat((column.width + GAP).saturating_sub(text.width()));
-                text + &padding
-            });
-            cells.collect::<String>().trim_end().to_owned()
-        })
+        let mut lines = Vec::new();
+        if !is_first && self.omitted() != omitted {
+            let header: Vec<_> = self.columns.iter().map(|column| column.header.clone()).collect();
+            lines = self.lines_of(&header);
+        }
+        lines
+            .into_iter()
+            .chain(rows.iter().flat_map(|row| self.lines_of(row)))
+    }
+
+    fn lines_of(&self, row: &[String]) -> Vec<String> {
+        let mut line = String::new();
+        let mut below = Vec::new();
+        for (column, cell) in self
+            .columns
+            .iter()
+            .zip(row)
+            .filter(|(column, _)| !column.is_omitted)
+        {
+            let text = elide(&column.text(cell), column.width);
+            line += &text;
+            match column.split_cause(cell).1.map(printable) {
+                Some(cause) if line.width() + cause.width() < self.limit => line.extend([" ", &cause]),
+                Some(cause) => below = wrap(&cause, self.limit),
+                None => line += &" ".repeat((column.width + GAP).saturating_sub(text.width())),
+            }
+        }
+        [vec![line.trim_end().to_owned()], below].concat()
     }
 
     fn is_too_wide(&self) -> bool {
-        let widths = self
+        !self.fits(self.columns.iter().map(|column| column.width))
+    }
+
+    fn fits(&self, widths: impl Iterator<Item = usize>) -> bool {
+        let shown = self
             .columns
             .iter()
-            .take(self.fitted)
-            .map(|column| column.width + GAP);
-        widths.sum::<usize>().saturating_sub(GAP) > self.limit
+            .zip(widths)
+            .filter(|(column, _)| !column.is_omitted);
+        shown
+            .map(|(_, width)| width + GAP)
+            .sum::<usize>()
+            .saturating_sub(GAP)
+            <= self.limit
     }
 
     fn widen(&mut self, rows: &[Vec<String>]) {
@@ -114,11 +162,18 @@ impl Table {
         }
     }
 
-    /// Takes room from the longest names. If that is not enough, the terminal wraps the lines.
+    /// Omits as few columns as it can, and takes room from the longest names. If that is not enough, the terminal wraps the lines.
     fn narrow(&mut self, rows: &[Vec<String>]) {
         let least: Vec<_> = (self.columns.iter().enumerate())
             .map(|(index, column)| column.least_width(rows.iter().map(|row| &*row[index])))
             .collect();
+        for header in OPTIONAL {
+            if !self.fits(least.iter().copied())
+                && let Some(column) = self.columns.iter_mut().find(|column| column.header == header)
+            {
+                column.is_omitted = true;
+            }
+        }
         while self.is_too_wide() {
             let columns = self.columns.iter_mut().zip(&least);
             let with_room = columns.filter(|(column, least)| column.width > **least);
@@ -131,7 +186,15 @@ impl Table {
 }
 
 impl Column {
+    fn split_cause<'a>(&self, cell: &'a str) -> (&'a str, Option<&'a str>) {
+        match cell.split_once(' ') {
+            Some((word, cause)) if self.header == OUTCOME => (word, Some(cause)),
+            _ => (cell, None),
+        }
+    }
+
     fn text(&self, cell: &str) -> String {
+        let (cell, _) = self.split_cause(cell);
         let replica = replica_name(cell);
         // Other tools may name their instances worker_1 and worker_2.
         let is_random = |end: &str| end.len() >= 12 && end.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
@@ -166,6 +229,20 @@ fn elide(text: &str, width: usize) -> String {
     format!("{}…{end}", &text[..begin])
 }
 
+/// Indented lines, broken at spaces where there are any.
+fn wrap(mut text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    while !text.is_empty() {
+        let end = match bytes_within(text.graphemes(true), width.saturating_sub(GAP)) {
+            end if end == 0 || end == text.len() => text.len(),
+            end => text[..end].rfind(' ').unwrap_or(end),
+        };
+        lines.push(" ".repeat(GAP) + &text[..end]);
+        text = text[end..].trim_start();
+    }
+    lines
+}
+
 /// The length of the first graphemes that fit into `width` columns.
 fn bytes_within<'a>(graphemes: impl Iterator<Item = &'a str>, width: usize) -> usize {
     let fitting = graphemes.scan(width, |left, grapheme| {
@@ -176,71 +253,4 @@ fn bytes_within<'a>(graphemes: impl Iterator<Item = &'a str>, width: usize) -> u
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn table(limit: usize) -> Table {
-        Table {
-            limit,
-            ..Table::new(true)
-        }
-    }
-
-    fn rows(holders: &[&str]) -> Vec<Vec<String>> {
-        let row = |holder: &&str| vec![(*holder).to_owned(), "1798225256338".to_owned()];
-        holders.iter().map(row).collect()
-    }
-
-    /// The lines below the header.
-    fn lines(table: &mut Table, holders: &[&str]) -> Vec<String> {
-        let header = vec![vec![HOLDER.to_owned(), "TOKEN".to_owned()]];
-        table.lines(&[header, rows(holders)].concat()).skip(1).collect()
-    }
-
-    #[test]
-    fn a_holder_loses_its_random_part_first_and_a_token_loses_nothing() {
-        let pod = "shop-worker-6c9f7d5b8-b7wnq_6b398be920b2";
-        for (holder, limit, shown) in [
-            (pod, 55, pod),
-            (pod, 54, "shop-worker-6c9f7d5b8-b7wnq"),
-            (pod, 35, "shop-work…d5b8-b7wnq"),
-            (pod, 10, "shop-…-b7wnq"),
-            ("client-go_0b7e3f1c-52d4-4c0e-9d55-7f2a6c1e8b90", 30, "client-go"),
-            ("billing-in-europe_2", 10, "billi…rope_2"),
-            ("a\u{1b}[31m", 80, r"a\u001b[31m"),
-        ] {
-            assert_eq!(
-                lines(&mut table(limit), &[holder]),
-                [format!("{shown}  1798225256338")]
-            );
-        }
-    }
-
-    #[test]
-    fn names_that_differ_in_the_middle_stay_different() {
-        let hosts = [
-            "ip-10-0-1-23.eu-west-1.compute.internal",
-            "ip-10-0-1-24.eu-west-1.compute.internal",
-        ];
-        let lines = lines(&mut table(10), &hosts);
-        assert!(
-            lines[0].starts_with("ip-10-0-1-23…") && lines[1].starts_with("ip-10-0-1-24…"),
-            "{lines:?}"
-        );
-    }
-
-    #[test]
-    fn later_rows_have_the_same_columns() {
-        let mut table = table(50);
-        lines(&mut table, &["shop-worker-6c9f7d5b8-b7wnq_6b398be920b2"]);
-        let later: Vec<_> = table.lines(&rows(&["laptop_6b398be920b2"])).collect();
-        assert_eq!(later, [format!("{:29}1798225256338", "laptop")]);
-    }
-
-    #[test]
-    fn a_text_is_cut_between_whole_characters() {
-        assert_eq!(elide("注文を処理するワーカー", 10), "注文…カー");
-        assert_eq!(elide(&"e\u{301}".repeat(9), 3), "e\u{301}…e\u{301}");
-        assert_eq!(elide(&"👩\u{200d}🔧".repeat(9), 5), "👩\u{200d}🔧…👩\u{200d}🔧");
-    }
-}
+mod tests;

@@ -29,7 +29,6 @@ async fn the_name_of_a_pod_stays_readable() {
             (piped.success(), HOLDER),
             (on_terminal(&place, 200, line).await, HOLDER),
             (on_terminal(&place, 84, line).await, POD),
-            (on_terminal(&place, 40, line).await, "shop-…-b7wnq"),
         ] {
             let words: Vec<_> = table.split_whitespace().collect();
             assert!(
@@ -38,13 +37,40 @@ async fn the_name_of_a_pod_stays_readable() {
             );
         }
     }
-    for columns in [70, 80] {
+    for columns in [40, 70, 80] {
         let table = on_terminal(&place, columns, "status").await;
         let fits = table.lines().all(|line| line.chars().count() <= columns);
         assert!(fits && table.contains("-b7wnq "), "{table}");
     }
     let wide = on_terminal(&place, 40, "status -o wide").await;
     assert!(wide.contains(HOLDER), "{wide}");
+}
+
+#[tokio::test]
+async fn each_table_fits_a_usual_terminal() {
+    let place = Place::new("table-fits").await;
+    granted(&place.ns.locks(), "order-confirmations", HOLDER, secs(3600)).await;
+    let mut job = place
+        .ns
+        .command(&["run", "nightly-invoice-export", "--ttl=1h", "--", "false"]);
+    output(job.env("POD_NAME", POD)).await.assert(1, "");
+    let pause = [
+        "pause",
+        "search-index",
+        "--reason=schema migration",
+        "--allow-unknown",
+    ];
+    place.run(&pause).await.success();
+    for (line, text) in [
+        ("status", "Failing"),
+        ("history order-confirmations", "-b7wnq "),
+        ("history nightly-invoice-export", "(exit code 1)"),
+        ("history search-index", "pause"),
+    ] {
+        let table = on_terminal(&place, 80, line).await;
+        let fits = table.lines().all(|line| line.chars().count() <= 80);
+        assert!(fits && table.contains(text), "{table}");
+    }
 }
 
 #[tokio::test]
