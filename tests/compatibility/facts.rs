@@ -136,7 +136,13 @@ pub(crate) fn extends_table(released: &str, today: &str) -> bool {
         None => table(released) == table(today),
     };
     let is_same = |(released, today): (&Vec<String>, &Vec<String>)| {
-        released.len() == today.len() && released.iter().zip(today).all(is_kept)
+        // Up to 0.1.4, REASON had the cells that the wide table now has as PREVIOUS.
+        let skipped = match (&*released[0], &*today[0]) {
+            ("REASON", "REASON") => today.len(),
+            ("REASON", "PREVIOUS") => 1,
+            _ => 0,
+        };
+        released.len() == today.len() && released.iter().zip(today).skip(skipped).all(is_kept)
     };
     released.len() <= today.len() && released.iter().zip(&today).all(is_same)
 }

@@ -15,7 +15,7 @@ use crate::{
     crd::StatusPolicy,
     lock::is_endless_pause,
     program::{
-        observe::{Nodes, ObservedStream, Reader, resource, work::State},
+        observe::{Nodes, ObservedStream, Reader, observation::End, resource, work::State},
         print::{NONE, between, note, short},
         text::{printable, printable_lines},
     },
@@ -221,13 +221,13 @@ impl<'a> Printer<'a> {
         let Some(details) = &row.details else {
             return cells;
         };
-        cells.push((
-            "REASON",
-            row.timeline
-                .previous()
-                .and_then(|term| term.end.as_ref())
-                .map(ToString::to_string),
-        ));
+        let end = row.timeline.previous().and_then(|term| term.end.as_ref());
+        cells.push(match (self.output, row.holder()) {
+            (Output::Wide, _) => ("PREVIOUS", end.map(ToString::to_string)),
+            // Readers would take the end of the previous leader for that of this one.
+            (_, Some(_)) => ("REASON", None),
+            (_, None) => ("REASON", end.map(reason)),
+        });
         if self.all_namespaces {
             cells.insert(0, ("NAMESPACE", row.namespace().map(str::to_owned)));
         }
@@ -249,6 +249,14 @@ impl<'a> Printer<'a> {
             ]);
         }
         cells
+    }
+}
+
+/// Failed work releases its lock too, but "Released" would sound as if all was well.
+fn reason(end: &End) -> String {
+    match end.outcome {
+        Some(outcome) if outcome.is_failure() && end.crash_reason.is_none() => outcome.name().to_owned(),
+        _ => end.to_string(),
     }
 }
 

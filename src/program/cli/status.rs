@@ -31,16 +31,14 @@ const NO_LEADER: &str = "found no leader. If your program leads, check that it u
 ///   TOKEN        the fencing token of the leader
 ///   STANDBYS     how many replicas could take over. Only for streams whose replicas
 ///                run with --spread. -o wide names them
-///   REASON       how the previous leadership ended. `leasewarden history --help`
-///                explains the values
+///   REASON       why nobody leads. `leasewarden history --help` explains the values
+///   PREVIOUS     how the previous leadership ended. Replaces REASON with -o wide
 ///   STATE        Leading, Idle, Paused, Overdue, Failing or NoLeader
 ///   LAG          how far the work is behind its input, if it reports that
 ///   WHY          why the stream is in its state. Only with -o wide. Otherwise, the
 ///                causes of Failing and Overdue follow on standard error
 ///
-/// This reads the Leases, so it also works without the operator. But only the
-/// operator records earlier leaders. Without it, REASON is often empty. Stores
-/// outside Kubernetes have no REASON.
+/// REASON and PREVIOUS need Leases. Without the operator, PREVIOUS is often empty.
 ///
 /// Exit codes: 0 for success, 1 for a failure or if there is no such stream, 2 for
 /// wrong usage.
@@ -63,7 +61,7 @@ pub(crate) struct Args {
     #[arg(long, short = 'l', value_name = "LABELS", conflicts_with = "stream")]
     selector: Option<String>,
 
-    /// The output format. table shortens long names if your terminal is narrow. wide never does, and has more columns. On
+    /// The output format. table shortens names and omits columns to fit your terminal. wide never does, and has more columns. On
     /// Kubernetes, json and yaml show ChangeStreamLeader objects, and name prints the names of the Leases, for use with kubectl.
     #[arg(long, short = 'o', value_enum, default_value_t = Output::Table)]
     output: Output,

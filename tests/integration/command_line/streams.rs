@@ -96,7 +96,13 @@ async fn with_an_operator_the_earlier_leaders_are_known() {
         "{history:?}"
     );
     assert_eq!(history.stderr, "");
-    shows(&["status", "orders"], &["second", "Released"]).await;
+    shows(
+        &["status", "orders", "-owide"],
+        &["second", "PREVIOUS", "Released"],
+    )
+    .await;
+    let status = shows(&["status", "orders"], &["second", "Leading"]).await;
+    assert!(!status.stdout.contains("Released"), "{status}");
     let runs = format!("ok    the operator runs in namespace {}\n", place.ns.name());
     // The chart gives the operator's Lease another name.
     let system = crate::support::Namespace::new("system").await;
@@ -119,7 +125,7 @@ async fn a_watch_shows_each_change_and_why() {
     let _missing = place.without_operator();
     let locks = place.ns.locks();
     granted(&locks, "orders", "first", secs(600)).await;
-    let mut watch = place.start(&["status", "--watch"]);
+    let mut watch = place.start(&["status", "--watch", "-owide"]);
     let mut next = async |texts: &[&str]| {
         let line = watch.line().await;
         assert!(texts.iter().all(|text| line.contains(text)), "{line}: {texts:?}");

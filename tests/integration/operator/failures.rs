@@ -23,6 +23,7 @@ async fn w2_a_command_that_fails_at_each_start_is_failing_with_its_code_and_the_
     }
     let table = stage.program("status").await;
     assert_eq!(cell(&table.stdout, "STATE"), "Failing");
+    assert_eq!(cell(&table.stdout, "REASON"), "Failed");
     assert!(
         table.stderr.contains("orders: Failed 2 times in a row"),
         "{table}"
