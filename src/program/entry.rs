@@ -22,7 +22,7 @@ use super::{
     },
     dashboard, doctor, operator, print,
     process::block_on,
-    usage::{is_usage, missing_dashes, suggest_synonym, unavailable},
+    usage::{is_usage, missing_dashes, suggest_option, suggest_synonym, unavailable},
 };
 use crate::lock::chain;
 
@@ -94,6 +94,9 @@ fn explain(mut error: clap::Error, command: &clap::Command, args: &[OsString]) -
         print::note(advice);
     } else {
         suggest_synonym(&mut error);
+        if let Some(subcommand) = args.get(1).and_then(|name| command.find_subcommand(name)) {
+            suggest_option(&mut error, subcommand.get_name());
+        }
         // The reader may be gone, as in `leasewarden --help | head -1`.
         let _ = error.print();
     }

@@ -38,14 +38,53 @@ fn unknown_subcommand(error: &clap::Error) -> Option<&str> {
 pub(crate) fn suggest_synonym(error: &mut clap::Error) {
     let ours = match unknown_subcommand(error) {
         Some("list" | "ls" | "get" | "show" | "describe") => "status",
-        Some("lock" | "acquire" | "lead" | "elect" | "exec") => "run",
+        Some("lock" | "acquire" | "lead" | "elect" | "exec" | "start") => "run",
         Some("unlock") => "release",
+        Some("unpause" | "unsuspend" | "unfreeze" | "uncordon" | "continue") => "resume",
+        Some("stop" | "suspend" | "freeze" | "cordon") => "pause",
+        Some("move" | "failover" | "switchover" | "handover" | "stepdown" | "resign") => "transfer",
         _ => return,
     };
     error.insert(
         ContextKind::SuggestedSubcommand,
         ContextValue::String(ours.to_owned()),
     );
+}
+
+/// For an unknown option, clap advises `-- --timeout`. That would make it the name of a stream, or the command of `run`.
+pub(crate) fn suggest_option(error: &mut clap::Error, subcommand: &str) {
+    let option = match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(option))) => option.as_str(),
+        _ => return,
+    };
+    let is_misspelt = error.get(ContextKind::SuggestedArg).is_some();
+    let tip = match (subcommand, option) {
+        ("run", "--timeout" | "-w") => {
+            "'--wait' limits the wait for the lock, and '--watchdog' limits the time of a job"
+        }
+        ("run", "--nonblock") => "'--no-wait' gives up at once if the lock is held",
+        ("run", _) if !is_misspelt => {
+            "options of your command follow that command: run STREAM -- COMMAND OPTIONS"
+        }
+        ("wait" | "transfer" | "pause", "--wait") => {
+            "this command always waits. '--timeout' says for how long"
+        }
+        ("pause", "--duration" | "--ttl" | "--until") => "'--for' sets the length of the pause",
+        ("status" | "checkpoint", "--json" | "--format") => {
+            "'--output' sets the format, as in '--output json'"
+        }
+        _ => {
+            // With a single dash, it may really be the name of a stream.
+            if option.starts_with("--") {
+                error.remove(ContextKind::Suggested);
+            }
+            return;
+        }
+    };
+    error.remove(ContextKind::SuggestedArg);
+    // It repeats the option that clap has guessed.
+    error.remove(ContextKind::Usage);
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }
 
 /// The advice for a subcommand that this operating system lacks.

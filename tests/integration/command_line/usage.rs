@@ -51,6 +51,9 @@ async fn d5_the_words_of_other_tools_lead_to_our_subcommand() {
         ("list", "status"),
         ("lock orders", "run"),
         ("unlock", "release"),
+        ("unpause orders", "resume"),
+        ("stop orders", "pause"),
+        ("failover orders", "transfer"),
         ("historyy", "history"),
     ] {
         refuses(
@@ -59,6 +62,26 @@ async fn d5_the_words_of_other_tools_lead_to_our_subcommand() {
             &format!("a similar subcommand exists: '{ours}'"),
         )
         .await;
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_option_leads_to_ours_and_is_never_offered_as_a_value() {
+    for (line, code, says) in [
+        ("run orders --timeout 5s -- true", 64, "'--wait' limits the wait"),
+        ("run --timeout=5s orders true", 64, "'--watchdog' limits"),
+        ("run orders --queue x -- true", 64, "follow that command"),
+        ("run orders --restar -- true", 64, "'--restart'"),
+        ("pause orders --duration 1h", 2, "'--for' sets"),
+        ("transfer orders --wait", 2, "'--timeout' says"),
+        ("status --json", 2, "'--output json'"),
+    ] {
+        refuses(&mut command(line, ""), code, says).await;
+    }
+    for (line, code) in COMMANDS {
+        let printed = output(&mut command(line, "--xyz")).await;
+        assert!(!printed.stderr.contains("-- --xyz"), "{printed}");
+        printed.assert(code, "--help");
     }
 }
 
