@@ -35,6 +35,7 @@ use crate::{
 const OPERATOR: &str = "leasewarden-operator";
 /// The oldest Kubernetes 1.x that the operator works with.
 const OPERATOR_MINOR: u32 = 32;
+const UNREACHABLE: &str = "Does `kubectl get leases` work? If not, check that the cluster runs, and check your context, login and network";
 
 /// Returns whether there is nothing to fix.
 pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
@@ -73,11 +74,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
             &version.minor,
         )])?,
         Err(error) => {
-            let text = format!(
-                "{}: {}. Does `kubectl get leases` work?",
-                config.cluster_url,
-                explain(error)
-            );
+            let text = format!("{}: {}. {UNREACHABLE}", config.cluster_url, explain(error));
             report(vec![Fix(text)])?;
             return Ok(false);
         }
@@ -138,7 +135,7 @@ async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
         Ok(_) => Ok(()),
         // Programs need no permission for this Lease.
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
-        Err(error) => Err(format!("{}. Does `kubectl get leases` work?", explain(error))),
+        Err(error) => Err(format!("{}. {UNREACHABLE}", explain(error))),
     };
     timing::latency("the API server", ttl, request).await
 }

@@ -18,11 +18,13 @@ use crate::{
     },
 };
 
+const UNREACHABLE: &str = "Check that the store runs, and that this machine can reach the address in --store";
+
 pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl: Ttl) -> Vec<Finding> {
     let now = match store.now().await {
         Ok(now) => now,
         // Each further request would wait for the same time-out.
-        Err(LockError::Unknown(problem)) => return vec![Fix(problem)],
+        Err(LockError::Unknown(problem)) => return vec![Fix(format!("{problem}. {UNREACHABLE}"))],
         Err(error) => {
             return [Fix(error.to_string())]
                 .into_iter()
@@ -37,7 +39,13 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
              own clocks. Synchronize the clock, for example with chrony"
         )));
     }
-    let request = async || store.now().await.map(drop).map_err(|error| error.to_string());
+    let request = async || {
+        store
+            .now()
+            .await
+            .map(drop)
+            .map_err(|error| format!("{error}. {UNREACHABLE}"))
+    };
     findings.push(latency("the store", ttl, request).await);
     findings.extend(store.check().await);
     match store.records().await {

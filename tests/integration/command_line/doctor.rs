@@ -71,3 +71,12 @@ async fn an_unreachable_cluster_is_a_finding() {
         "{printed:?}"
     );
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_store_that_does_not_run_gets_a_fix() {
+    let folder = tempfile::tempdir().unwrap();
+    let redis = format!("redis+unix://{}/redis.sock", folder.path().display());
+    let mut doctor = leasewarden_harness::leasewarden(&["doctor", "--store", &redis]);
+    output(&mut doctor).await.assert(1, "Check that the store runs");
+}
