@@ -224,6 +224,7 @@ impl LeaderElector {
     ///
     /// # Cancellation
     /// You can drop the future at any time. This process then no longer competes, and releases the lock if it has just acquired it.
+    /// So [`tokio::time::timeout`] can limit the wait. Add the stream and the limit to its error, which names neither.
     pub async fn lead(&self, stream: impl AsRef<str>) -> Result<Leadership, LockError> {
         outcome(self.instance(stream.as_ref())?.start()).await
     }

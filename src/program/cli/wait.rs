@@ -136,8 +136,10 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                 }
                 if is_over {
                     note(format!(
-                        "gave up after {}s: {summary}",
-                        args.timeout.as_secs_f64()
+                        "gave up after {}s: {}. To wait longer for {}, raise --timeout",
+                        args.timeout.as_secs_f64(),
+                        summary.trim_end_matches('.'),
+                        args.stream
                     ));
                     return Ok(false);
                 }

@@ -57,15 +57,21 @@ pub(super) async fn stand_by(
         }
     };
     let stream = args.stream.clone();
+    let limit = match args.wait {
+        Some(wait) if !wait.is_zero() && !matches!(error, LockError::ActionRequired(_)) => {
+            format!(". --wait {wait:?} has run out. Try again later, or wait longer")
+        }
+        _ => String::new(),
+    };
     if let LockError::Held { holder, .. } = error {
         // This is no failure, so it goes to the log, which can be switched off. cron sends mail for any output.
         emit(
-            move || tracing::info!(target: targets::RUN_STANDBY, %stream, "did not run the command: {stream} is held by {}", printable(&holder)),
+            move || tracing::info!(target: targets::RUN_STANDBY, %stream, "did not run the command: {stream} is held by {}{limit}", printable(&holder)),
         );
         return Err(args.conflict_exit_code);
     }
     flush().await;
-    note(format!("cannot lead {stream}: {error}"));
+    note(format!("cannot lead {stream}: {error}{limit}"));
     Err(UNREACHABLE)
 }
 

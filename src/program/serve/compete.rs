@@ -63,7 +63,9 @@ impl App {
         if options.wait.is_some() {
             log_skip(stream, answer.as_ref());
         }
-        Ok(answer.ok_or_else(Problem::stopping)??)
+        answer
+            .ok_or_else(Problem::stopping)?
+            .map_err(|error| gave_up(stream, options.wait, &error))
     }
 
     /// Repeats the caller's line, until the caller has gone or the server stops.
@@ -91,6 +93,18 @@ impl App {
             sleep(Duration::from_millis(10)).await;
         }
     }
+}
+
+/// Clients raise the detail as it is, often far from the call that names the lock.
+fn gave_up(stream: &StreamName, wait: Option<Duration>, error: &LockError) -> Problem {
+    let failure = format!("did not get the lock {:?}", stream.as_str());
+    let detail = match (error, wait) {
+        (LockError::ActionRequired(_), _) | (_, None) => error.to_string(),
+        (_, Some(Duration::ZERO)) => format!("{failure} with a wait of 0: {error}. Try again later"),
+        // Clients send the time that is left, such as 4999 ms.
+        (_, Some(wait)) => format!("{failure} within {wait:.1?}: {error}. Try again later, or wait longer"),
+    };
+    Problem::of(error, detail)
 }
 
 /// A client with a limited wait may log nothing if it does not lead.

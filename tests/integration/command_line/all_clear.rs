@@ -162,3 +162,13 @@ async fn a_watch_lists_again_after_an_error_event() {
     granted(&place.ns.locks(), "orders", "a", secs(600)).await;
     assert_eq!(watch.line().await, "lease.coordination.k8s.io/orders");
 }
+
+#[tokio::test]
+async fn a_wait_that_runs_out_names_the_stream_and_the_limit() {
+    let place = Place::new("wait-limit").await;
+    let printed = place
+        .run(&["wait", "orders", "--for=working", "--timeout=0s"])
+        .await;
+    assert!(printed.stderr.contains("gave up after 0s"), "{printed}");
+    printed.assert(1, "for orders, raise --timeout");
+}

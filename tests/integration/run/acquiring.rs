@@ -19,6 +19,10 @@ async fn the_shortest_wait_still_tries_and_a_held_lock_is_only_logged() {
             run.stderr()
                 .contains("did not run the command: orders is held by other")
         );
+        assert_eq!(
+            run.stderr().contains("--wait 1ms has run out"),
+            wait == "--wait=1ms"
+        );
     }
 }
 

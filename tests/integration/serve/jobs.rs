@@ -117,7 +117,13 @@ async fn a_limited_wait_tells_an_outage_from_another_leader() {
     let proxy = ns.behind_proxy();
     let server = Server::start(&ns, &[]).await;
     let mut caller = ask(&server, json!({"wait_ms": 500})).await;
-    assert_eq!(caller.hears("ended").await["code"], "held");
+    let ended = caller.hears("ended").await;
+    assert_eq!(ended["code"], "held");
+    let detail = ended["detail"].as_str().unwrap();
+    assert!(
+        detail.contains(r#"the lock "orders" within 500.0ms: held by"#),
+        "{detail}"
+    );
     drop(proxy);
     for wait_ms in [0, 500] {
         let mut caller = ask(&server, json!({"wait_ms": wait_ms, "ttl_ms": 15_000})).await;
