@@ -8,6 +8,7 @@ use super::elector::LeaderElector;
 use crate::{
     lock::{LockError, LockState, StreamName, Ttl},
     placement::commands::Command,
+    support::{log::emit, telemetry::ELECTION},
 };
 
 /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) says which leaders obey these methods. All of them
@@ -32,7 +33,11 @@ impl LeaderElector {
         timeout: Duration,
     ) -> Result<LockState, LockError> {
         let stop = sleep(timeout);
-        self.command(stream.as_ref()).await?.transfer(to, stop).await
+        let warn = |text: String| emit(move || tracing::warn!(target: ELECTION, "{text}"));
+        self.command(stream.as_ref())
+            .await?
+            .transfer(to, stop, warn)
+            .await
     }
 
     /// Asks the leader of `stream` to finish its work, and then keeps everybody from leading it: for `length`, or until you
@@ -93,7 +98,7 @@ impl LeaderElector {
         Ok(self.command(stream.as_ref()).await?.standbys())
     }
 
-    async fn command(&self, stream: &str) -> Result<Command, LockError> {
+    pub(crate) async fn command(&self, stream: &str) -> Result<Command, LockError> {
         Command::new(Arc::clone(&self.locks), StreamName::new(stream)?, &self.name).await
     }
 }

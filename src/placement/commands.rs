@@ -126,22 +126,25 @@ impl Command {
         View::new(self.board.live()).standbys(self.stream.as_str())
     }
 
-    /// Returns the new leader. Gives up when `stop` completes.
+    /// Returns the new leader. Gives up when `stop` completes. Calls `warn` if there seems to be no standby. That shows only after the
+    /// leader has stopped, because standbys that do not spread write nothing.
     pub(crate) async fn transfer(
         mut self,
         to: Option<&str>,
         stop: impl Future<Output = ()>,
+        warn: impl Fn(String),
     ) -> Result<LockState, LockError> {
         let moved = select! {
             biased;
-            moved = self.move_to(to) => Some(moved),
+            moved = self.move_to(to, warn) => Some(moved),
             () = stop => None,
         };
         self.withdraw().await;
         if moved.is_none() && self.has_stopped {
             let stream = &self.stream;
             return Err(LockError::Unknown(format!(
-                "the leader of {stream} has stopped, but no replica has taken over. Start one"
+                "the leader of {stream} has stopped, but no replica has taken over, so the lock is free. That is normal after a job or a \
+                 plain lock. If {stream} is a service, start a replica"
             )));
         }
         moved.unwrap_or_else(|| {
@@ -150,13 +153,14 @@ impl Command {
     }
 
     /// Asks the leader to stop only once. If the target does not get the lock, a retry would probably interrupt the work and fail again.
-    async fn move_to(&mut self, to: Option<&str>) -> Result<LockState, LockError> {
+    async fn move_to(&mut self, to: Option<&str>, warn: impl Fn(String)) -> Result<LockState, LockError> {
         let (stream, key) = (self.stream.clone(), key(self.stream.as_str()));
         let leader = self.leader_to_move().await?;
         if to.is_some_and(|to| self.is_named(&leader, to)) {
             return Ok(leader);
         }
         let target = to.map(|to| self.target(to)).transpose()?;
+        let mut free_looks = 0;
         let next = loop {
             self.claim(&leader, target.as_ref().map(|target| target.id.clone()))
                 .await?;
@@ -168,7 +172,15 @@ impl Command {
                 Some(Some(next)) if (&next.holder, next.token) != (&leader.holder, leader.token) => {
                     break next;
                 }
-                Some(None) => self.has_stopped = true,
+                Some(None) => {
+                    self.has_stopped = true;
+                    free_looks += 1;
+                    if free_looks == LOOKS {
+                        warn(format!(
+                            "nobody leads {stream} now, and it may have no standby. Waiting for one"
+                        ));
+                    }
+                }
                 // A job that runs to its end keeps its minimum hold.
                 Some(Some(_)) if self.is_minimum_hold(&leader).await? => return Err(self.only_hold_is_left()),
                 _ => {}
@@ -188,11 +200,18 @@ impl Command {
             }
         };
         self.refuse_if_paused(&next.holder)?;
+        let replica = replica_name(&next.holder);
         match target {
-            Some(target) if target.name != replica_name(&next.holder) => Err(refusal(format!(
+            Some(target) if target.name != replica => Err(refusal(format!(
                 "{:?} has not taken over {stream}, so {} leads it now. Look at the target's log before you try again",
                 target.name, next.holder
             ))),
+            None if replica == replica_name(&leader.holder) => {
+                warn(format!(
+                    "{stream} is still on {replica}, because no standby elsewhere took over. To move it, another replica must wait for its lock"
+                ));
+                Ok(next)
+            }
             _ => Ok(next),
         }
     }
@@ -324,7 +343,10 @@ impl Command {
                  Or the leader does not listen, like earlier releases, other tools, programs that call `lead` without a coordinator, and \
                  those whose Role lists Leases by name or lacks `list` and `watch`"
             ),
-            _ => "The request was withdrawn early. A hand-over takes a few seconds".to_owned(),
+            _ => {
+                "The request was withdrawn early. A hand-over takes a few seconds, so allow a longer timeout"
+                    .to_owned()
+            }
         };
         LockError::Unknown(format!("{} {result}. {why}", self.stream))
     }

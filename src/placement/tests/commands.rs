@@ -1,12 +1,12 @@
 //! `transfer`, `pause` and `resume` of the library.
 
-use std::time::Duration;
+use std::{cell::RefCell, time::Duration};
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::world::{Kind, World};
 use crate::{
-    LeaderElector, LockError,
+    LeaderElector, LockError, LockState,
     election::{WorkEnd, simulation::secs},
 };
 
@@ -22,6 +22,27 @@ async fn world(kind: Kind, replicas: usize) -> (World, LeaderElector) {
 fn says<T: std::fmt::Debug>(answer: Result<T, LockError>, text: &str) {
     let error = answer.unwrap_err().to_string();
     assert!(error.contains(text), "{error}");
+}
+
+async fn transfer_with_warnings(admin: &LeaderElector) -> (Result<LockState, LockError>, String) {
+    let warnings = RefCell::new(String::new());
+    let warn = |text: String| warnings.borrow_mut().push_str(&text);
+    let command = admin.command("s0").await.unwrap();
+    (command.transfer(None, sleep(MINUTE), warn).await, warnings.take())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_warns_only_if_there_is_no_standby() {
+    for kind in [Kind::Plain, Kind::Spreads] {
+        let (_alone, admin) = world(kind, 1).await;
+        let (moved, warnings) = transfer_with_warnings(&admin).await;
+        assert!(
+            moved.is_ok() && warnings.contains("s0 is still on pod-1"),
+            "{warnings}"
+        );
+        let (_pair, admin) = world(kind, 2).await;
+        assert_eq!(transfer_with_warnings(&admin).await.1, "");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,10 +253,14 @@ async fn a_move_ends_a_minimum_hold_and_a_stream_left_without_a_leader_is_report
         .obeying_claims();
     let leadership = elector.lead("s0").await.unwrap();
     let admin = world.elector("kim", Kind::Plain);
-    let (moved, ()) = tokio::join!(admin.transfer("s0", None, MINUTE), async {
+    let ((moved, warnings), ()) = tokio::join!(transfer_with_warnings(&admin), async {
         leadership.stop_requested().await;
         leadership.release().await;
     });
-    says(moved, "has stopped, but no replica has taken over");
+    says(
+        moved,
+        "the lock is free. That is normal after a job or a plain lock",
+    );
+    assert_eq!(warnings.matches("may have no standby").count(), 1);
     assert!(admin.try_lead("s0").await.is_ok());
 }

@@ -10,7 +10,7 @@ use crate::{
     lock::{InvalidInput, pause_holder},
     placement::commands::Command,
     program::{
-        print::{short, step},
+        print::{note, short, step},
         process::stop_signal,
     },
 };
@@ -125,7 +125,7 @@ pub(crate) struct Resume {
 pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
     let command = command(&args.store, args.stream).await?;
     let leader = command
-        .transfer(args.to.as_deref(), give_up(args.timeout)?)
+        .transfer(args.to.as_deref(), give_up(args.timeout)?, note)
         .await?;
     Ok(step(&leader.holder)?)
 }
