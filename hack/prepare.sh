@@ -35,6 +35,7 @@ case ${1:-} in
     monitoring)
         controlplane path helm-docs
         controlplane path promtool
+        need prometheus prometheus
         ;;
     clients)
         runtime curl

@@ -22,6 +22,7 @@ helm            conda  4.2.0     kubernetes-helm
 helm            conda  3.19.0    kubernetes-helm
 helm-docs       conda  1.14.2
 promtool        debian system    promtool prometheus
+prometheus      debian system    prometheus
 redis-server    conda  7.4.7
 valkey-server   conda  9.0.3
 mongod          conda  8.0.23    mongodb

@@ -136,13 +136,17 @@ pub(crate) fn extends_table(released: &str, today: &str) -> bool {
         None => table(released) == table(today),
     };
     let is_same = |(released, today): (&Vec<String>, &Vec<String>)| {
-        // Up to 0.1.4, REASON had the cells that the wide table now has as PREVIOUS.
-        let skipped = match (&*released[0], &*today[0]) {
-            ("REASON", "REASON") => today.len(),
-            ("REASON", "PREVIOUS") => 1,
-            _ => 0,
+        // Up to 0.1.4, REASON had the cells that the wide table has as PREVIOUS, and so could contradict STATE.
+        let is_corrected = |cell: &str| match (&*released[0], &*today[0]) {
+            ("REASON", "REASON") => ["<none>", "Failed", "Stalled"].contains(&cell),
+            ("REASON", "PREVIOUS") => cell == "PREVIOUS",
+            _ => false,
         };
-        released.len() == today.len() && released.iter().zip(today).skip(skipped).all(is_kept)
+        released.len() == today.len()
+            && released
+                .iter()
+                .zip(today)
+                .all(|cells| is_kept(cells) || is_corrected(cells.1))
     };
     released.len() <= today.len() && released.iter().zip(&today).all(is_same)
 }

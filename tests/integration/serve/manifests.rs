@@ -14,7 +14,7 @@ async fn the_manifests_in_the_docs_are_valid() {
         .skip(1)
         .map(|rest| rest.split("```").next().unwrap())
         .collect();
-    assert_eq!(manifests.len(), 2);
+    assert_eq!(manifests.len(), 1);
     let file = ns.folder().join("manifests.yaml");
     std::fs::write(&file, manifests.join("---")).unwrap();
     let apply = ["apply", "--validate=strict", "-n", ns.name(), "-f"];
