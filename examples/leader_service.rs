@@ -38,7 +38,8 @@ async fn label_leader(leadership: Leadership, pods: Api<Pod>, name: String) -> R
 
 async fn reconcile(pods: &Api<Pod>, name: &str, token: i64) -> Result<()> {
     set_label(pods, name, Some(token), None).await?;
-    for pod in timeout(DEADLINE, pods.list(&ListParams::default().labels(LABEL))).await?? {
+    let labelled = ListParams::default().labels(LABEL).match_any(); // from the API server's cache
+    for pod in timeout(DEADLINE, pods.list(&labelled)).await?? {
         let theirs = pod.annotations().get(TOKEN).and_then(|text| text.parse().ok());
         if theirs.is_some_and(|theirs: i64| theirs < token) {
             // With the version, this fails if that Pod has become the leader since the list.

@@ -6,10 +6,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     labeler::Labeler,
-    marks::{Labels, Lead, PREFIX},
+    marks::{Labels, Lead, PREFIX, Terms},
     pods::{Error, RETRY},
 };
-use crate::support::last_logged::{LOG_AGAIN, LastLogged};
+use crate::{
+    program::targets,
+    support::{
+        last_logged::{LOG_AGAIN, LastLogged},
+        log::emit,
+    },
+};
 
 impl Labeler {
     /// Returns once `stop` is cancelled, and the labels are removed.
@@ -27,13 +33,17 @@ impl Labeler {
             let is_stopping = stop.is_cancelled();
             let (wanted, terms) = self.names.wanted(if is_stopping { Vec::new() } else { leads() });
             if *self.terms.borrow() != terms {
+                self.log_new(&terms);
                 self.terms.send_replace(terms);
             }
             if written.as_ref() != Some(&wanted) || (needs_repair && !wanted.is_empty()) {
                 match self.write(written.take(), &wanted).await {
                     Ok(()) => written = Some(wanted),
                     Err(error) if last_logged.is_due(error.to_string(), LOG_AGAIN) => {
-                        error.log(format!("cannot label the Pod {}. Trying again", self.pods.own));
+                        error.log(format!(
+                            "cannot update the labels of the Pod {}. Trying again",
+                            self.pods.own
+                        ));
                     }
                     Err(_) => {}
                 }
@@ -48,6 +58,16 @@ impl Labeler {
                 // This also finds the locks that have expired.
                 () = sleep(RETRY) => false,
             };
+        }
+    }
+
+    /// Users cannot guess the label of a stream whose name is encoded.
+    fn log_new(&self, terms: &Terms) {
+        let known = self.terms.borrow();
+        for label in terms.keys().filter(|label| !known.contains_key(*label)).cloned() {
+            emit(
+                move || tracing::info!(target: targets::LABEL, "a Service can select the leader with {label}=true"),
+            );
         }
     }
 

@@ -173,7 +173,8 @@ async fn an_outage_is_not_blamed_on_a_permission() {
     let proxy = ns.behind_proxy();
     let outage = proxy.rule(Match::any().path("/pods"), Fault::Cut);
     let leader = run(&ns, "a", &["orders"]);
-    leader.logs("cannot label the Pod a").await;
+    leader.logs("cannot update the labels of the Pod a").await;
+    leader.logs(&format!("select the leader with {LABEL}=true")).await;
     outage.remove();
     only(&ns, LABEL, &["a"]).await;
     let log = leader.stderr();
