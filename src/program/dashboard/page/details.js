@@ -1,7 +1,7 @@
 // All that is known about one stream, and the page without any.
 
 import { element } from "./dom.js";
-import { badge, expiresIn, tags } from "./parts.js";
+import { badge, expiresIn, tags, why } from "./parts.js";
 import { axis, fit, sign, timeline } from "./timeline.js";
 import { NONE, ending, number, sentence, short } from "./words.js";
 
@@ -24,7 +24,7 @@ export function details({ stream, commands }, view) {
     return [
         element("h2", { id: "name" }, stream.name),
         element("p", { class: "quiet" }, badge(stream.work.state), stream.namespace && ` in namespace ${stream.namespace}`),
-        element("div", { class: "cause" }, element("p", { id: "why" }, stream.work.why), ...tags(stream)),
+        element("div", { class: "cause" }, element("p", { id: "why" }, ...why(stream.work)), ...tags(stream)),
         facts(stream, view),
         element("h3", {}, "Leaders"),
         timeline(stream, view, span),

@@ -94,8 +94,16 @@ export function row(stream, view, span) {
         element("td", { class: "extra number" }, held?.token ?? NONE),
         element("td", { class: "extra number", title: standbysTitle }, standbys ? number(standbys.length) : NONE),
         element("td", { class: "history" }, timeline(stream, view, span)),
-        element("td", { class: "cause" }, showsWhy && element("p", {}, work.why), ...tags(stream)),
+        element("td", { class: "cause" }, showsWhy && element("p", {}, ...why(work)), ...tags(stream)),
     );
+}
+
+/**
+ * The text that explains a state, with our commands as code.
+ * @param {Stream["work"]} work
+ */
+export function why(work) {
+    return work.why.split(/`(leasewarden [^`]+)`/).map((part, index) => (index % 2 ? element("code", {}, part) : part));
 }
 
 /** @param {Stream} stream */
