@@ -64,10 +64,9 @@ impl Labeler {
     /// Users cannot guess the label of a stream whose name is encoded.
     fn log_new(&self, terms: &Terms) {
         let known = self.terms.borrow();
-        for label in terms.keys().filter(|label| !known.contains_key(*label)).cloned() {
-            emit(
-                move || tracing::info!(target: targets::LABEL, "a Service can select the leader with {label}=true"),
-            );
+        for label in terms.keys().filter(|label| !known.contains_key(*label)) {
+            let text = format!("a Service can select the leader with {label}=true");
+            emit(move || tracing::info!(target: targets::LABEL, "{text}"));
         }
     }
 

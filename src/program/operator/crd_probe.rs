@@ -54,7 +54,11 @@ mod tests {
         let probe = CrdProbe::default();
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        let admitted = |from, to| Vec::from_iter((from..to).filter(|second| probe.admit(at(*second))));
+        let admitted = |from, to| {
+            (from..to)
+                .filter(|second| probe.admit(at(*second)))
+                .collect::<Vec<_>>()
+        };
         assert_eq!(admitted(0, 80), [0, 30, 60]);
         probe.record(false, at(80));
         assert_eq!(admitted(80, 120), [110]);
