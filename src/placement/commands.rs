@@ -208,7 +208,7 @@ impl Command {
             ))),
             None if replica == replica_name(&leader.holder) => {
                 warn(format!(
-                    "{stream} is still on {replica}, because no standby elsewhere took over. To move it, another replica must wait for its lock"
+                    "{stream} is still on {replica}. Unless a second process there has taken over, it has no standby. To move it, start a replica elsewhere"
                 ));
                 Ok(next)
             }

@@ -188,8 +188,8 @@ async fn a_transfer_works_or_says_why_not(stream: &Stream<'_>) {
             NeverSeen => output.assert(1, "there is no stream"),
             MinimumHold | HoldAfterStall => output.assert(1, "only its minimum hold is left"),
             Paused => output.assert(1, "is paused"),
-            // These have a leader at some moments.
-            Failing | Moving if output.stderr.is_empty() => output.assert(0, "_"),
+            // These have a leader at some moments. All replicas are on one machine.
+            Failing | Moving if output.stderr.contains("is still on") => output.assert(0, "_"),
             Idle | Failing | Moving => output.assert(1, "nobody leads"),
         };
     }
