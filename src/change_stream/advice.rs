@@ -38,7 +38,7 @@ mod tests {
     use super::{super::FollowError, *};
 
     #[test]
-    fn e7_advice_names_its_own_stream_and_never_another() {
+    fn advice_names_its_own_stream_and_never_another() {
         let [orders, other] = ["eu orders", "other"].map(|name| StreamName::new(name).unwrap());
         let text = || FollowError::Handler("no".into()).to_string();
         note_stream(&orders);

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn e4_an_error_of_a_job_is_a_failure_without_its_text() {
+    async fn an_error_of_a_job_is_a_failure_without_its_text() {
         for (manner, outcome, cause) in FAILURES.into_iter().chain([("succeeds", Finished, None)]) {
             let store = Store::new();
             let leadership = store.elector(15).try_lead("export").await.unwrap();
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn e4_an_error_of_a_service_is_a_failure_unless_it_was_asked_to_stop() {
+    async fn an_error_of_a_service_is_a_failure_unless_it_was_asked_to_stop() {
         for (manner, outcome, cause) in FAILURES.into_iter().chain([("is cancelled", Stopped, None)]) {
             let store = Store::new();
             let coordinator = LeaderElectionCoordinator::new(store.elector(15));

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn e7_only_an_endless_pause_has_no_date() {
+    fn only_an_endless_pause_has_no_date() {
         let (pause, longest) = ("paused: migration (kim)", crate::Ttl::MAX.as_duration());
         for (holder, length, has_date) in [
             (pause, longest, false),

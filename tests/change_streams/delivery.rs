@@ -40,7 +40,7 @@ async fn a_follower_of_mongodb_keeps_its_promises() {
         a_leadership_without_a_token_is_refused(shop("noop").await).boxed_local(),
         forms::the_guides_hook_waits_for_its_target(shop("outage").await).boxed_local(),
         batches::a_replay_goes_on_after_a_panic(shop("replay").await).boxed_local(),
-        forms::c11_each_form_of_a_closure_works(shop("forms").await).boxed_local(),
+        forms::each_form_of_a_closure_works(shop("forms").await).boxed_local(),
         batches::each_batch_is_saved_before_the_next(shop("batches").await).boxed_local(),
         batches::a_failed_batch_is_tried_event_by_event(shop("singly").await).boxed_local(),
         batches::a_panic_reaches_the_hook_and_then_the_caller(shop("panic").await).boxed_local(),

@@ -1,4 +1,4 @@
-//! C11: the forms of handlers and hooks that people write compile, also in a task of their own, and each gets its event.
+//! The forms of handlers and hooks that people write compile, also in a task of their own, and each gets its event.
 
 use std::{future::ready, io::Write, sync::Arc, time::Duration};
 
@@ -44,7 +44,7 @@ async fn stop(_: Failure) -> Result<Decision, HandlerError> {
 }
 
 /// Each form fails on the same event, so that the next one gets it too.
-pub(crate) async fn c11_each_form_of_a_closure_works(shop: Shop) {
+pub(crate) async fn each_form_of_a_closure_works(shop: Shop) {
     shop.backlog([0]).await;
     let (leadership, orders) = (shop.lead().await, shop.collection("orders"));
     let follower = shop.orders().on_failure(stop);

@@ -16,7 +16,7 @@ use crate::{
 const WATCHDOG: Duration = Duration::from_secs(8);
 
 #[tokio::test]
-async fn w7_a_watchdog_spares_a_quiet_stream_of_mongodb_and_ends_a_handler_that_hangs() {
+async fn a_watchdog_spares_a_quiet_stream_of_mongodb_and_ends_a_handler_that_hangs() {
     let mongo = replica_set(&[]).await;
     let (quiet, slow) = (Shop::new(&mongo, "quiet").await, Shop::new(&mongo, "slow").await);
     join!(only_a_hang_stalls(quiet), a_failed_batch_is_progress(slow));

@@ -9,18 +9,17 @@ use tokio::io::AsyncReadExt;
 use crate::{
     client::{Client, LONG, Program, keeps_finishing},
     jobs::{
-        h2_a_failure_says_how_to_compete_again, h3_work_that_returns_at_once_gets_a_warning,
-        h4_a_job_runs_on_one_replica_and_says_so, h4_a_limited_wait_ends_but_never_stops_the_work,
-        h4_an_outage_is_never_taken_for_another_leader,
-        h4_the_server_of_an_earlier_release_is_too_old_for_a_job,
+        a_failure_says_how_to_compete_again, a_job_runs_on_one_replica_and_says_so,
+        a_limited_wait_ends_but_never_stops_the_work, an_outage_is_never_taken_for_another_leader,
+        the_server_of_an_earlier_release_is_too_old_for_a_job, work_that_returns_at_once_gets_a_warning,
     },
-    mistakes::h7_each_wrong_argument_is_named,
+    mistakes::each_wrong_argument_is_named,
     scripted::Scripted,
     server::Server,
     work::{
-        w3_the_lock_says_how_the_work_has_ended, w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs,
-        w13_it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog,
-        w13_the_end_of_a_released_client_is_no_failure,
+        a_watchdog_spares_slow_work_and_ends_work_that_hangs,
+        it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog,
+        the_end_of_a_released_client_is_no_failure, the_lock_says_how_the_work_has_ended,
     },
 };
 
@@ -36,20 +35,20 @@ macro_rules! suite {
                 a_shutdown_ends_the_wait,
                 failed_work_and_wrong_settings_are_errors,
                 only_the_server_sees_the_bearer_token,
-                w3_the_lock_says_how_the_work_has_ended,
-                w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs,
-                w13_it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog
+                the_lock_says_how_the_work_has_ended,
+                a_watchdog_spares_slow_work_and_ends_work_that_hangs,
+                it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog
                 $(, $more)*
             );
             $(suite!(@$jobs $language, $program);)?
 
             suite!(@released middle_release, [Release::new("0.1.1")], $language, $program,
-                w13_the_end_of_a_released_client_is_no_failure
+                the_end_of_a_released_client_is_no_failure
                 $(, $more)*
             );
             suite!(@released earlier_release, Release::since("0.1.2"), $language, $program,
-                w3_the_lock_says_how_the_work_has_ended,
-                w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs
+                the_lock_says_how_the_work_has_ended,
+                a_watchdog_spares_slow_work_and_ends_work_that_hangs
                 $(, $more)*
             );
         }
@@ -70,13 +69,13 @@ macro_rules! suite {
     };
     (@jobs $language:literal, $program:literal) => {
         suite!(@tests $language, $program,
-            h2_a_failure_says_how_to_compete_again,
-            h3_work_that_returns_at_once_gets_a_warning,
-            h4_a_job_runs_on_one_replica_and_says_so,
-            h4_a_limited_wait_ends_but_never_stops_the_work,
-            h4_an_outage_is_never_taken_for_another_leader,
-            h4_the_server_of_an_earlier_release_is_too_old_for_a_job,
-            h7_each_wrong_argument_is_named
+            a_failure_says_how_to_compete_again,
+            work_that_returns_at_once_gets_a_warning,
+            a_job_runs_on_one_replica_and_says_so,
+            a_limited_wait_ends_but_never_stops_the_work,
+            an_outage_is_never_taken_for_another_leader,
+            the_server_of_an_earlier_release_is_too_old_for_a_job,
+            each_wrong_argument_is_named
         );
     };
     (@tests $language:literal, $program:literal, $($case:ident),*) => {$(

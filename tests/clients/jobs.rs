@@ -29,7 +29,7 @@ async fn tick(replica: &mut Program, line: &str) -> String {
     replica.prints("job").await
 }
 
-pub(crate) async fn h2_a_failure_says_how_to_compete_again(client: Client) {
+pub(crate) async fn a_failure_says_how_to_compete_again(client: Client) {
     let server = Server::new().await;
     let mut ends = client.start(&server.url, "again");
     ends.touch("fail");
@@ -38,7 +38,7 @@ pub(crate) async fn h2_a_failure_says_how_to_compete_again(client: Client) {
         .await;
 }
 
-pub(crate) async fn h3_work_that_returns_at_once_gets_a_warning(client: Client) {
+pub(crate) async fn work_that_returns_at_once_gets_a_warning(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let mut program = client.start(&server.url, "returns");
@@ -53,7 +53,7 @@ pub(crate) async fn h3_work_that_returns_at_once_gets_a_warning(client: Client) 
     );
 }
 
-pub(crate) async fn h4_a_job_runs_on_one_replica_and_says_so(client: Client) {
+pub(crate) async fn a_job_runs_on_one_replica_and_says_so(client: Client) {
     let server = Server::new().await;
     let mut sidecar = server.start().await;
     let mut without_hold = scheduled(&client, &server.url, "0");
@@ -83,7 +83,7 @@ pub(crate) async fn h4_a_job_runs_on_one_replica_and_says_so(client: Client) {
     .await;
 }
 
-pub(crate) async fn h4_a_limited_wait_ends_but_never_stops_the_work(client: Client) {
+pub(crate) async fn a_limited_wait_ends_but_never_stops_the_work(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let mut leader = server.lead().await;
@@ -107,7 +107,7 @@ pub(crate) async fn h4_a_limited_wait_ends_but_never_stops_the_work(client: Clie
     }
 }
 
-pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Client) {
+pub(crate) async fn an_outage_is_never_taken_for_another_leader(client: Client) {
     let server = Server::new().await;
     let mut job = scheduled(&client, &server.url, "0");
     let is_outage = |answer: String| {
@@ -139,7 +139,7 @@ pub(crate) async fn h4_an_outage_is_never_taken_for_another_leader(client: Clien
     assert!(job.prints("job").await.starts_with("refused stopping"));
 }
 
-pub(crate) async fn h4_the_server_of_an_earlier_release_is_too_old_for_a_job(client: Client) {
+pub(crate) async fn the_server_of_an_earlier_release_is_too_old_for_a_job(client: Client) {
     for release in Release::without_reports() {
         let server = Server::new().await;
         let _sidecar = server.start_released(&release).await;

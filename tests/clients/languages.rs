@@ -79,7 +79,7 @@ async fn bash_passes_on_input_output_and_the_exit_code_and_counts_milliseconds()
 }
 
 #[tokio::test]
-async fn w4_java_frameworks_get_their_locks_and_shedlock_reports_finished_runs() {
+async fn java_frameworks_get_their_locks_and_shedlock_reports_finished_runs() {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     keeps_the_contract(&server, None).await;
@@ -112,7 +112,7 @@ async fn the_java_adapters_of_an_earlier_release_work() {
 }
 
 #[tokio::test]
-async fn w13_the_java_adapters_work_with_the_server_of_an_earlier_release() {
+async fn the_java_adapters_work_with_the_server_of_an_earlier_release() {
     for release in Release::without_reports() {
         let server = Server::new().await;
         let _sidecar = server.start_released(&release).await;
@@ -131,7 +131,7 @@ async fn keeps_the_contract(server: &Server, release: Option<&Release>) {
 }
 
 #[tokio::test]
-async fn h5_java_releases_and_extends_a_shedlock_lock_when_the_server_is_back() {
+async fn java_releases_and_extends_a_shedlock_lock_when_the_server_is_back() {
     let server = Server::new().await;
     let folder = installed("java", None);
     let class_path = ["leasewarden.jar", "libraries/*", "adapters"].map(|part| folder.join(part));
@@ -161,7 +161,7 @@ async fn h5_java_releases_and_extends_a_shedlock_lock_when_the_server_is_back() 
 }
 
 #[tokio::test]
-async fn h6_jest_can_require_the_node_package() {
+async fn jest_can_require_the_node_package() {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let mut jest = command("node");

@@ -91,7 +91,7 @@ an interrupt that the work handles =>
 lockAtLeastFor without a unit  => warning: lockAtLeastFor of "d" is only 30 ms
 "#;
 
-pub(crate) async fn h7_each_wrong_argument_is_named(client: Client) {
+pub(crate) async fn each_wrong_argument_is_named(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let folder = installed(client.language, None);

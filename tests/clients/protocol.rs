@@ -67,14 +67,14 @@ async fn all_clients_name_the_store(server: &Server, release: Option<&Release>) 
 }
 
 #[tokio::test]
-async fn e2_python_node_java_and_bash_say_why_the_server_cannot_compete() {
+async fn python_node_java_and_bash_say_why_the_server_cannot_compete() {
     let server = server_without_a_store();
     let _sidecar = server.start().await;
     all_clients_name_the_store(&server, None).await;
 }
 
 #[tokio::test]
-async fn e2_python_node_java_and_bash_of_an_earlier_release_say_why_too() {
+async fn python_node_java_and_bash_of_an_earlier_release_say_why_too() {
     let server = server_without_a_store();
     let _sidecar = server.start().await;
     for release in Release::since("0.1.3") {
@@ -83,7 +83,7 @@ async fn e2_python_node_java_and_bash_of_an_earlier_release_say_why_too() {
 }
 
 #[tokio::test]
-async fn e2_bash_of_a_middle_release_keeps_waiting_while_python_node_and_java_say_why() {
+async fn bash_of_a_middle_release_keeps_waiting_while_python_node_and_java_say_why() {
     let server = server_without_a_store();
     let _sidecar = server.start().await;
     // It takes a line with a code for the end.

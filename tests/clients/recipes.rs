@@ -293,7 +293,7 @@ async fn spring_boot_with_shedlock() {
 }
 
 #[tokio::test]
-async fn f1_spring_boot_gets_ready_and_stops_its_beans_only_after_the_work() {
+async fn spring_boot_gets_ready_and_stops_its_beans_only_after_the_work() {
     let (mut java, folder) = (spring(0), tempfile::tempdir().unwrap());
     let server = Server::on(Store::file());
     let _sidecar = server.start().await;

@@ -25,7 +25,7 @@ async fn after(server: &Server, mut program: Program, code: i32) -> Value {
     server.work("orders").await
 }
 
-pub(crate) async fn w3_the_lock_says_how_the_work_has_ended(client: Client) {
+pub(crate) async fn the_lock_says_how_the_work_has_ended(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let failure = match client.language {
@@ -63,7 +63,7 @@ pub(crate) async fn w3_the_lock_says_how_the_work_has_ended(client: Client) {
     assert_eq!(work, json!({"outcome": "finished", "finished": 1}));
 }
 
-pub(crate) async fn w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs(client: Client) {
+pub(crate) async fn a_watchdog_spares_slow_work_and_ends_work_that_hangs(client: Client) {
     let server = Server::new().await;
     watched(&client, &server, "0").fails_with("at least").await;
 
@@ -87,7 +87,7 @@ pub(crate) async fn w6_w7_a_watchdog_spares_slow_work_and_ends_work_that_hangs(c
     tokio::join!(program.ends_after(Signal::TERM), slow.ends_after(Signal::TERM));
 }
 
-pub(crate) async fn w13_it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog(
+pub(crate) async fn it_works_with_the_server_of_an_earlier_release_but_not_without_its_watchdog(
     client: Client,
 ) {
     for release in Release::without_reports() {
@@ -106,7 +106,7 @@ pub(crate) async fn w13_it_works_with_the_server_of_an_earlier_release_but_not_w
     }
 }
 
-pub(crate) async fn w13_the_end_of_a_released_client_is_no_failure(client: Client) {
+pub(crate) async fn the_end_of_a_released_client_is_no_failure(client: Client) {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let mut program = client.start(&server.url, "again");
@@ -118,7 +118,7 @@ pub(crate) async fn w13_the_end_of_a_released_client_is_no_failure(client: Clien
 }
 
 #[tokio::test]
-async fn w6_a_standby_takes_over_from_a_frozen_python_client_only_after_its_time() {
+async fn a_standby_takes_over_from_a_frozen_python_client_only_after_its_time() {
     let (server, python) = (Server::new().await, Client::new("python", "client.py", None));
     let _sidecar = server.start().await;
     let mut frozen = watched(&python, &server, "4000");
@@ -143,7 +143,7 @@ async fn w6_a_standby_takes_over_from_a_frozen_python_client_only_after_its_time
 }
 
 #[tokio::test]
-async fn w3_a_client_that_is_killed_has_failed() {
+async fn a_client_that_is_killed_has_failed() {
     let server = Server::new().await;
     let _sidecar = server.start().await;
     let programs = [

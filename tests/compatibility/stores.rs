@@ -37,21 +37,21 @@ async fn takes_turns_with_a_command_that_fails(release: &Release, store: Store) 
 }
 
 #[tokio::test]
-async fn w13_a_release_gets_no_false_failure_in_redis() {
+async fn a_release_gets_no_false_failure_in_redis() {
     for release in Release::without_reports() {
         takes_turns_with_a_command_that_fails(&release, Store::redis().await).await;
     }
 }
 
 #[tokio::test]
-async fn w13_a_release_gets_no_false_failure_in_mongodb() {
+async fn a_release_gets_no_false_failure_in_mongodb() {
     for release in Release::without_reports() {
         takes_turns_with_a_command_that_fails(&release, Store::mongodb().await).await;
     }
 }
 
 #[tokio::test]
-async fn w13_a_release_gets_no_false_failure_in_a_file() {
+async fn a_release_gets_no_false_failure_in_a_file() {
     for release in Release::without_reports() {
         takes_turns_with_a_command_that_fails(&release, Store::file()).await;
     }

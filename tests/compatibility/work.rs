@@ -8,7 +8,7 @@ use crate::support::Stage;
 
 with_each_release! {
     without_reports:
-    w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure,
+    a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure,
     after_a_rollback_the_released_operator_removes_the_state_and_shows_new_replicas,
 }
 
@@ -28,7 +28,7 @@ async fn status(objects: &kube::Api<DynamicObject>, fits: impl Fn(&Value) -> boo
     .await
 }
 
-async fn w13_a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure(release: &Release) {
+async fn a_released_replica_that_takes_turns_with_a_new_one_is_never_a_failure(release: &Release) {
     let stages = Stage::both(release, Store::kubernetes().await);
     let objects = stages[1].install_crd().await;
     let _operator = stages[1].operator().await;

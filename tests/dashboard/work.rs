@@ -33,7 +33,7 @@ fn run(streams: &Streams, options: &[&str], script: &str) -> Process {
 }
 
 #[tokio::test]
-async fn w2_failing_work_comes_first_with_its_code_and_count() {
+async fn failing_work_comes_first_with_its_code_and_count() {
     let (streams, _proxy) = Streams::in_leases().await;
     streams.lead("calm", "a").await;
     let dashboard = streams.dashboard(&[]).await;
@@ -54,7 +54,7 @@ async fn w2_failing_work_comes_first_with_its_code_and_count() {
 }
 
 #[tokio::test]
-async fn w4_a_job_is_idle_and_its_minimum_hold_ends_as_released() {
+async fn a_job_is_idle_and_its_minimum_hold_ends_as_released() {
     let (streams, _proxy) = Streams::in_leases().await;
     let dashboard = streams.dashboard(&[]).await;
     assert_eq!(run(&streams, &["--min-hold=5s"], "true").code().await, Some(0));
@@ -70,7 +70,7 @@ async fn w4_a_job_is_idle_and_its_minimum_hold_ends_as_released() {
 }
 
 #[tokio::test]
-async fn a7_a_job_in_a_file_is_healthy_during_a_run_and_no_load_during_its_hold() {
+async fn a_job_in_a_file_is_healthy_during_a_run_and_no_load_during_its_hold() {
     let streams = Streams::in_a_file();
     let dashboard = streams.dashboard(&[]).await;
     for (runs, hold) in [0, 0, 0, 0, 0, 0, 3600].into_iter().enumerate() {
@@ -92,7 +92,7 @@ async fn a7_a_job_in_a_file_is_healthy_during_a_run_and_no_load_during_its_hold(
 }
 
 #[tokio::test]
-async fn a7_the_streams_of_a_deleted_namespace_go() {
+async fn the_streams_of_a_deleted_namespace_go() {
     let (streams, _proxy) = Streams::in_leases().await;
     let namespace = streams.namespace();
     streams.lead("orders", "a").await;
@@ -130,7 +130,7 @@ async fn a7_the_streams_of_a_deleted_namespace_go() {
 }
 
 #[tokio::test]
-async fn w6_a_stall_is_named() {
+async fn a_stall_is_named() {
     let (streams, _proxy) = Streams::in_leases().await;
     let dashboard = streams.dashboard(&[]).await;
     let _frozen = run(&streams, &["--watchdog=1s"], "exec /bin/sleep 3600");
@@ -142,7 +142,7 @@ async fn w6_a_stall_is_named() {
 }
 
 #[tokio::test]
-async fn w12_a_leader_that_is_behind_comes_before_the_others() {
+async fn a_leader_that_is_behind_comes_before_the_others() {
     let (streams, _proxy) = Streams::in_leases().await;
     for (stream, lag) in [("calm", 2), ("orders", 600)] {
         streams.lead(stream, "a").await;

@@ -79,7 +79,7 @@ async fn two_replicas() {
 }
 
 #[tokio::test]
-async fn r5_a_standby_lists_its_objects_and_a_leader_without_them_releases_at_once() {
+async fn a_standby_lists_its_objects_and_a_leader_without_them_releases_at_once() {
     let mut ns = Namespace::new("warm").await;
     let (proxy, locks) = (ns.behind_proxy(), ns.locks());
     ns.put_into_kubeconfig();

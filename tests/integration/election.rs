@@ -56,7 +56,7 @@ async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
 }
 
 #[tokio::test]
-async fn r10_a_standby_knows_who_leads_without_a_request() {
+async fn a_standby_knows_who_leads_without_a_request() {
     let ns = Namespace::new("who").await;
     let proxy = ns.proxy();
     granted(&ns.locks(), "orders", "pod-a_1f0c", secs(HOUR)).await;

@@ -43,7 +43,7 @@ where
 }
 
 #[tokio::test]
-async fn w3_panics_of_two_replicas_are_counted_without_their_text() {
+async fn panics_of_two_replicas_are_counted_without_their_text() {
     let ns = Namespace::new("panics").await;
     let replicas = ["a", "b"].map(|name| {
         let elector = Replica::new(ns.locks(), name, STEADY_TTL).elector;
@@ -61,7 +61,7 @@ async fn w3_panics_of_two_replicas_are_counted_without_their_text() {
 }
 
 #[tokio::test]
-async fn w6_a_future_that_never_wakes_is_replaced_without_a_wait_for_the_ttl() {
+async fn a_future_that_never_wakes_is_replaced_without_a_wait_for_the_ttl() {
     let ns = Namespace::new("never-wakes").await;
     let _hangs = coordinate(watched(&ns, 3600), |_| pending());
     eventually("it leads", async || !term(&ns).await.is_null()).await;
@@ -70,7 +70,7 @@ async fn w6_a_future_that_never_wakes_is_replaced_without_a_wait_for_the_ttl() {
 }
 
 #[tokio::test]
-async fn w6_a_blocked_thread_keeps_its_lock_until_that_expires_and_is_fenced_when_it_wakes() {
+async fn a_blocked_thread_keeps_its_lock_until_that_expires_and_is_fenced_when_it_wakes() {
     let ns = Namespace::new("blocked").await;
     let leadership = watched(&ns, STEADY_TTL).lead("orders").await.unwrap();
     let (wake, woken) = mpsc::channel::<TokenChecker>();
@@ -138,7 +138,7 @@ async fn a_stall_is_reported_although_the_renewal_before_it_has_no_reply() {
 }
 
 #[tokio::test]
-async fn w5_a_failure_outlasts_a_pause_and_ends_with_a_finished_run() {
+async fn a_failure_outlasts_a_pause_and_ends_with_a_finished_run() {
     let ns = Namespace::new("job-fails").await;
     let elector = Replica::new(ns.locks(), "a", 3600).elector;
     let job = elector.try_lead("orders").await.unwrap();

@@ -72,7 +72,7 @@ async fn runs_once_behind(port: u16, url: fn(u16) -> String) {
 }
 
 #[tokio::test]
-async fn j1_j3_on_leases() {
+async fn a_job_runs_once_on_leases() {
     let mut ns = Namespace::new("job-outage").await;
     let proxy = ns.behind_proxy();
     let silence = || {
@@ -85,13 +85,13 @@ async fn j1_j3_on_leases() {
 }
 
 #[tokio::test]
-async fn j1_j3_on_redis() {
+async fn a_job_runs_once_on_redis() {
     let server = Redis::start("").await;
     runs_once_behind(server.port, |port| format!("redis://127.0.0.1:{port}")).await;
 }
 
 #[tokio::test]
-async fn j3_on_redis_cron_hears_if_another_replica_was_quicker() {
+async fn on_redis_cron_hears_if_another_replica_was_quicker() {
     let (server, folder) = (Redis::start("").await, tempfile::tempdir().unwrap());
     let network = Network::to(server.port).await;
     let job = |port: u16, wait: &str| {
@@ -114,7 +114,7 @@ mod mongodb {
     use super::*;
 
     #[tokio::test]
-    async fn j1_j3() {
+    async fn a_job_runs_once() {
         let mongo = Mongo::replica_set().await;
         let url = |port| format!("mongodb://127.0.0.1:{port}/shop?directConnection=true");
         runs_once_behind(mongo.members[0].port, url).await;

@@ -65,7 +65,7 @@ impl User {
     }
 }
 
-async fn w2_a_command_that_fails_at_each_start_is_failing_between_its_runs(user: &User) {
+async fn a_command_that_fails_at_each_start_is_failing_between_its_runs(user: &User) {
     user.job("broken", &[], 0).await;
     let watch = Process::start(&mut user.0.command(&["status", "--watch", "-owide"]));
     for _ in 0..3 {
@@ -109,7 +109,7 @@ async fn w2_a_command_that_fails_at_each_start_is_failing_between_its_runs(user:
     assert_eq!(user.listed("broken").await, Value::Null);
 }
 
-async fn w4_a_minimum_hold_shows_how_the_job_ended(user: &User) {
+async fn a_minimum_hold_shows_how_the_job_ended(user: &User) {
     let hold = ["--no-wait", "--min-hold=1h"];
     user.job("backup", &hold, 3).await;
     user.sees("backup", "Failing", "Failed once").await;
@@ -119,7 +119,7 @@ async fn w4_a_minimum_hold_shows_how_the_job_ended(user: &User) {
     user.sees("backup", "Idle", "The last run finished").await;
 }
 
-async fn w4_a_minimum_hold_that_runs_out_is_no_crash(user: &User) {
+async fn a_minimum_hold_that_runs_out_is_no_crash(user: &User) {
     user.job("short", &["--no-wait", "--min-hold=12s"], 0).await;
     user.sees("short", "Idle", "stays held for its minimum hold")
         .await;
@@ -139,7 +139,7 @@ async fn w4_a_minimum_hold_that_runs_out_is_no_crash(user: &User) {
     assert_eq!(user.listed("short").await["state"], "Leading");
 }
 
-async fn w6_a_stalled_leader_is_failing_while_it_holds_the_lock(user: &User) {
+async fn a_stalled_leader_is_failing_while_it_holds_the_lock(user: &User) {
     let elector = user
         .elector("a", 3600)
         .watchdog(Duration::from_millis(100))
@@ -153,7 +153,7 @@ async fn w6_a_stalled_leader_is_failing_while_it_holds_the_lock(user: &User) {
     assert_eq!(row["holder"], Value::Null);
 }
 
-async fn w6_a_standby_replaces_a_leader_whose_thread_is_blocked(user: &User) {
+async fn a_standby_replaces_a_leader_whose_thread_is_blocked(user: &User) {
     let elector = user.elector("a", 6).watchdog(Duration::from_millis(100)).unwrap();
     let blocked = elector.lead("blocked").await.unwrap();
     let next = within("it leads", user.elector("b", 3600).lead("blocked"))
@@ -189,7 +189,7 @@ async fn a_killed_leader_counts_as_a_failure(user: &User) {
         .await;
 }
 
-async fn w8_doctor_knows_whether_a_watchdog_is_set(user: &User) {
+async fn doctor_knows_whether_a_watchdog_is_set(user: &User) {
     let elector = user.elector("a", 3600);
     let _unwatched = elector.lead("unwatched").await.unwrap();
     let _watched = elector.watchdog(HOUR).unwrap().lead("watched").await.unwrap();
@@ -201,7 +201,7 @@ async fn w8_doctor_knows_whether_a_watchdog_is_set(user: &User) {
         .assert(0, "with a watchdog of 3600s");
 }
 
-async fn w10_a_move_that_waits_for_the_work_is_failing(user: &User) {
+async fn a_move_that_waits_for_the_work_is_failing(user: &User) {
     let deaf = "trap '' TERM; echo works; exec sleep 600";
     // With a shorter TTL, `run` would end the command if the store stood still for 3 s.
     let mut leader = Process::start(
@@ -217,7 +217,7 @@ async fn w10_a_move_that_waits_for_the_work_is_failing(user: &User) {
     assert!(row["holder"].is_string(), "{row}");
 }
 
-async fn e6_doctor_tells_a_job_from_a_typo_and_from_a_lost_lock(user: &User) {
+async fn doctor_tells_a_job_from_a_typo_and_from_a_lost_lock(user: &User) {
     let doctor = async |stream: &str| user.runs(&format!("doctor {stream} --ttl=1h")).await;
     user.job("report", &[], 0).await;
     doctor("report").await.assert(0, "hint  nobody leads report");
@@ -248,11 +248,11 @@ async fn e6_doctor_tells_a_job_from_a_typo_and_from_a_lost_lock(user: &User) {
 async fn cases_of_each_store(user: &User) {
     tokio::join!(
         async {
-            w2_a_command_that_fails_at_each_start_is_failing_between_its_runs(user).await;
-            w4_a_minimum_hold_shows_how_the_job_ended(user).await;
+            a_command_that_fails_at_each_start_is_failing_between_its_runs(user).await;
+            a_minimum_hold_shows_how_the_job_ended(user).await;
         },
-        w4_a_minimum_hold_that_runs_out_is_no_crash(user),
-        e6_doctor_tells_a_job_from_a_typo_and_from_a_lost_lock(user),
+        a_minimum_hold_that_runs_out_is_no_crash(user),
+        doctor_tells_a_job_from_a_typo_and_from_a_lost_lock(user),
     );
 }
 
@@ -303,12 +303,12 @@ mod file {
         tokio::join!(
             cases_of_each_store(user),
             async {
-                w6_a_stalled_leader_is_failing_while_it_holds_the_lock(user).await;
-                w8_doctor_knows_whether_a_watchdog_is_set(user).await;
+                a_stalled_leader_is_failing_while_it_holds_the_lock(user).await;
+                doctor_knows_whether_a_watchdog_is_set(user).await;
             },
-            w6_a_standby_replaces_a_leader_whose_thread_is_blocked(user),
+            a_standby_replaces_a_leader_whose_thread_is_blocked(user),
             a_killed_leader_counts_as_a_failure(user),
-            w10_a_move_that_waits_for_the_work_is_failing(user),
+            a_move_that_waits_for_the_work_is_failing(user),
         );
     }
 

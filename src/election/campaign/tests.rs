@@ -72,7 +72,7 @@ async fn only_the_leader_runs_work_and_both_know_who_that_is() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r3_a_leader_that_is_cut_off_stops_in_each_way_and_leads_again() {
+async fn a_leader_that_is_cut_off_stops_in_each_way_and_leads_again() {
     for outage in Outage::ALL {
         let store = Store::new();
         let election = store.elector(15).campaign("orders").unwrap();

@@ -20,7 +20,7 @@ fn job(store: &std::sync::Arc<Store>, hold: f64) -> LeaderElector {
 }
 
 #[tokio::test(start_paused = true)]
-async fn j1_a_job_that_is_due_in_an_outage_runs_on_one_replica() {
+async fn a_job_that_is_due_in_an_outage_runs_on_one_replica() {
     // After 13.3 s, the first grant arrives with too little time for a renewal.
     for (outage, length) in [Outage::Fails, Outage::Waits]
         .into_iter()
@@ -39,7 +39,7 @@ async fn j1_a_job_that_is_due_in_an_outage_runs_on_one_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn j1_a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minute() {
+async fn a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minute() {
     for (hold, took) in [(0.0, 5.0), (4.0, 5.0), (40.0, 20.0), (1800.0, 60.0)] {
         for outage in Outage::ALL {
             let (store, began) = (Store::new(), Instant::now());
@@ -55,7 +55,7 @@ async fn j1_a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minut
 }
 
 #[tokio::test(start_paused = true)]
-async fn j3_a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_hold() {
+async fn a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_hold() {
     for outage in Outage::ALL {
         for (works, outcome) in [(1.0, Outcome::Finished), (16.0, Outcome::Failed)] {
             let (store, began) = (Store::new(), Instant::now());
@@ -81,7 +81,7 @@ async fn j3_a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn j3_the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
+async fn the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
     for (outage, is_taken) in [(20.0, true), (3600.0, false)] {
         let store = Store::new();
         let elector = job(&store, 100.0);

@@ -41,7 +41,7 @@ fn problem(coordinator: &LeaderElectionCoordinator) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r4_after_a_loss_it_competes_again_after_the_drain_timeout_and_releases_nothing() {
+async fn after_a_loss_it_competes_again_after_the_drain_timeout_and_releases_nothing() {
     let store = Store::new();
     let (coordinator, kept) = leaks(store.elector(15).drain_timeout(secs(30.0))).await;
     store.fail(Outage::Fails, 20.0);
@@ -63,7 +63,7 @@ async fn r4_after_a_loss_it_competes_again_after_the_drain_timeout_and_releases_
 }
 
 #[tokio::test(start_paused = true)]
-async fn r4_after_a_stall_or_a_failure_it_waits_for_the_clone_and_says_so() {
+async fn after_a_stall_or_a_failure_it_waits_for_the_clone_and_says_so() {
     for stalls in [true, false] {
         let store = Store::new();
         let watchdog = if stalls { 5.0 } else { 5000.0 };

@@ -25,7 +25,7 @@ async fn work_for(leadership: &Leadership, rounds: u32, each: f64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn w6_hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_standby_go_first() {
+async fn hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_standby_go_first() {
     let locks = Store::new();
     let elector = watching(&locks, 15.0);
     let leadership = elector.lead("orders").await.unwrap();
@@ -48,7 +48,7 @@ async fn w6_hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_stand
 }
 
 #[tokio::test(start_paused = true)]
-async fn w6_the_lock_of_a_blocked_thread_expires_a_ttl_after_the_stall_is_reported() {
+async fn the_lock_of_a_blocked_thread_expires_a_ttl_after_the_stall_is_reported() {
     let locks = Store::new();
     let blocked = watching(&locks, 15.0).lead("orders").await.unwrap();
     let hung = Instant::now();
@@ -106,7 +106,7 @@ async fn a_stall_during_an_outage_ends_the_work_and_its_retries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn w7_slow_work_and_a_long_drain_that_show_progress_are_never_stopped() {
+async fn slow_work_and_a_long_drain_that_show_progress_are_never_stopped() {
     let locks = Store::new();
     let leadership = watching(&locks, 60.0).lead("orders").await.unwrap();
     work_for(&leadership, 20, 59.0).await;
@@ -132,7 +132,7 @@ fn ask_to_move(locks: &Store, leadership: &Leadership) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn w10_a_move_that_waits_for_a_ttl_without_progress_is_a_problem() {
+async fn a_move_that_waits_for_a_ttl_without_progress_is_a_problem() {
     let locks = Store::new();
     let leadership = locks.elector(15).lead("orders").await.unwrap();
     sleep(secs(100.0)).await;
@@ -200,7 +200,7 @@ async fn a_failure_is_a_problem_until_the_work_has_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn w3_a_panic_is_a_failure_without_its_text_unless_the_work_goes_on() {
+async fn a_panic_is_a_failure_without_its_text_unless_the_work_goes_on() {
     for (later, progress, is_failure) in [(1.0, false, true), (1.0, true, false), (61.0, false, false)] {
         let locks = Store::new();
         let leadership = locks.elector(15).lead("orders").await.unwrap();

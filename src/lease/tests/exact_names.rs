@@ -24,7 +24,7 @@ fn held_by_another_tool() -> Server {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r8_only_an_exact_name_shares_the_lease_of_another_tool() {
+async fn only_an_exact_name_shares_the_lease_of_another_tool() {
     for (naming, wait, lease) in [(Naming::Exact, 15, NAME), (Naming::Derived, 0, &lease_name(NAME))] {
         let server = held_by_another_tool();
         let a = Process::with_naming(&server, "a", naming);
@@ -37,7 +37,7 @@ async fn r8_only_an_exact_name_shares_the_lease_of_another_tool() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn r8_a_replica_stands_by_until_all_with_the_other_naming_are_gone() {
+async fn a_replica_stands_by_until_all_with_the_other_naming_are_gone() {
     for (old, new) in SWITCHES {
         let server = Server::new();
         let [a, b] = ["a", "b"].map(|id| Process::with_naming(&server, id, old.clone()));

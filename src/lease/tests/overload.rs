@@ -158,7 +158,7 @@ async fn carries_what_fits(outage: u32, load: fn(u32) -> Load, capacities: &[u32
 }
 
 #[tokio::test(start_paused = true)]
-async fn o1_with_half_the_capacity_the_streams_that_fit_keep_their_leaders() {
+async fn with_half_the_capacity_the_streams_that_fit_keep_their_leaders() {
     carries_what_fits(0, Load::Queues, &[10]).await;
 }
 

@@ -121,7 +121,7 @@ async fn scenario_07_of_two_replicas_with_the_same_name_only_one_leads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn case_c2_a_lease_held_for_68_years_by_nobody_is_free_soon_after_it_is_deleted_or_shortened() {
+async fn scenario_28_a_lease_held_for_68_years_by_nobody_is_free_soon_after_it_is_deleted_or_shortened() {
     for (is_ours, change, seconds) in [
         (false, "DELETED", 15),
         (true, "DELETED", 15),
@@ -160,7 +160,7 @@ async fn after_a_backup_was_restored_a_standby_does_not_ask_without_a_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn j2_a_new_process_runs_a_job_two_seconds_after_the_hold_but_not_before_its_end() {
+async fn a_new_process_runs_a_job_two_seconds_after_the_hold_but_not_before_its_end() {
     for millis in (0..2000).step_by(130) {
         let (server, a, polls) = two();
         polls.fail("list", usize::MAX, Fault::Refuse(403, 0));

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a7_a_lease_tells_when_a_hold_began_and_the_next_run_keeps_that() {
+    fn a_lease_tells_when_a_hold_began_and_the_next_run_keeps_that() {
         let hold = lasting(60_000, 60, &json!({"outcome": "finished", "minimum_hold": true}));
         for first_seen in [130, 190] {
             let mut row = ObservedStream::of_lease(
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a7_elsewhere_a_hold_begins_when_the_work_is_seen_to_end() {
+    fn elsewhere_a_hold_begins_when_the_work_is_seen_to_end() {
         let (works, waits) = (Phase::Working { renews: true }, Phase::Hold { is_flagged: true });
         for (polls, from) in [
             ([works, works, works], None),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a7_a_lease_that_was_deleted_during_an_outage_goes_too() {
+    fn a_lease_that_was_deleted_during_an_outage_goes_too() {
         let lease = Some(Arc::new(lease("a", 1, 100)));
         let mut entry = Entry::default();
         entry.update(

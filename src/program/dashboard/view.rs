@@ -232,7 +232,7 @@ mod tests {
     use crate::program::observe::lease::tests::{lease, second};
 
     #[test]
-    fn w9_a_dead_leader_becomes_overdue_although_its_lease_does_not_change() {
+    fn a_dead_leader_becomes_overdue_although_its_lease_does_not_change() {
         let lease = Some(Arc::new(lease("a", 1, 100)));
         let stream = ObservedStream::of_lease("orders", "shop", "orders", lease, second(100));
         let commands = Commands {

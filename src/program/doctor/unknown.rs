@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e6_a_typo_finds_the_names_that_it_may_mean() {
+    fn a_typo_finds_the_names_that_it_may_mean() {
         let known = [
             "a",
             "job",

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn e6_a_stream_without_a_leader_fails_only_if_its_lock_was_lost() {
+    fn a_stream_without_a_leader_fails_only_if_its_lock_was_lost() {
         let hold = json!({"outcome": "finished", "minimum_hold": true});
         let mut crashed = lease("", 1, 100);
         crashed.lock.crash_reason = Some("OOMKilled".to_owned());
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn e6_standbys_get_time_only_right_after_an_expiry() {
+    async fn standbys_get_time_only_right_after_an_expiry() {
         for (holder, now, waits) in [
             ("a", 114, false),
             ("a", 115, true),

@@ -284,7 +284,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a3_a_minimum_hold_of_days_is_no_long_ttl() {
+    fn a_minimum_hold_of_days_is_no_long_ttl() {
         let hold = |outcome: &str| json!({"outcome": outcome, "minimum_hold": true});
         for (ttl_ms, duration, work, blocks) in [
             (302_399_975, 302_400, hold("finished"), false),

@@ -142,7 +142,7 @@ async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn w7_a_drain_that_shows_progress_may_take_longer_than_a_ttl() {
+async fn a_drain_that_shows_progress_may_take_longer_than_a_ttl() {
     let locks = InMemoryLockService::new();
     let server = Server::new(locks.clone());
     let mut client = server.post("lead", json!({"watchdog_ms": 30_000})).await;
@@ -159,7 +159,7 @@ async fn w7_a_drain_that_shows_progress_may_take_longer_than_a_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn w6_after_a_stall_the_lock_stays_for_the_promised_time_and_other_replicas_get_a_head_start() {
+async fn after_a_stall_the_lock_stays_for_the_promised_time_and_other_replicas_get_a_head_start() {
     let store = Store::new();
     let server = Server::new(store.clone());
     let mut hangs = server.post("lead", json!({"watchdog_ms": 8000})).await;
@@ -213,7 +213,7 @@ async fn the_leader_is_remembered_for_fifteen_seconds_of_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn e2_a_waiting_client_hears_why_the_store_fails_until_it_answers() {
+async fn a_waiting_client_hears_why_the_store_fails_until_it_answers() {
     let store = Store::new();
     let _leader = store.elector(3600).lead("orders").await.unwrap();
     store.fail(Outage::Fails, 9.0);

@@ -80,7 +80,7 @@ fn assert_loses(warnings: &str, shop: &Shop, operation: &str, id: i32) {
 }
 
 #[tokio::test]
-async fn c12_the_advice_of_each_error_helps_a_stream_of_mongodb() {
+async fn the_advice_of_each_error_helps_a_stream_of_mongodb() {
     let mongo = replica_set(SMALL_OPLOG).await;
     let shop = async |name| Shop::new(&mongo, name).await;
     // First, because the oplog is large afterwards.

@@ -73,7 +73,7 @@ pub(super) async fn the_hook_retries_stops_and_skips(scene: Scene<'_>) {
 }
 
 /// Rust cannot read the total of order 2, and Python cannot read its date in the year 10000.
-pub(super) async fn c4_what_cannot_be_decoded_reaches_the_hook(scene: Scene<'_>) {
+pub(super) async fn what_cannot_be_decoded_reaches_the_hook(scene: Scene<'_>) {
     let bad = doc! { "_id": 2, "total": "12", "due": DateTime::from_millis(253_402_300_800_000) };
     scene.save_now().await;
     let good = |id| doc! { "_id": id, "total": 12 };
@@ -85,7 +85,7 @@ pub(super) async fn c4_what_cannot_be_decoded_reaches_the_hook(scene: Scene<'_>)
     assert_eq!(event.get_document("fullDocument").unwrap(), &*stored);
 }
 
-pub(super) async fn c6_an_aborted_transaction_is_not_repeated_without_end(scene: Scene<'_>) {
+pub(super) async fn an_aborted_transaction_is_not_repeated_without_end(scene: Scene<'_>) {
     three_orders(&scene).await;
     let log = scene.start(&json!({"duplicate": 2})).await.fails("--skip").await;
     assert_names(log.split("outcome: ").next().unwrap(), 2);
@@ -194,7 +194,7 @@ async fn after_a_swallowed_error(scene: Scene<'_>, as_text: bool) {
 }
 
 /// A consumer leads only once, so it would end with its lock.
-pub(super) async fn c8_a_handler_that_fails_now_and_then_keeps_its_lock(scene: Scene<'_>) {
+pub(super) async fn a_handler_that_fails_now_and_then_keeps_its_lock(scene: Scene<'_>) {
     let orders = 1..=if scene.in_transactions { 200 } else { 1000 };
     scene.save_now().await;
     scene.shop.insert(orders.clone()).await;

@@ -22,7 +22,7 @@ async fn copy(from: &Scene<'_>, to: &Scene<'_>) {
 }
 
 /// Its position is that of no event, so the new replica set would accept it.
-pub(super) async fn c9_the_copy_of_a_quiet_database_is_refused(scene: Scene<'_>) {
+pub(super) async fn the_copy_of_a_quiet_database_is_refused(scene: Scene<'_>) {
     let old = scene.elsewhere().await;
     old.shop.insert(1..=2).await;
     old.start(&json!({})).await.stop().await;
@@ -32,7 +32,7 @@ pub(super) async fn c9_the_copy_of_a_quiet_database_is_refused(scene: Scene<'_>)
     goes_on_after_a_rebuild(&scene).await;
 }
 
-pub(super) async fn c9_the_copy_of_a_busy_database_is_refused(scene: Scene<'_>) {
+pub(super) async fn the_copy_of_a_busy_database_is_refused(scene: Scene<'_>) {
     let old = scene.elsewhere().await;
     let consumer = old.start(&json!({})).await;
     old.shop.insert(1..=2).await;
@@ -71,7 +71,7 @@ async fn goes_on_after_a_rebuild(scene: &Scene<'_>) {
     scene.handled([3, 4]).await;
 }
 
-pub(super) async fn c12_it_goes_on_after_skip_and_from_now(scene: Scene<'_>) {
+pub(super) async fn it_goes_on_after_skip_and_from_now(scene: Scene<'_>) {
     let blocked = scene.start(&json!({"refuse": 2, "hook": ["retry"]})).await;
     scene.shop.insert(1..=3).await;
     scene

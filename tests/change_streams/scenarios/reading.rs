@@ -16,7 +16,7 @@ fn only_paid() -> Value {
     json!({"full_document": "updateLookup", "pipeline": [{"$match": {"fullDocument.status": "paid"}}]})
 }
 
-pub(super) async fn c1_it_goes_on_if_the_last_event_no_longer_passes(scene: Scene<'_>) {
+pub(super) async fn it_goes_on_if_the_last_event_no_longer_passes(scene: Scene<'_>) {
     scene.shop.insert([1]).await;
     let consumer = scene.start(&only_paid()).await;
     scene.set(1, doc! { "status": "paid" }).await;
@@ -30,7 +30,7 @@ pub(super) async fn c1_it_goes_on_if_the_last_event_no_longer_passes(scene: Scen
 }
 
 /// These events share a cluster time. Order 1 still passes the pipeline, so it would come again.
-pub(super) async fn c1_it_goes_on_inside_the_events_of_a_transaction(scene: Scene<'_>) {
+pub(super) async fn it_goes_on_inside_the_events_of_a_transaction(scene: Scene<'_>) {
     scene.shop.insert(1..=4).await;
     scene.save_now().await;
     let mut session = scene.orders.client().start_session().await.unwrap();
@@ -49,7 +49,7 @@ pub(super) async fn c1_it_goes_on_inside_the_events_of_a_transaction(scene: Scen
     scene.handled(1..=4).await;
 }
 
-pub(super) async fn c2_a_frozen_connection_is_given_up(scene: Scene<'_>) {
+pub(super) async fn a_frozen_connection_is_given_up(scene: Scene<'_>) {
     let proxy = Proxy::to(scene.port()).await;
     let (port, name) = (proxy.port, scene.shop.database.name());
     let url = format!("mongodb://127.0.0.1:{port}/{name}?directConnection=true");
@@ -82,7 +82,7 @@ pub(super) async fn a_member_that_stops_replicating_is_left(scene: Scene<'_>) {
     scene.handled([1, 2]).await;
 }
 
-pub(super) async fn c3_documents_arrive_as_they_are_stored(scene: Scene<'_>) {
+pub(super) async fn documents_arrive_as_they_are_stored(scene: Scene<'_>) {
     let payloads = [
         doc! { "$date": "2024-01-01" },
         doc! { "$date": { "$numberLong": "1" } },
@@ -130,7 +130,7 @@ pub(super) async fn handled_whole(scene: &Scene<'_>, orders: &[i32]) {
     }
 }
 
-pub(super) async fn c5_a_split_event_arrives_whole(scene: Scene<'_>) {
+pub(super) async fn a_split_event_arrives_whole(scene: Scene<'_>) {
     scene.shop.insert([2]).await;
     scene.save_now().await;
     write_a_large_event(&scene).await;
@@ -143,7 +143,7 @@ pub(super) async fn c5_a_split_event_arrives_whole(scene: Scene<'_>) {
     handled_whole(&scene, &[1, 2, 3]).await;
 }
 
-pub(super) async fn c5_a_checkpoint_inside_a_split_event_repeats_it_whole(scene: Scene<'_>) {
+pub(super) async fn a_checkpoint_inside_a_split_event_repeats_it_whole(scene: Scene<'_>) {
     scene.shop.insert([2]).await;
     scene.save_now().await;
     write_a_large_event(&scene).await;
@@ -174,7 +174,7 @@ async fn first_fragment(scene: &Scene<'_>) -> Document {
     first.get_document("_id").unwrap().clone()
 }
 
-pub(super) async fn c5_without_the_stage_the_error_names_it(scene: Scene<'_>) {
+pub(super) async fn without_the_stage_the_error_names_it(scene: Scene<'_>) {
     scene.shop.insert([2]).await;
     scene.save_now().await;
     write_a_large_event(&scene).await;
@@ -186,7 +186,7 @@ pub(super) async fn c5_without_the_stage_the_error_names_it(scene: Scene<'_>) {
 }
 
 /// Each save is an update of the checkpoint, which has no images.
-pub(super) async fn c7_required_images_work_on_a_database(scene: Scene<'_>) {
+pub(super) async fn required_images_work_on_a_database(scene: Scene<'_>) {
     let create = doc! { "create": "orders", "changeStreamPreAndPostImages": { "enabled": true } };
     scene.shop.database.run_command(create).await.unwrap();
     let settings =
@@ -198,7 +198,7 @@ pub(super) async fn c7_required_images_work_on_a_database(scene: Scene<'_>) {
     scene.handled([1, 1]).await;
 }
 
-pub(super) async fn c10_a_projection_and_a_local_read_concern_work(scene: Scene<'_>) {
+pub(super) async fn a_projection_and_a_local_read_concern_work(scene: Scene<'_>) {
     scene.shop.insert([1]).await;
     let settings = json!({
         "url": format!("{}?readConcernLevel=local", scene.shop.url),

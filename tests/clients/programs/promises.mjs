@@ -50,7 +50,7 @@ async function stopUnseen(stream, leadership) {
 
 /** Each gets its name as the stream. @type {Record<string, (stream: string) => Promise<void>>} */
 const promises = {
-  async e2_j1_a_job_says_why_it_waits_and_outlasts_a_silent_store() {
+  async a_job_says_why_it_waits_and_outlasts_a_silent_store() {
     assert(await runJob("silent", () => {}, { minHoldMs: 60000 }));
     await logged('the store of "silent" is silent', 2);
   },
@@ -64,7 +64,7 @@ const promises = {
     assert(await job);
   },
 
-  async e3_whatever_is_thrown_is_a_failure(stream) {
+  async whatever_is_thrown_is_a_failure(stream) {
     const get = throws(new Error("a getter"));
     const revoked = Proxy.revocable({}, {});
     revoked.revoke();
@@ -90,7 +90,7 @@ const promises = {
     await logged("Competing again", cases.length);
   },
 
-  async j4_a_job_that_is_stopped_or_loses_its_lock_says_so(stream) {
+  async a_job_that_is_stopped_or_loses_its_lock_says_so(stream) {
     const shutdown = new AbortController();
     const options = { minHoldMs: 0, signal: shutdown.signal };
     assert(await runJob(stream, () => {}, options));
@@ -109,7 +109,7 @@ const promises = {
     await logged("was stopped", 2);
   },
 
-  async l2_streams_that_wait_lead_or_pause_share_one_signal(stream) {
+  async streams_that_wait_lead_or_pause_share_one_signal(stream) {
     const shutdown = new AbortController();
     const { signal } = shutdown;
     const limit = getMaxListeners(signal);

@@ -22,13 +22,13 @@ def fails(errors: list[BaseException], shutdown: Event) -> Callable[[Leadership]
 
 
 @promise
-def e2_j1_a_job_says_why_it_waits_and_outlasts_a_silent_store(stream: str) -> None:
+def a_job_says_why_it_waits_and_outlasts_a_silent_store(stream: str) -> None:
     assert run_job("silent", lambda _: None, min_hold=60)
     logged('the store of "silent" is silent', 2)
 
 
 @promise
-def e3_whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
+def whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
     cases: list[tuple[BaseException, type[BaseException]]] = [
         (Panic(), Panic),
         (asyncio.CancelledError(), asyncio.CancelledError),
@@ -51,7 +51,7 @@ def e3_whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
 
 
 @promise
-def e3_restart_never_swallows_an_exit(stream: str) -> None:
+def restart_never_swallows_an_exit(stream: str) -> None:
     cases: list[tuple[BaseException, str]] = [
         (KeyboardInterrupt(), "stopped"),
         (type("GreenletExit", (BaseException,), {})(), "stopped"),
@@ -71,7 +71,7 @@ def e3_restart_never_swallows_an_exit(stream: str) -> None:
 
 
 @promise
-def j4_a_job_that_is_stopped_or_loses_its_lock_says_so(stream: str) -> None:
+def a_job_that_is_stopped_or_loses_its_lock_says_so(stream: str) -> None:
     def work(action: str, leadership: Leadership) -> None:
         shutdown.set() if action == "shutdown" else ask(stream, action)
         leadership.stopping.wait()

@@ -17,7 +17,7 @@ has_outcome() {
     [ "$(ask "$1" outcomes)" = "$2," ]
 }
 
-# E2: it says why it waits, once for each outage, and keeps its connection. The default TTL is 15 s.
+# It says why it waits, once for each outage, and keeps its connection. The default TTL is 15 s.
 lead silent true 2>log
 [ "$(grep -c 'cannot lead .*: the store of "silent" is silent: z*. Trying again$' log)" = 2 ]
 [ "$(ask silent bodies)" = ttl_ms=15000, ]

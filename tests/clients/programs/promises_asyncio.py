@@ -32,13 +32,13 @@ async def forever() -> None:
 
 
 @promise
-async def e2_j1_a_job_says_why_it_waits_and_outlasts_a_silent_store(stream: str) -> None:
+async def a_job_says_why_it_waits_and_outlasts_a_silent_store(stream: str) -> None:
     assert await aio.run_job("silent", lambda _: asyncio.sleep(0), min_hold=60)
     logged('the store of "silent" is silent', 2)
 
 
 @promise
-async def e3_whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
+async def whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> None:
     async def check(name: str, work: aio.Work, kind: type[BaseException], failure: str) -> None:
         turns, again = [work], asyncio.Event()
 
@@ -68,7 +68,7 @@ async def e3_whatever_is_no_exit_or_cancellation_is_a_failure(stream: str) -> No
 
 
 @promise
-async def e3_a_block_tells_its_cancellation_from_a_failure(stream: str) -> None:
+async def a_block_tells_its_cancellation_from_a_failure(stream: str) -> None:
     async def block(name: str, work: aio.Work) -> None:
         async with aio.lead(name) as leadership:
             await work(leadership)
@@ -90,7 +90,7 @@ async def e3_a_block_tells_its_cancellation_from_a_failure(stream: str) -> None:
 
 
 @promise
-async def e3_work_may_stop_by_awaiting_a_task_that_it_has_cancelled(stream: str) -> None:
+async def work_may_stop_by_awaiting_a_task_that_it_has_cancelled(stream: str) -> None:
     async def work(leadership: aio.Leadership) -> None:
         shutdown.set() if ask(stream, "bodies").count(",") == 2 else ask(stream, "stop")
         await leadership.stopping.wait()
@@ -102,7 +102,7 @@ async def e3_work_may_stop_by_awaiting_a_task_that_it_has_cancelled(stream: str)
 
 
 @promise
-async def j4_a_job_that_is_stopped_or_loses_its_lock_says_so(stream: str) -> None:
+async def a_job_that_is_stopped_or_loses_its_lock_says_so(stream: str) -> None:
     async def work(action: str, leadership: aio.Leadership) -> None:
         if action == "cancel":
             task.cancel()

@@ -79,7 +79,7 @@ async fn doctor_finds_a_lock_that_never_expires() {
 }
 
 #[tokio::test]
-async fn e6_doctor_names_a_misspelt_stream_and_fails_for_a_lost_lock() {
+async fn doctor_names_a_misspelt_stream_and_fails_for_a_lost_lock() {
     let place = Place::new("doctor-no-leader").await;
     let locks = place.ns.locks();
     granted(&locks, "orders", "a", secs(600)).await;
@@ -96,7 +96,7 @@ async fn e6_doctor_names_a_misspelt_stream_and_fails_for_a_lost_lock() {
 }
 
 #[tokio::test]
-async fn a3_the_minimum_hold_of_a_weekly_job_is_no_problem() {
+async fn the_minimum_hold_of_a_weekly_job_is_no_problem() {
     let place = Place::new("doctor-weekly").await;
     let job = ["run", "weekly", "--no-wait", "--min-hold=84h", "--", "true"];
     place.run(&job).await.success();

@@ -46,7 +46,7 @@ async fn refuses(command: &mut Command, code: i32, says: &str) {
 }
 
 #[tokio::test]
-async fn d5_the_words_of_other_tools_lead_to_our_subcommand() {
+async fn the_words_of_other_tools_lead_to_our_subcommand() {
     for (theirs, ours) in [
         ("list", "status"),
         ("lock orders", "run"),

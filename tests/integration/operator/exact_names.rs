@@ -15,7 +15,7 @@ async fn command(stage: &Stage, line: &str) -> Output {
 }
 
 #[tokio::test]
-async fn r8_a_stream_moves_to_the_lease_of_another_library_and_can_be_controlled_there() {
+async fn a_stream_moves_to_the_lease_of_another_library_and_can_be_controlled_there() {
     let mut stage = Stage::empty("exact").await;
     let spec_of_go = json!({"holderIdentity": "go", "leaseDurationSeconds": 600, "renewTime": format!("{:.6}", jiff::Timestamp::now())});
     stage.ns.create(NAME, json!({}), spec_of_go).await;

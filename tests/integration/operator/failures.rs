@@ -12,7 +12,7 @@ fn failures(status: &ChangeStreamLeaderStatus) -> i64 {
 }
 
 #[tokio::test]
-async fn w2_a_command_that_fails_at_each_start_is_failing_with_its_code_and_the_count() {
+async fn a_command_that_fails_at_each_start_is_failing_with_its_code_and_the_count() {
     let stage = Stage::new("w2").await;
     for count in ["once", "2 times in a row"] {
         assert_eq!(stage.run(&["--ttl=2m"], "exit 3").code().await, Some(3));
@@ -79,7 +79,7 @@ async fn failures_that_the_operator_has_missed_have_an_event_and_an_outcome() {
 }
 
 #[tokio::test]
-async fn w5_a_job_is_failing_until_a_run_succeeds() {
+async fn a_job_is_failing_until_a_run_succeeds() {
     let stage = Stage::new("w5").await;
     assert_eq!(
         stage.run(&["--no-wait", "--min-hold=3s"], "exit 3").code().await,
@@ -96,7 +96,7 @@ async fn w5_a_job_is_failing_until_a_run_succeeds() {
 }
 
 #[tokio::test]
-async fn w6_the_history_names_a_stall_whether_the_work_could_be_stopped_or_not() {
+async fn the_history_names_a_stall_whether_the_work_could_be_stopped_or_not() {
     let stage = Stage::new("w6").await;
     let watched = |name| {
         let replica = Replica::new(stage.ns.locks(), name, STEADY_TTL);
@@ -139,7 +139,7 @@ async fn w6_the_history_names_a_stall_whether_the_work_could_be_stopped_or_not()
 }
 
 #[tokio::test]
-async fn w10_a_command_that_keeps_a_move_waiting_is_failing() {
+async fn a_command_that_keeps_a_move_waiting_is_failing() {
     let stage = Stage::new("w10").await;
     let deaf = stage.run(&["--ttl=9s"], "trap '' TERM; echo working >&2; exec sleep 600");
     deaf.logs("working\n").await;

@@ -142,7 +142,7 @@ async fn elections_are_shown_with_their_history_and_alert_only_once_declared() {
 }
 
 #[tokio::test]
-async fn k4_a_declared_election_is_ready_and_is_never_written_to() {
+async fn a_declared_election_is_ready_and_is_never_written_to() {
     for all_leases in ["--all-leases=true", "--all-leases=false"] {
         let mut stage = Stage::empty("foreign-writes").await;
         stage.elect("controller", "a_1", 600).await;

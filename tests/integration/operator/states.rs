@@ -60,7 +60,7 @@ pub(super) fn cell(table: &str, column: &str) -> String {
 }
 
 #[tokio::test]
-async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() {
+async fn a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() {
     let stage = Stage::new("w1").await;
     let start = |ttl| stage.run(&["--ttl", ttl], "echo working >&2; exec sleep 600");
     let mut old = start("10m");
@@ -111,7 +111,7 @@ async fn w1_a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() 
 }
 
 #[tokio::test]
-async fn w4_a_job_is_idle_between_its_runs_and_during_its_minimum_hold() {
+async fn a_job_is_idle_between_its_runs_and_during_its_minimum_hold() {
     let stage = Stage::new("w4").await;
     // A declared job is idle too.
     stage.write_object("orders", spec("orders")).await;
@@ -170,7 +170,7 @@ async fn a_stream_that_was_stopped_is_idle_until_somebody_declares_it() {
 }
 
 #[tokio::test]
-async fn w8_doctor_says_whether_anything_watches_the_work() {
+async fn doctor_says_whether_anything_watches_the_work() {
     let stage = Stage::new("w8").await;
     let replica = Replica::new(stage.ns.locks(), "a", 600);
     let leadership = replica.leads().await;
@@ -204,7 +204,7 @@ async fn stage_in_the_future(name: &str) -> (Stage, FaultProxy) {
 }
 
 #[tokio::test]
-async fn w9_a_leader_that_was_killed_is_overdue_before_its_lock_expires() {
+async fn a_leader_that_was_killed_is_overdue_before_its_lock_expires() {
     let (stage, _proxy) = stage_in_the_future("w9").await;
     let mut leader = stage.run(&["--ttl=10m"], "echo working >&2; exec sleep 600");
     leader.logs("working\n").await;
@@ -275,7 +275,7 @@ async fn many_leaders_turn_overdue_ten_in_a_second_although_the_operator_has_mis
 }
 
 #[tokio::test]
-async fn w11_a_pause_shows_its_reason_and_is_not_working() {
+async fn a_pause_shows_its_reason_and_is_not_working() {
     let stage = Stage::new("w11").await;
     assert_eq!(stage.run(&[], "true").code().await, Some(0));
     stage
@@ -314,7 +314,7 @@ async fn w11_a_pause_shows_its_reason_and_is_not_working() {
 }
 
 #[tokio::test]
-async fn w12_a_lag_is_shown_but_not_written_with_each_renewal() {
+async fn a_lag_is_shown_but_not_written_with_each_renewal() {
     let mut stage = Stage::empty("w12").await;
     stage.start(&serving::SERVES);
     stage

@@ -100,7 +100,7 @@ async fn without_permission_or_with_expired_credentials_it_says_so() {
 }
 
 #[tokio::test]
-async fn d6_without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_lock() {
+async fn without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_lock() {
     let mut place = Place::new("run-no-role").await;
     place.ns.kubeconfig = place.ns.folder().join("nobody");
     let plane = ControlPlane::shared().await;

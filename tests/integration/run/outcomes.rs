@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn w2_each_failed_run_counts_until_one_succeeds() {
+async fn each_failed_run_counts_until_one_succeeds() {
     let place = Place::new("run-outcome").await;
     for failures in 1..=3 {
         assert_eq!(place.script(&[], "exit 3 # secret").code().await, Some(3));
@@ -16,7 +16,7 @@ async fn w2_each_failed_run_counts_until_one_succeeds() {
 }
 
 #[tokio::test]
-async fn w2_with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
+async fn with_restart_the_failures_show_in_the_lock_and_in_the_metrics() {
     let place = Place::new("run-outcome-restart").await;
     let script = "echo >> starts; [ $(wc -l < starts) -le 2 ] && exit 3; exec sleep 600";
     let run = place.script(&[&["--restart"], &METRICS[..]].concat(), script);
@@ -48,7 +48,7 @@ async fn a_worker_that_exits_with_0_at_each_start_finishes_no_run_unless_it_has_
 }
 
 #[tokio::test]
-async fn w3_a_kill_is_told_from_an_exit_code_and_from_a_command_that_does_not_start() {
+async fn a_kill_is_told_from_an_exit_code_and_from_a_command_that_does_not_start() {
     let place = Place::new("run-outcome-causes").await;
     place.write("no-program", "");
     let table: [(&[&str], i32, &str); 6] = [
@@ -89,7 +89,7 @@ async fn after_a_request_to_stop_no_exit_code_is_a_failure_or_a_finished_run() {
 }
 
 #[tokio::test]
-async fn w5_a_minimum_hold_carries_the_failure_of_its_job() {
+async fn a_minimum_hold_carries_the_failure_of_its_job() {
     let place = Place::new("run-outcome-hold").await;
     let mut run = place.script(&["--no-wait", "--min-hold=10m"], "exit 3");
     assert_eq!(run.code().await, Some(3));
@@ -98,7 +98,7 @@ async fn w5_a_minimum_hold_carries_the_failure_of_its_job() {
 }
 
 #[tokio::test]
-async fn j4_the_log_and_the_history_say_that_a_job_was_stopped() {
+async fn the_log_and_the_history_say_that_a_job_was_stopped() {
     let place = Place::new("run-stopped-job").await;
     let mut run = place.script(&["--no-wait", "--min-hold=10m"], "echo > began; exec sleep 600");
     place.written("began", 1).await;

@@ -61,7 +61,7 @@ fn serve(listener: TcpListener, answer: fn(usize) -> Option<&'static str>) -> Re
 }
 
 #[tokio::test]
-async fn w7_a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
+async fn a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
     let place = Place::new("run-probe").await;
     let ((socket, address), (_proxy, proxy)) = (port(), port());
     let probe = format!("--probe=http://me:secret@{address}/healthz?deep=1");
@@ -88,7 +88,7 @@ async fn w7_a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
 }
 
 #[tokio::test]
-async fn w7_a_server_with_a_certificate_of_its_own_is_probed_without_a_warning() {
+async fn a_server_with_a_certificate_of_its_own_is_probed_without_a_warning() {
     let place = Place::new("run-probe-tls").await;
     let made = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
     let tls = RustlsConfig::from_der(vec![made.cert.der().to_vec()], made.signing_key.serialize_der()).await;
@@ -103,7 +103,7 @@ async fn w7_a_server_with_a_certificate_of_its_own_is_probed_without_a_warning()
 }
 
 #[tokio::test]
-async fn w6_at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password() {
+async fn at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password() {
     let check = async |answer: Option<fn(usize) -> Option<&'static str>>, error: &str| {
         let place = Place::new("run-probe-fails").await;
         let (socket, address) = port();

@@ -46,7 +46,7 @@ async fn a_standby_replaces_a_frozen_command(place: &Place, options: &[&str]) {
 }
 
 #[tokio::test]
-async fn w6_a_frozen_command_and_its_children_are_gone_before_a_standby_works() {
+async fn a_frozen_command_and_its_children_are_gone_before_a_standby_works() {
     let place = Place::new("run-frozen").await;
     a_standby_replaces_a_frozen_command(&place, &["--namespace", place.ns.name()]).await;
     // The stall, and the standby's exit code.
@@ -54,7 +54,7 @@ async fn w6_a_frozen_command_and_its_children_are_gone_before_a_standby_works() 
 }
 
 #[tokio::test]
-async fn w6_the_watchdog_also_works_with_a_lock_in_a_file() {
+async fn the_watchdog_also_works_with_a_lock_in_a_file() {
     let place = Place::new("run-frozen-local").await;
     a_standby_replaces_a_frozen_command(&place, &["--store=local:locks.db"]).await;
 }
@@ -111,7 +111,7 @@ async fn with_restart_a_stalled_instance_leads_again_after_the_others_and_has_lo
 }
 
 #[tokio::test]
-async fn w7_slow_work_is_never_stopped_however_it_changes_the_file() {
+async fn slow_work_is_never_stopped_however_it_changes_the_file() {
     let check = async |step: &str, temporary: &str| {
         let place = Place::new("run-slow").await;
         let script = format!("cd /; F=$LEASEWARDEN_PROGRESS_FILE; {}", slow(step));
@@ -132,7 +132,7 @@ async fn w7_slow_work_is_never_stopped_however_it_changes_the_file() {
 }
 
 #[tokio::test]
-async fn w7_a_long_drain_that_shows_progress_is_never_stopped() {
+async fn a_long_drain_that_shows_progress_is_never_stopped() {
     let place = Place::new("run-slow-drain").await;
     let script = format!(
         "trap 'stop=1' TERM; echo > ready; until [ $stop ]; do {TOUCH}; sleep 0.1; done; {}",
@@ -145,7 +145,7 @@ async fn w7_a_long_drain_that_shows_progress_is_never_stopped() {
 }
 
 #[tokio::test]
-async fn w7_progress_under_a_nested_run_counts_for_the_outer_watchdog() {
+async fn progress_under_a_nested_run_counts_for_the_outer_watchdog() {
     let place = Place::new("run-slow-nested").await;
     let (inner, script) = (built("leasewarden"), slow(TOUCH));
     let inner = [
@@ -193,7 +193,7 @@ async fn ignores_a_pause(place: &Place, options: &[&str]) -> (Process, Process) 
 }
 
 #[tokio::test]
-async fn w10_a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
+async fn a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
     let place = Place::new("run-blocks").await;
     let (mut run, _pause) = ignores_a_pause(&place, &["--ttl=8s"]).await;
     let work = place.reports(|work| work["problem"].is_string()).await;
@@ -207,7 +207,7 @@ async fn w10_a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
 }
 
 #[tokio::test]
-async fn w10_a_watchdog_ends_a_command_that_blocks_a_move() {
+async fn a_watchdog_ends_a_command_that_blocks_a_move() {
     let place = Place::new("run-blocks-watchdog").await;
     let (mut run, mut pause) = ignores_a_pause(&place, &["--grace-period=200ms", WATCHDOG]).await;
     assert_eq!(run.code().await, Some(124));

@@ -1,11 +1,11 @@
-//! Cases from clusters. `case_c1_…` is in `slow.rs`, `case_c2_…` in `src/lease/tests`, and `case_c3_…` in `renewing.rs`.
+//! Two unrelated programs use the same stream name.
 
 use leasewarden_harness::log;
 
 use crate::support::{Namespace, Replica, STEADY_TTL};
 
 #[tokio::test]
-async fn case_c4_a_standby_logs_once_who_holds_the_lock_and_since_when() {
+async fn scenario_30_a_standby_logs_once_who_holds_the_lock_and_since_when() {
     log::begin();
     let (ns, stream) = (Namespace::new("unrelated").await, "shared-by-two-programs");
     let leader = Replica::of(stream, ns.locks(), "another-program", STEADY_TTL);

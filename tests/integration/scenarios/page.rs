@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-/// The numbers in the names of tests: `scenario_03_…` and `case_c1_…`.
+/// The numbers in the names of tests, such as `scenario_03_…`.
 fn numbers_of_tests(folder: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -13,10 +13,10 @@ fn numbers_of_tests(folder: &Path, found: &mut BTreeSet<String>) {
                 let name = line.trim_start().trim_start_matches("async ").strip_prefix("fn ");
                 let mut words = name.unwrap_or_default().split('_');
                 while let Some(word) = words.next() {
-                    if word == "scenario" || word == "case" {
+                    if word == "scenario" {
                         let number = words.next().unwrap_or_default().trim_start_matches('0');
                         if number.ends_with(|c: char| c.is_ascii_digit()) {
-                            found.insert(number.to_uppercase());
+                            found.insert(number.to_owned());
                         }
                     }
                 }

@@ -9,7 +9,7 @@ use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL};
 
 /// As when the API server restarts, or a token is being rotated.
 #[tokio::test]
-async fn case_c3_one_401_costs_no_leadership() {
+async fn scenario_29_one_401_costs_no_leadership() {
     let ns = Namespace::new("one-failure").await;
     let proxy = ns.proxy();
     let replica = Replica::new(ns.locks_behind(&proxy), "a", STEADY_TTL);

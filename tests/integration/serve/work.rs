@@ -111,7 +111,7 @@ async fn the_outcome_of_a_caller_on_another_machine_does_not_wait_for_the_releas
 }
 
 #[tokio::test]
-async fn w4_a_minimum_hold_that_runs_out_is_a_finished_run() {
+async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
     let ns = Namespace::new("http-hold").await;
     let server = Server::start(&ns, &[]).await;
     let acquires = async |instance: &str| {
@@ -174,7 +174,7 @@ async fn a_pause_takes_over_a_minimum_hold_in_which_its_instance_cannot_work_aga
 }
 
 #[tokio::test]
-async fn w6_after_a_stall_the_lock_stays_for_the_promised_time_and_another_replica_goes_first() {
+async fn after_a_stall_the_lock_stays_for_the_promised_time_and_another_replica_goes_first() {
     let ns = Namespace::new("http-stall").await;
     let (server, other) = (Server::start(&ns, &[]).await, Server::start(&ns, &[]).await);
     let asked = Instant::now();

@@ -104,7 +104,7 @@ async fn behind_a_dead_webhook(plane: &ControlPlane, seconds: u64) {
 }
 
 #[tokio::test]
-async fn scenario_03_case_c1_a_dead_admission_webhook_costs_no_leadership_and_the_log_names_it() {
+async fn scenario_03_scenario_27_a_dead_admission_webhook_costs_no_leadership_and_the_log_names_it() {
     log::begin();
     // This test has a control plane of its own. The API server allows a limited number of requests at once, and these are slow.
     let plane = ControlPlane::builder().without_controller_manager();

@@ -6,7 +6,7 @@ use leasewarden_harness::{Namespace, Replica, eventually, output};
 use super::{ClientGo, QUICK};
 
 #[tokio::test]
-async fn w13_client_go_is_leading_and_its_crash_is_no_failure_of_the_work() {
+async fn client_go_is_leading_and_its_crash_is_no_failure_of_the_work() {
     let ns = Namespace::new("client-go-state").await;
     let kubeconfig = ControlPlane::shared().await.kubeconfig_path();
     let shows = async |why: &str| {

@@ -36,7 +36,7 @@ async fn runs(
 }
 
 #[tokio::test]
-async fn w2_a_command_in_crash_loop_back_off_alerts_with_its_code_and_count() {
+async fn a_command_in_crash_loop_back_off_alerts_with_its_code_and_count() {
     let (operator, mut replay) = (Operator::start().await, Replay::default());
     let alert = Alert::failing(10, "Failures in a row: 7. Cause: exit code 3");
     for (stream, ttl) in [("short", "--ttl=15s"), ("long", "--ttl=2m")] {
@@ -47,7 +47,7 @@ async fn w2_a_command_in_crash_loop_back_off_alerts_with_its_code_and_count() {
 }
 
 #[tokio::test]
-async fn w2_replicas_that_restart_their_command_raise_one_alert() {
+async fn replicas_that_restart_their_command_raise_one_alert() {
     let (operator, mut replay) = (Operator::start().await, Replay::default());
     let arguments = [
         "run",
@@ -74,7 +74,7 @@ async fn w2_replicas_that_restart_their_command_raise_one_alert() {
 }
 
 #[tokio::test]
-async fn w4_a_job_that_succeeds_each_minute_raises_no_alert() {
+async fn a_job_that_succeeds_each_minute_raises_no_alert() {
     let (operator, mut replay) = (Operator::start().await, Replay::default());
     operator.declare("declared", &json!({})).await.unwrap();
     let jobs: [(_, &[_]); 3] = [("plain", &[]), ("declared", &[]), ("held", &["--min-hold=1s"])];
@@ -87,7 +87,7 @@ async fn w4_a_job_that_succeeds_each_minute_raises_no_alert() {
 }
 
 #[tokio::test]
-async fn w5_a_failed_job_alerts_its_team_until_a_run_succeeds() {
+async fn a_failed_job_alerts_its_team_until_a_run_succeeds() {
     let (operator, mut replay) = (Operator::start().await, Replay::default());
     let labels =
         json!({"team": "shop", "service": "checkout", "note": r#"a"} or vector(1) \n {{ .Value }} <b>ü"#});

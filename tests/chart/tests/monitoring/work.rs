@@ -48,7 +48,7 @@ const IDLE: Lock = Lock(Released, FINISHED, "Idle");
 const BEHIND: Lock = Lock(Held, r#"{"lag_s": 600}"#, "Leading");
 
 #[tokio::test]
-async fn w1_w7_w8_w9_a_healthy_worker_a_rollout_and_a_lost_node_raise_no_alert() {
+async fn a_healthy_worker_a_rollout_and_a_lost_node_raise_no_alert() {
     let mut stories = Stories::new().await;
     stories.declared = Some(json!({}));
     let watched = Lock(Held, r#"{"watchdog_ms": 15000, "lag_s": 0}"#, "Leading");
@@ -79,7 +79,7 @@ async fn w1_w7_w8_w9_a_healthy_worker_a_rollout_and_a_lost_node_raise_no_alert()
 }
 
 #[tokio::test]
-async fn w1_a_lock_that_nobody_takes_over_and_a_leader_that_flaps_still_alert() {
+async fn a_lock_that_nobody_takes_over_and_a_leader_that_flaps_still_alert() {
     let mut stories = Stories::new().await;
     let alone = [Lead(LEADING, 60), Then(EXPIRED, FOREVER)];
     stories
@@ -96,7 +96,7 @@ async fn w1_a_lock_that_nobody_takes_over_and_a_leader_that_flaps_still_alert() 
 }
 
 #[tokio::test]
-async fn w3_work_that_fails_again_and_again_raises_one_alert() {
+async fn work_that_fails_again_and_again_raises_one_alert() {
     let mut stories = Stories::new().await;
     let alert = Alert::failing(10, "Failures in a row: 4. Cause: panicked");
     for (works, waits) in [(0, 2), (0, 300), (20, 0), (20, 300)] {
@@ -138,7 +138,7 @@ fn dies_after(minutes: usize) -> [Step; 3] {
 }
 
 #[tokio::test]
-async fn w3_work_that_recovers_before_each_failure_raises_one_steady_alert() {
+async fn work_that_recovers_before_each_failure_raises_one_steady_alert() {
     let mut stories = Stories::new().await;
     let labels = json!({"team": "shop"});
     stories.declared = Some(labels.clone());
@@ -162,7 +162,7 @@ async fn w3_work_that_recovers_before_each_failure_raises_one_steady_alert() {
 }
 
 #[tokio::test]
-async fn w3_w11_the_alert_for_three_failures_names_the_last_and_ends_with_the_hour_or_a_pause() {
+async fn the_alert_for_three_failures_names_the_last_and_ends_with_the_hour_or_a_pause() {
     let mut stories = Stories::new().await;
     stories.replay.minutes = 75;
     let three = [
@@ -191,7 +191,7 @@ async fn w3_w11_the_alert_for_three_failures_names_the_last_and_ends_with_the_ho
 }
 
 #[tokio::test]
-async fn w1_w6_two_lost_nodes_or_stalls_in_an_hour_raise_no_alert_even_with_gaps_in_the_metrics() {
+async fn two_lost_nodes_or_stalls_in_an_hour_raise_no_alert_even_with_gaps_in_the_metrics() {
     let mut stories = Stories::new().await;
     stories.replay.minutes = 80;
     stories
@@ -213,7 +213,7 @@ async fn w1_w6_two_lost_nodes_or_stalls_in_an_hour_raise_no_alert_even_with_gaps
 }
 
 #[tokio::test]
-async fn w3_oom_kills_without_crash_takeover_raise_one_alert() {
+async fn oom_kills_without_crash_takeover_raise_one_alert() {
     let mut stories = Stories::new().await;
     let (overdue, expired) = (Lock(Overdue, LOST, "Overdue"), Lock(Expired, LOST, "Failing"));
     let alert = Alert::failing(
@@ -241,7 +241,7 @@ async fn w3_oom_kills_without_crash_takeover_raise_one_alert() {
 }
 
 #[tokio::test]
-async fn w4_a_job_that_succeeds_is_not_flapping_however_often_it_runs() {
+async fn a_job_that_succeeds_is_not_flapping_however_often_it_runs() {
     let mut stories = Stories::new().await;
     let (hold, after_hold) = (Lock(Held, FINISHED, "Idle"), Lock(Expired, FINISHED, "Idle"));
     for period in [3, 60, 600] {
@@ -260,7 +260,7 @@ async fn w4_a_job_that_succeeds_is_not_flapping_however_often_it_runs() {
 }
 
 #[tokio::test]
-async fn w6_a_stall_alerts_only_if_no_standby_recovers() {
+async fn a_stall_alerts_only_if_no_standby_recovers() {
     let mut stories = Stories::new().await;
     for ttl in [15, 120] {
         let once = [
@@ -283,7 +283,7 @@ async fn w6_a_stall_alerts_only_if_no_standby_recovers() {
 }
 
 #[tokio::test]
-async fn w10_work_that_blocks_a_move_alerts() {
+async fn work_that_blocks_a_move_alerts() {
     let mut stories = Stories::new().await;
     let blocking = Lock(
         Held,
@@ -302,7 +302,7 @@ async fn w10_work_that_blocks_a_move_alerts() {
 }
 
 #[tokio::test]
-async fn w11_failures_before_a_pause_raise_no_alert_during_or_after_it() {
+async fn failures_before_a_pause_raise_no_alert_during_or_after_it() {
     let mut stories = Stories::new().await;
     let paused = Lock(
         Paused,
@@ -320,7 +320,7 @@ async fn w11_failures_before_a_pause_raise_no_alert_during_or_after_it() {
 }
 
 #[tokio::test]
-async fn w12_a_lag_above_the_limit_of_the_chart_alerts() {
+async fn a_lag_above_the_limit_of_the_chart_alerts() {
     let mut stories = Stories::new().await;
     let alert = Alert::new(LAGGING, 11).saying(
         "The stream orders is behind",
@@ -361,7 +361,7 @@ async fn add_alerts_of_the_lock(stories: &mut Stories, leading: Lock, expired: L
 }
 
 #[tokio::test]
-async fn w13_leaders_that_report_nothing_alert_only_by_their_lock() {
+async fn leaders_that_report_nothing_alert_only_by_their_lock() {
     let mut stories = Stories::new().await;
     let (old, expired) = (Lock(Held, "null", "Leading"), Lock(Expired, "null", "NoLeader"));
     let turns = [Lead(old, 200), Then(expired, 30), Lead(LEADING, 200)];
@@ -371,7 +371,7 @@ async fn w13_leaders_that_report_nothing_alert_only_by_their_lock() {
 }
 
 #[tokio::test]
-async fn w13_the_rules_work_with_the_operator_of_an_earlier_release() {
+async fn the_rules_work_with_the_operator_of_an_earlier_release() {
     for release in Release::all() {
         let mut stories = Stories::of(Operator::of(command(release.program())).await);
         let (leading, expired) = (Lock(Held, "{}", ""), Lock(Expired, "{}", ""));

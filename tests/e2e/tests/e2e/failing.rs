@@ -14,7 +14,7 @@ const WATCHDOG: Duration = Duration::from_secs(10);
 
 // One test, because each would have to install the operator.
 #[test]
-fn w2_w6_a_crash_loop_shows_as_failing_and_a_command_that_hangs_is_replaced() {
+fn a_crash_loop_shows_as_failing_and_a_command_that_hangs_is_replaced() {
     let home = Namespace::new("work-operator");
     let (crashing, hanging) = (Namespace::new("crash-loop"), Namespace::new("hanging"));
     let _release = Release::install("work", &home, &["replicaCount=1"]);
