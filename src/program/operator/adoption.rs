@@ -1,4 +1,4 @@
-//! Removes the operator's labels and its owner reference from a discovered object that a person has adopted. [`Entry`] knows
+//! Removes the operator's labels and its owner reference from a discovered object that a person has adopted. [`CachedObject`] knows
 //! whether somebody has.
 //!
 //! Otherwise, Kubernetes would delete the object with its Lease, and a label selector would still take it for a discovered one.
@@ -9,7 +9,7 @@ use kube::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{context::MANAGER, entry::Entry};
+use super::{cached_object::CachedObject, context::FIELD_MANAGER};
 use crate::{
     crd::ChangeStreamLeader,
     program::{
@@ -28,7 +28,7 @@ pub(crate) fn looks_discovered(object: &ChangeStreamLeader) -> bool {
     has_label(object, DISCOVERED) || (is_owned && has_label(object, MANAGED_BY))
 }
 
-pub(crate) async fn complete(object: &Entry, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
+pub(crate) async fn complete(object: &CachedObject, api: Api<ChangeStreamLeader>) -> kube::Result<()> {
     let object = &object.for_writing(&api).await?;
     let labels: Map<_, _> = [DISCOVERED, MANAGED_BY]
         .into_iter()
@@ -42,7 +42,7 @@ pub(crate) async fn complete(object: &Entry, api: Api<ChangeStreamLeader>) -> ku
         .collect();
     // The patch replaces the list of owners, so it is only right for this version.
     let patch = json!({"metadata": {"resourceVersion": object.resource_version(), "labels": labels, "ownerReferences": owners}});
-    let params = PatchParams::apply(MANAGER);
+    let params = PatchParams::apply(FIELD_MANAGER);
     api.patch(&object.name_any(), &params, &Patch::Merge(patch))
         .await?;
     tracing::info!(

@@ -6,7 +6,7 @@ use kube::{
     runtime::events::EventType::{self, Normal, Warning},
 };
 
-use super::{context::Operator, entry::Entry, exits::Exit, plan::Plan};
+use super::{cached_object::CachedObject, context::Context, exits::Exit, plan::Plan};
 use crate::{
     crd::{ChangeStreamLeaderStatus, Ended, WORKING},
     lock::Outcome,
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Reports the Events of a plan whose status was written.
-pub(crate) async fn report(operator: &Operator, object: &Entry, plan: &Plan) {
+pub(crate) async fn report(context: &Context, object: &CachedObject, plan: &Plan) {
     for change in &plan.events {
         tracing::info!(
             target: targets::OPERATOR_CHANGE, stream = object.spec.stream_name,
@@ -30,7 +30,7 @@ pub(crate) async fn report(operator: &Operator, object: &Entry, plan: &Plan) {
             "{}",
             change.text
         );
-        change.publish(operator, &object.object_ref(&())).await;
+        change.publish(context, &object.object_ref(&())).await;
     }
 }
 
@@ -56,8 +56,8 @@ impl Change {
     }
 
     /// Sends the Event.
-    pub(crate) async fn publish(&self, operator: &Operator, regarding: &ObjectReference) {
-        if let Some(events) = &operator.events {
+    pub(crate) async fn publish(&self, context: &Context, regarding: &ObjectReference) {
+        if let Some(events) = &context.events {
             events
                 .publish(regarding, self.type_, self.reason, &self.text)
                 .await;
@@ -67,7 +67,7 @@ impl Change {
 
 /// The changes since the status of `object`. `after` is the status that shows `stream`.
 pub(super) fn changes(
-    object: &Entry,
+    object: &CachedObject,
     after: &ChangeStreamLeaderStatus,
     stream: &ObservedStream,
 ) -> Vec<Change> {
@@ -76,12 +76,12 @@ pub(super) fn changes(
         of_leader(object, after, stream),
     ];
     // People alert on Warnings too, and most Leases of other tools that expire were only abandoned.
-    let is_only_shown = object.is_discovered && stream.is_foreign() && !object.was_ours();
-    if is_only_shown && object.status.conditions.is_empty() {
+    let is_informational = object.is_discovered && stream.is_foreign() && !object.was_ours();
+    if is_informational && object.status.conditions.is_empty() {
         return Vec::new();
     }
     let change = |(type_, reason, text)| Change {
-        type_: if is_only_shown { Normal } else { type_ },
+        type_: if is_informational { Normal } else { type_ },
         reason,
         text,
     };
@@ -118,7 +118,7 @@ fn of_work(
 }
 
 /// `None` if the leader is still the same, or if there is still none, for the same reason.
-fn of_leader(object: &Entry, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
+fn of_leader(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
     let (before, is) = (&object.status, stream.held_reason()?);
     let was_paused = object.held == Some(Reason::Paused);
     let is_same =

@@ -9,7 +9,7 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
-use super::{context::Operator, entry::Entry, scope::Scope};
+use super::{cached_object::CachedObject, context::Context, controller::Controller};
 use crate::{
     crd::{ChangeStreamLeaderStatus, READY, WORKING},
     lock::Skips,
@@ -32,8 +32,8 @@ const REVISION: &str = match option_env!("LEASEWARDEN_REVISION") {
 
 /// The metrics that are read from the present state.
 pub(crate) struct StreamMetrics {
-    pub(crate) operator: Arc<Operator>,
-    pub(crate) scopes: Arc<[Arc<Scope>]>,
+    pub(crate) context: Arc<Context>,
+    pub(crate) controllers: Arc<[Arc<Controller>]>,
 }
 
 impl fmt::Debug for StreamMetrics {
@@ -49,10 +49,8 @@ impl Collector for StreamMetrics {
         let version = [("version", env!("CARGO_PKG_VERSION")), ("revision", REVISION)];
         ConstGauge::new(1_i64).encode(family.encode_family(&version)?)?;
 
-        let failing = self.operator.requests.failing().into_iter();
-        let mut failing: Vec<_> = failing
-            .map(|(action, _)| (action.verb, action.resource))
-            .collect();
+        let failing = self.context.requests.failing().into_iter();
+        let mut failing: Vec<_> = failing.map(|(kind, _)| (kind.verb, kind.resource)).collect();
         failing.dedup();
         let help = "1 if the last request of this kind failed";
         let mut family = encoder.encode_descriptor("request_failing", help, None, MetricType::Gauge)?;
@@ -61,8 +59,8 @@ impl Collector for StreamMetrics {
             ConstGauge::new(1_i64).encode(family.encode_family(&labels)?)?;
         }
 
-        let scopes = &self.scopes;
-        let is_writing = scopes.iter().any(|scope| scope.is_writing());
+        let controllers = &self.controllers;
+        let is_writing = controllers.iter().any(|controller| controller.is_writing());
         let help = "1 if this replica writes the statuses";
         let family = encoder.encode_descriptor("operator_leader", help, None, MetricType::Gauge)?;
         ConstGauge::new(i64::from(is_writing)).encode(family)?;
@@ -70,20 +68,20 @@ impl Collector for StreamMetrics {
             return Ok(());
         }
         let mut objects = Vec::new();
-        for scope in scopes.iter() {
-            let shown = scope
+        for controller in controllers.iter() {
+            let shown = controller
                 .objects
                 .state()
                 .into_iter()
-                .filter(|object| !object.is_only_shown());
-            objects.extend(shown.map(|object| (skips(scope, &object), object)));
+                .filter(|object| !object.is_informational());
+            objects.extend(shown.map(|object| (skips(controller, &object), object)));
         }
-        let now = self.operator.connection.now();
+        let now = self.context.connection.now();
         let streams: Vec<_> = objects
             .iter()
             .filter_map(|(skips, object)| Stream::new(object, *skips, now))
             .collect();
-        let mut page = Page {
+        let mut page = StreamEncoder {
             encoder,
             streams: &streams,
         };
@@ -97,17 +95,17 @@ impl Collector for StreamMetrics {
 impl StreamMetrics {
     fn standbys(&self) -> Standbys {
         let notes: Vec<_> = self
-            .scopes
+            .controllers
             .iter()
-            .flat_map(|scope| scope.leases.notes())
+            .flat_map(|controller| controller.leases.notes())
             .collect();
-        Standbys::of_leases(&notes, self.operator.connection.now())
+        Standbys::of_leases(&notes, self.context.connection.now())
     }
 }
 
 /// These come from the Lease, so that lost events show with any status policy and budget.
-fn skips(scope: &Scope, object: &Entry) -> Option<Skips> {
-    let lease = scope
+fn skips(controller: &Controller, object: &CachedObject) -> Option<Skips> {
+    let lease = controller
         .lease(&object.lease())
         .filter(|lease| lease.may_lock(&object.spec.stream_name))?;
     let work = lease.lock.work.as_ref()?;
@@ -117,10 +115,10 @@ fn skips(scope: &Scope, object: &Entry) -> Option<Skips> {
 
 /// A stream that has metrics.
 struct Stream<'a> {
-    object: &'a Entry,
+    object: &'a CachedObject,
     status: &'a ChangeStreamLeaderStatus,
     /// Whether the last leader released the lock, and nobody misses a new one. If a person wrote the object, somebody may.
-    is_resting: bool,
+    is_inactive: bool,
     skips: Option<Skips>,
     /// The same, if the last one is recent.
     recent_skips: Option<Skips>,
@@ -128,21 +126,21 @@ struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
-    fn new(object: &'a Entry, skips: Option<Skips>, now: Timestamp) -> Option<Self> {
+    fn new(object: &'a CachedObject, skips: Option<Skips>, now: Timestamp) -> Option<Self> {
         // Until the operator writes it, the status is the CRD's default.
         let status = Some(&object.status).filter(|status| !status.conditions.is_empty())?;
-        let is_resting = object.is_discovered
+        let is_inactive = object.is_discovered
             && matches!(object.state, None | Some(State::Idle))
             && !is_blocked(status)
             && matches!(object.held, Some(Reason::LeaseReleased | Reason::LeaseFree));
         let stream = Self {
             object,
             status,
-            is_resting,
+            is_inactive,
             skips,
             recent_skips: skips.filter(|skips| skips.are_recent(now)),
         };
-        (!is_resting || stream.finished_runs().is_some() || stream.recent_skips.is_some()).then_some(stream)
+        (!is_inactive || stream.finished_runs().is_some() || stream.recent_skips.is_some()).then_some(stream)
     }
 
     fn labels(&self) -> [(&'a str, &'a str); 3] {
@@ -177,7 +175,7 @@ impl<'a> Stream<'a> {
     }
 
     fn held(&self) -> Option<i64> {
-        (!self.is_resting).then_some(self.status.holder_identity.is_some().into())
+        (!self.is_inactive).then_some(self.status.holder_identity.is_some().into())
     }
 
     fn failures(&self) -> Option<i64> {
@@ -225,7 +223,7 @@ impl<'a> Stream<'a> {
             &lease_name_of(&self.object.spec),
             &self.object.spec.stream_name,
         )?;
-        names.len().try_into().ok().filter(|_| !self.is_resting)
+        names.len().try_into().ok().filter(|_| !self.is_inactive)
     }
 }
 
@@ -238,12 +236,12 @@ fn is_blocked(status: &ChangeStreamLeaderStatus) -> bool {
 }
 
 /// Writes the metrics of all streams. There may be tens of thousands, so a series is absent where it would say nothing.
-struct Page<'a, 'e> {
+struct StreamEncoder<'a, 'e> {
     encoder: DescriptorEncoder<'e>,
     streams: &'a [Stream<'a>],
 }
 
-impl<'a> Page<'a, '_> {
+impl<'a> StreamEncoder<'a, '_> {
     fn locks(&mut self, standbys: &Standbys) -> fmt::Result {
         // Users alert if this is 0.
         let held = "1 if an instance leads the stream, or else 0";

@@ -13,10 +13,10 @@ use super::{
 };
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
-pub(crate) const MANAGER: &str = "leasewarden-operator";
+pub(crate) const FIELD_MANAGER: &str = "leasewarden-operator";
 
 /// The state that all scopes share.
-pub(crate) struct Operator {
+pub(crate) struct Context {
     pub(crate) client: Client,
     /// For requests that the operator can do without. Their failures cause no alert, and leave it ready.
     pub(crate) optional_client: Client,
@@ -38,7 +38,7 @@ pub(crate) struct Operator {
 /// The operator's writes own their fields under its name.
 pub(crate) fn write_params() -> PostParams {
     PostParams {
-        field_manager: Some(MANAGER.to_owned()),
+        field_manager: Some(FIELD_MANAGER.to_owned()),
         ..PostParams::default()
     }
 }

@@ -18,11 +18,11 @@ use kube::{
 
 use super::{
     change::Change,
-    context::Operator,
+    context::Context,
+    controller::Controller,
     exits::{Exit, Exits, ObservedPod},
-    queue::Key,
-    scope::Scope,
     selected_pods::SelectedPods,
+    work_queue::Key,
 };
 use crate::{
     lease::release_crashed,
@@ -39,9 +39,9 @@ use crate::{
 };
 
 /// A page of a list is in memory as a whole, and Pods are large.
-const PAGE: u32 = 100;
+const PAGE_SIZE: u32 = 100;
 /// How soon the statuses show that the API server refuses a request.
-const CHECK_REFUSALS: Duration = Duration::from_secs(2);
+const REFUSAL_POLL: Duration = Duration::from_secs(2);
 
 /// The state of crash takeover in one namespace. Only one scope has that namespace.
 #[derive(Default)]
@@ -54,51 +54,51 @@ pub(crate) struct Takeover {
 }
 
 /// Watches the Pods of this scope's namespaces with crash takeover, until dropped.
-pub(crate) async fn watch_pods(scope: &Scope) {
-    let operator = &scope.operator;
-    let is_own = |namespace| scope.namespace.as_ref().is_none_or(|own| own == namespace);
-    let namespaces = operator
+pub(crate) async fn watch_pods(controller: &Controller) {
+    let context = &controller.context;
+    let is_own = |namespace| controller.namespace.as_ref().is_none_or(|own| own == namespace);
+    let namespaces = context
         .takeovers
         .iter()
         .filter(|(namespace, _)| is_own(*namespace));
     join_all(namespaces.map(|(namespace, takeover)| async move {
-        let mut config = Config::default().page_size(PAGE);
+        let mut config = Config::default().page_size(PAGE_SIZE);
         config
             .label_selector
-            .clone_from(&operator.args.crash_takeover_pod_selector);
+            .clone_from(&context.args.crash_takeover_pod_selector);
         let (no_pods, _) = store();
-        let api = Api::namespaced(operator.client.clone(), namespace);
+        let api = Api::namespaced(context.client.clone(), namespace);
         let watching = watch(api, config, Recovery::Resume, no_pods).for_each(|event| {
             let Ok(event) = event else { return ready(()) };
-            if operator.args.crash_takeover_pod_selector.is_some() && lock(&takeover.selected).apply(&event) {
-                show_selected(scope, namespace, &event);
+            if context.args.crash_takeover_pod_selector.is_some() && lock(&takeover.selected).apply(&event) {
+                show_selected(controller, namespace, &event);
             }
             if lock(&takeover.exits).apply(&event, Instant::now()) {
-                for lease in scope.leases.locks.state() {
-                    if exit_of_holder(operator, &lease).is_some() {
-                        scope.lease_queue.add(Key::of(&*lease));
+                for lease in controller.leases.locks.state() {
+                    if exit_of_holder(context, &lease).is_some() {
+                        controller.lease_queue.add(Key::of(&*lease));
                     }
                 }
             }
             ready(())
         });
-        tokio::join!(watching, show_refusals(scope, namespace, takeover));
+        tokio::join!(watching, show_refusals(controller, namespace, takeover));
     }))
     .await;
     pending::<()>().await;
 }
 
 /// Keeps the [`condition`] up to date when a Pod begins or ceases to match the selector.
-fn show_selected(scope: &Scope, namespace: &str, event: &Event<ObservedPod>) {
+fn show_selected(controller: &Controller, namespace: &str, event: &Event<ObservedPod>) {
     let changed = match event {
         Event::Apply(pod) | Event::Delete(pod) => Some(pod.name_any()),
         _ => None,
     };
-    for lease in scope.leases.locks.state() {
+    for lease in controller.leases.locks.state() {
         let is_affected = lease.meta().namespace.as_deref() == Some(namespace)
             && (changed.is_none() || leaders_pod(&lease) == changed.as_deref());
         if is_affected {
-            scope.reconcile_objects_of(&Key::of(&*lease));
+            controller.enqueue_objects_of(&Key::of(&*lease));
         }
     }
 }
@@ -109,47 +109,45 @@ fn leaders_pod(lease: &ObservedLease) -> Option<&str> {
 }
 
 /// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
-async fn show_refusals(scope: &Scope, namespace: &str, takeover: &Takeover) {
+async fn show_refusals(controller: &Controller, namespace: &str, takeover: &Takeover) {
     loop {
-        tokio::time::sleep(CHECK_REFUSALS).await;
-        refusal(scope, namespace, takeover);
+        tokio::time::sleep(REFUSAL_POLL).await;
+        refusal(controller, namespace, takeover);
     }
 }
 
 /// Each caller that finds a new answer updates all statuses. If only the timer did, a status would keep a refusal that began and
 /// ended between two of its checks.
-fn refusal(scope: &Scope, namespace: &str, takeover: &Takeover) -> Option<String> {
+fn refusal(controller: &Controller, namespace: &str, takeover: &Takeover) -> Option<String> {
     let mut shown = lock(&takeover.refusal);
     let resources = ["pods", "leases.coordination.k8s.io"];
-    let refusal = scope.operator.requests.refusal(namespace, &resources);
+    let refusal = controller.context.requests.refusal(namespace, &resources);
     if *shown != refusal {
         shown.clone_from(&refusal);
-        scope.reconcile_all();
+        controller.enqueue_all();
     }
     refusal
 }
 
-fn exit_of_holder(operator: &Operator, lease: &ObservedLease) -> Option<Exit> {
-    let takeover = operator.takeovers.get(lease.meta().namespace.as_ref()?)?;
+fn exit_of_holder(context: &Context, lease: &ObservedLease) -> Option<Exit> {
+    let takeover = context.takeovers.get(lease.meta().namespace.as_ref()?)?;
     lock(&takeover.exits).get(lease.container.as_ref()?).cloned()
 }
 
 /// Releases the lock if its holder has crashed.
-pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
-    let operator = &scope.operator;
-    let (Some(exit), Some(container), Some(leader)) = (
-        exit_of_holder(operator, lease),
-        &lease.container,
-        &lease.lock.term,
-    ) else {
+pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) -> kube::Result<()> {
+    let context = &controller.context;
+    let (Some(exit), Some(container), Some(leader)) =
+        (exit_of_holder(context, lease), &lease.container, &lease.lock.term)
+    else {
         return Ok(());
     };
     let (namespace, name) = (lease.namespace().unwrap_or_default(), lease.name_any());
-    let released = release_crashed(&operator.client, &namespace, &name, container, exit.reason).await;
+    let released = release_crashed(&context.client, &namespace, &name, container, exit.reason).await;
     if !released.map_err(|error| kube::Error::Service(error.into()))? {
         return Ok(());
     }
-    operator.metrics.released_after_crash(&namespace, exit.reason);
+    context.metrics.released_after_crash(&namespace, exit.reason);
     let change = Change::crash(&leader.holder, &exit);
     tracing::info!(
         target: targets::OPERATOR_CRASH_TAKEOVER, stream = lease.stream(),
@@ -159,24 +157,24 @@ pub(crate) async fn reconcile(lease: &ObservedLease, scope: &Scope) -> kube::Res
         "{}",
         change.text
     );
-    let object = scope
+    let object = controller
         .objects_of(&Key::of(lease))
         .into_iter()
         .find(|object| object.spec.stream_name == lease.stream());
     let regarding = object.map_or_else(|| lease.object_ref(&()), |object| object.object_ref(&()));
-    change.publish(operator, &regarding).await;
+    change.publish(context, &regarding).await;
     Ok(())
 }
 
 /// The condition `CrashTakeover`. `None` if the Lease's namespace has no crash takeover.
-pub(crate) fn condition(scope: &Scope, lease: &ObservedLease, now: Timestamp) -> Option<Condition> {
-    let operator = &scope.operator;
-    let (namespace, takeover) = operator
+pub(crate) fn condition(controller: &Controller, lease: &ObservedLease, now: Timestamp) -> Option<Condition> {
+    let context = &controller.context;
+    let (namespace, takeover) = context
         .takeovers
         .get_key_value(lease.meta().namespace.as_ref()?)?;
-    let selector = operator.args.crash_takeover_pod_selector.as_ref();
+    let selector = context.args.crash_takeover_pod_selector.as_ref();
     let is_missing = |pod: &&str| lock(&takeover.selected).lacks(pod);
-    Some(if let Some(refusal) = refusal(scope, namespace, takeover) {
+    Some(if let Some(refusal) = refusal(controller, namespace, takeover) {
         Condition::new(Reason::RequestRefused, refusal, now)
     } else if lease.container.is_none() {
         Condition::new(

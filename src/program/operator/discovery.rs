@@ -10,7 +10,9 @@ use kube::{
     api::{DeleteParams, Preconditions},
 };
 
-use super::{adoption, context::write_params, entry::Entry, queue::Key, scope::Scope};
+use super::{
+    adoption, cached_object::CachedObject, context::write_params, controller::Controller, work_queue::Key,
+};
 use crate::{
     StreamName,
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec},
@@ -34,17 +36,20 @@ pub(crate) const SUFFIX: &str = ".discovered";
 const LONGEST_OBSERVATION: Duration = Duration::from_secs(60 * 60);
 
 /// How soon to try again if the API server refuses an object for another tool's Lease. Some platforms allow none in their own namespaces.
-const AFTER_REFUSAL: Duration = Duration::from_secs(10 * 60);
+const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(10 * 60);
 
 /// Reconciles a Lease: creates an object for it if there is none, or deletes the Lease if nobody needs it.
 /// Returns when to look again.
-pub(crate) async fn reconcile(scope: &Scope, lease: &ObservedLease) -> kube::Result<Option<Duration>> {
-    let args = &scope.operator.args;
+pub(crate) async fn reconcile(
+    controller: &Controller,
+    lease: &ObservedLease,
+) -> kube::Result<Option<Duration>> {
+    let args = &controller.context.args;
     let namespace = lease.namespace().unwrap_or_default();
     if lease.is_hidden {
         return Ok(None);
     }
-    let now = scope.operator.connection.now();
+    let now = controller.context.connection.now();
     let delete_in = args
         .delete_unused_leases_after
         .filter(|_| {
@@ -54,9 +59,9 @@ pub(crate) async fn reconcile(scope: &Scope, lease: &ObservedLease) -> kube::Res
         })
         .and_then(|age| lease.until_unused_for(age, now));
     // If a person wrote an object for this Lease, it is needed.
-    let objects = scope.objects_of(&Key::of(lease));
+    let objects = controller.objects_of(&Key::of(lease));
     if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| object.is_discovered) {
-        delete(scope, lease).await?;
+        delete(controller, lease).await?;
         tracing::info!(
             target: targets::OPERATOR_DISCOVERY, stream = lease.stream(),
             namespace,
@@ -69,22 +74,22 @@ pub(crate) async fn reconcile(scope: &Scope, lease: &ObservedLease) -> kube::Res
         .iter()
         .any(|object| object.spec.stream_name == lease.stream());
     if args.discovery && !is_shown && lease.is_election() {
-        match create(lease, scope).await {
+        match create(lease, controller).await {
             Err(kube::Error::Api(status))
                 if lease.foreign.is_some() && [400, 403, 422].contains(&status.code) =>
             {
-                return Ok(Some(AFTER_REFUSAL));
+                return Ok(Some(RETRY_AFTER_REFUSAL));
             }
             created => created?,
         }
     }
     for object in objects.iter().filter(|object| object.is_adoption_pending) {
-        adoption::complete(object, scope.api(&**object)).await?;
+        adoption::complete(object, controller.api(&**object)).await?;
     }
     Ok(delete_in.filter(|wait| !wait.is_zero()))
 }
 
-async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
+async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<()> {
     let (name, stream) = (lease.name_any(), lease.stream());
     let namespace = lease.namespace().unwrap_or_default();
     if let Err(error) = StreamName::new(stream) {
@@ -92,7 +97,7 @@ async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
         tracing::warn!(target: targets::OPERATOR_DISCOVERY, namespace, lease = name, %error, "cannot show this Lease. Correct its annotation leasewarden.dev/stream");
         return Ok(());
     }
-    let is_taken = |name: &str| scope.object(&Key::new(Some(&namespace), name)).is_some();
+    let is_taken = |name: &str| controller.object(&Key::new(Some(&namespace), name)).is_some();
     let name = if !is_taken(&name) {
         name
     } else if name.len() + SUFFIX.len() <= NAME_MAX {
@@ -131,8 +136,8 @@ async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
         ..object.metadata
     };
     let client = match lease.foreign {
-        Some(_) => &scope.operator.optional_client,
-        None => &scope.operator.client,
+        Some(_) => &controller.context.optional_client,
+        None => &controller.context.client,
     };
     Api::<ChangeStreamLeader>::namespaced(client.clone(), &namespace)
         .create(&write_params(), &object)
@@ -149,22 +154,22 @@ async fn create(lease: &ObservedLease, scope: &Scope) -> kube::Result<()> {
 /// Deletes a discovered object if its Lease is gone or no longer to be shown, or if a person wrote one for the same Lease and stream.
 /// Returns whether it did.
 pub(crate) async fn delete_if_obsolete(
-    object: &Entry,
+    object: &CachedObject,
     lease: Option<&ObservedLease>,
-    scope: &Scope,
+    controller: &Controller,
 ) -> kube::Result<bool> {
     // While a finalizer keeps the object, it needs a true status like any other.
     if !object.is_discovered || object.metadata.deletion_timestamp.is_some() {
         return Ok(false);
     }
-    let others = scope.objects_of(&object.lease());
+    let others = controller.objects_of(&object.lease());
     let declared = others
         .iter()
         .find(|other| !other.is_discovered && other.spec.stream_name == object.spec.stream_name);
-    if lease.is_some_and(|lease| !is_left_over(object, lease, scope)) && declared.is_none() {
+    if lease.is_some_and(|lease| !is_left_over(object, lease, controller)) && declared.is_none() {
         return Ok(false);
     }
-    delete(scope, object).await?;
+    delete(controller, object).await?;
     if let Some(declared) = declared {
         tracing::info!(
             target: targets::OPERATOR_DISCOVERY, namespace = object.namespace(),
@@ -177,15 +182,15 @@ pub(crate) async fn delete_if_obsolete(
 }
 
 /// Whether the object is from a time when `--all-leases` was on.
-fn is_left_over(object: &Entry, lease: &ObservedLease, scope: &Scope) -> bool {
+fn is_left_over(object: &CachedObject, lease: &ObservedLease, controller: &Controller) -> bool {
     // A newer object may come from a second operator, which would create it again at once.
     let created = object.metadata.creation_timestamp.as_ref();
-    let is_old = created.is_some_and(|created| created.0 <= scope.operator.started);
-    !scope.operator.args.all_leases && lease.foreign.is_some() && is_old && !object.was_ours()
+    let is_old = created.is_some_and(|created| created.0 <= controller.context.started);
+    !controller.context.args.all_leases && lease.foreign.is_some() && is_old && !object.was_ours()
 }
 
 /// Deletes exactly this version of an object. A later one may be needed again.
-async fn delete<K>(scope: &Scope, object: &K) -> kube::Result<()>
+async fn delete<K>(controller: &Controller, object: &K) -> kube::Result<()>
 where
     K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
         + Clone
@@ -199,7 +204,10 @@ where
         }),
         ..DeleteParams::default()
     };
-    scope.api::<K>(object).delete(&object.name_any(), &params).await?;
+    controller
+        .api::<K>(object)
+        .delete(&object.name_any(), &params)
+        .await?;
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
-use super::{context::Operator, reconcile::Stopping};
+use super::{context::Context, reconcile::StopSignal};
 use crate::{
     LeaderElector, LeaseLockService, StreamName,
     election::{Permissions, StopReason},
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// How long a stop waits until the lock of the election is released. Kubernetes kills a Pod after 30 s.
-const RELEASE_LIMIT: Duration = Duration::from_secs(15);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// This replica's part in the election.
 pub(super) struct Candidate {
@@ -25,8 +25,8 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// Starts to check the permissions, but does not compete yet.
-    pub(super) fn new(operator: &Operator, name: &str) -> Result<Self, Box<dyn std::error::Error>> {
-        let (args, config) = (&operator.args, operator.config.clone());
+    pub(super) fn new(context: &Context, name: &str) -> Result<Self, Box<dyn std::error::Error>> {
+        let (args, config) = (&context.args, context.config.clone());
         let namespace = args.leader_election_namespace.clone();
         let namespace = namespace
             .or_else(|| std::env::var("POD_NAMESPACE").ok())
@@ -53,10 +53,10 @@ impl Candidate {
 
 /// Competes for the lock of the replicas until `shutdown`. Whenever this replica leads, it runs `write`.
 pub(super) async fn elect<W: Future>(
-    operator: &Operator,
+    context: &Context,
     candidate: &Candidate,
-    shutdown: Stopping,
-    write: impl Fn(Stopping) -> W,
+    shutdown: StopSignal,
+    write: impl Fn(StopSignal) -> W,
 ) {
     let Candidate {
         elector,
@@ -65,7 +65,7 @@ pub(super) async fn elect<W: Future>(
         ..
     } = candidate;
     // A Lease that exists needs no `create`, so a refusal must not count as a request that fails.
-    let client = operator.connection.client(Connection::send);
+    let client = context.connection.client(Connection::send);
     tokio::select! {
         () = shutdown.clone() => return,
         () = create_hidden(client, namespace, stream.as_str()) => {}
@@ -75,7 +75,7 @@ pub(super) async fn elect<W: Future>(
         let Ok(leadership) = answer else { continue };
         tracing::info!(target: targets::OPERATOR_RUN, "this replica writes the statuses now");
         let stop = Arc::clone(leadership.stop());
-        let pass_on = async {
+        let forward_shutdown = async {
             shutdown.clone().await;
             elector.begin_shutdown();
             stop.request(StopReason::Shutdown);
@@ -85,10 +85,10 @@ pub(super) async fn elect<W: Future>(
         let requested = async move { requested.requested().await };
         tokio::select! {
             biased;
-            () = pass_on => {}
+            () = forward_shutdown => {}
             _ = leadership.run(write(requested.boxed().shared())) => {}
         }
-        if timeout(RELEASE_LIMIT, leadership.release()).await.is_err() {
+        if timeout(RELEASE_TIMEOUT, leadership.release()).await.is_err() {
             tracing::warn!(
                 target: targets::OPERATOR_RUN,
                 "stopping before the lock is released. Another replica takes over when it has expired"

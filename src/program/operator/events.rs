@@ -18,9 +18,9 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use super::{
-    context::{MANAGER, write_params},
+    context::{FIELD_MANAGER, write_params},
     discovery::NAME_MAX,
-    limiter::Turns,
+    limiter::FixedWindow,
 };
 use crate::{
     program::{targets, text::shorten},
@@ -31,7 +31,7 @@ use crate::{
 const NOTE_MAX: usize = 1024;
 const INSTANCE_MAX: usize = 128;
 /// The time limit for sending an Event. The next change of the object has to wait for it.
-const LIMIT: Duration = Duration::from_secs(3);
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The limits are for this long, and for each type of Event, so that a busy job does not hide its failures.
 const PERIOD: Duration = Duration::from_secs(600);
@@ -48,7 +48,7 @@ pub(crate) struct Events {
 /// The Events of one type that a namespace has got lately.
 #[derive(Default)]
 struct Period {
-    turns: Turns,
+    window: FixedWindow,
     /// By the uid of the object.
     sent: HashMap<String, Vec<Sent>>,
     has_warned: bool,
@@ -65,9 +65,9 @@ struct Sent {
 
 impl Period {
     /// The earlier Events of the object, if it may get one more.
-    fn take(&mut self, uid: &str, now: Instant) -> Option<&[Sent]> {
+    fn try_acquire(&mut self, uid: &str, now: Instant) -> Option<&[Sent]> {
         let sent = self.sent.get(uid).map_or(&[][..], Vec::as_slice);
-        (sent.len() < PER_OBJECT && self.turns.take(PER_NAMESPACE, PERIOD, now)).then_some(sent)
+        (sent.len() < PER_OBJECT && self.window.try_acquire(PER_NAMESPACE, PERIOD, now)).then_some(sent)
     }
 }
 
@@ -97,8 +97,8 @@ impl Events {
         let (uid, note) = (regarding.uid.clone().unwrap_or_default(), shorten(note, NOTE_MAX));
         let earlier = {
             let (mut periods, now) = (lock(&self.periods), Instant::now());
-            periods.retain(|_, period| !period.turns.is_over(PERIOD, now));
-            let sent = periods.entry(key.clone()).or_default().take(&uid, now);
+            periods.retain(|_, period| !period.window.has_elapsed(PERIOD, now));
+            let sent = periods.entry(key.clone()).or_default().try_acquire(&uid, now);
             sent.map(|sent| {
                 sent.iter()
                     .rfind(|sent| sent.reason == reason && sent.note == note)
@@ -113,7 +113,7 @@ impl Events {
                     name: name(regarding),
                     count: 1,
                 };
-                timeout(LIMIT, self.send(regarding, type_, first, earlier))
+                timeout(SEND_TIMEOUT, self.send(regarding, type_, first, earlier))
                     .await
                     .map_err(|_| "the API server is slow")
             }
@@ -150,16 +150,16 @@ impl Events {
             regarding.namespace.as_deref().unwrap_or_default(),
         );
         let now = MicroTime(Timestamp::now());
-        if let Some(mut again) = earlier {
-            again.count += 1;
-            let series = Patch::Merge(json!({"series": {"count": again.count, "lastObservedTime": now}}));
+        if let Some(mut repeated) = earlier {
+            repeated.count += 1;
+            let series = Patch::Merge(json!({"series": {"count": repeated.count, "lastObservedTime": now}}));
             match api
-                .patch(&again.name, &PatchParams::apply(MANAGER), &series)
+                .patch(&repeated.name, &PatchParams::apply(FIELD_MANAGER), &series)
                 .await
             {
                 // Somebody has deleted it.
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                result => return result.map(|_| again),
+                result => return result.map(|_| repeated),
             }
         }
         let event = Event {
@@ -173,7 +173,7 @@ impl Events {
             action: Some(first.reason.to_owned()),
             note: Some(first.note.clone()),
             event_time: Some(now),
-            reporting_controller: Some(MANAGER.to_owned()),
+            reporting_controller: Some(FIELD_MANAGER.to_owned()),
             reporting_instance: Some(self.instance.clone()),
             ..Event::default()
         };

@@ -18,7 +18,7 @@ use crate::lease::mark::{MarkHash, hash_in};
 
 /// How long an exit is remembered after its Pod last showed it. The kubelet deletes a Pod right after its last status, which may be
 /// before the release has succeeded.
-const KEEP: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
 /// A Pod without its spec.
 #[derive(Debug, Clone, Deserialize, Resource)]
@@ -111,7 +111,7 @@ impl Exits {
             .values_mut()
             .filter(|exit| pod.is_none_or(|pod| pod == exit.pod))
         {
-            exit.forget_at.get_or_insert(now + KEEP);
+            exit.forget_at.get_or_insert(now + RETENTION);
         }
     }
 }

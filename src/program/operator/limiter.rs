@@ -12,7 +12,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
-use super::{plan::Priority, queue::Key};
+use super::{plan::Priority, work_queue::Key};
 use crate::{
     crd::{ChangeStreamLeaderStatus, READY},
     program::observe::{resource, state::Reason},
@@ -22,7 +22,7 @@ use crate::{
 const WRITE: u64 = 1_000_000;
 
 /// For this long after a lag had to be written, a tenth of the budget is kept free for more of them.
-const LAG_SHARE_LASTS: Duration = Duration::from_secs(60);
+const LAG_RESERVATION: Duration = Duration::from_secs(60);
 
 /// How many statuses may begin to show an overdue leader. An overloaded API server makes thousands overdue at once. Each would cost a
 /// read, a write, and another write after its next renewal, and so keep the server overloaded.
@@ -39,9 +39,9 @@ pub(crate) struct Limiter {
     /// The sum of `foreign_costs`, which are those of other tools' elections.
     foreign_used: u64,
     foreign_costs: HashMap<Key, u64>,
-    overdue: Turns,
-    late: Turns,
-    lags: Turns,
+    overdue: FixedWindow,
+    late_refreshes: FixedWindow,
+    lags: FixedWindow,
     last_lag: Option<Instant>,
     /// When lags last needed writes that other tools' elections had, or more.
     last_shortage: Option<Instant>,
@@ -81,7 +81,7 @@ impl Limiter {
             return false;
         };
         let with = |sum: u64| sum - self.costs.get(object).unwrap_or(&0) + cost;
-        let has_lags = self.last_lag.is_some_and(|at| now < at + LAG_SHARE_LASTS);
+        let has_lags = self.last_lag.is_some_and(|at| now < at + LAG_RESERVATION);
         let limit = self.limit - if has_lags { self.limit / 10 } else { 0 };
         let own = self.by_namespace.get(&object.namespace);
         let namespaces = self.by_namespace.len() as u64 + u64::from(own.is_none());
@@ -91,29 +91,31 @@ impl Limiter {
     /// Whether our streams and their lags leave room for an `expirationTime` of another tool's election.
     pub(crate) fn has_room_for_foreign(&self, object: &Key, ttl: Duration, now: Instant) -> bool {
         let others = self.used + self.foreign_used - self.foreign_costs.get(object).unwrap_or(&0);
-        self.last_shortage.is_none_or(|at| at + LAG_SHARE_LASTS <= now)
+        self.last_shortage.is_none_or(|at| at + LAG_RESERVATION <= now)
             && others + cost(ttl.as_secs()).unwrap_or(0) <= self.limit
     }
 
     /// Whether one more status may begin to show an overdue leader.
     pub(crate) fn admit_overdue(&mut self, now: Instant) -> bool {
         self.overdue
-            .take(OVERDUE_PER_SECOND.into(), Duration::from_secs(1), now)
+            .try_acquire(OVERDUE_PER_SECOND.into(), Duration::from_secs(1), now)
     }
 
     /// Whether a status may be written now. If so, this counts the write.
     pub(crate) fn admit(&mut self, priority: Priority, now: Instant) -> bool {
         match priority {
             Priority::Change | Priority::Refresh => true,
-            Priority::LateRefresh => self.late.take(10, Duration::from_millis(100), now),
+            Priority::LateRefresh => self
+                .late_refreshes
+                .try_acquire(10, Duration::from_millis(100), now),
             Priority::Lag => {
                 self.last_lag = Some(now);
                 let spare = self.limit.saturating_sub(self.used);
-                let turns = (spare / WRITE).max(1);
-                let interval = (1000 * turns * WRITE).checked_div(spare);
+                let permits = (spare / WRITE).max(1);
+                let interval = (1000 * permits * WRITE).checked_div(spare);
                 let is_admitted =
-                    interval.is_some_and(|ms| self.lags.take(turns, Duration::from_millis(ms), now));
-                if self.lags.taken * WRITE + self.foreign_used > spare {
+                    interval.is_some_and(|ms| self.lags.try_acquire(permits, Duration::from_millis(ms), now));
+                if self.lags.attempts * WRITE + self.foreign_used > spare {
                     self.last_shortage = Some(now);
                 }
                 is_admitted
@@ -124,23 +126,23 @@ impl Limiter {
 
 /// Counts how often something has happened in the present interval.
 #[derive(Default)]
-pub(crate) struct Turns {
+pub(crate) struct FixedWindow {
     since: Option<Instant>,
-    taken: u64,
+    attempts: u64,
 }
 
-impl Turns {
+impl FixedWindow {
     /// Whether there is one more turn, if each `interval` has `limit` of them.
-    pub(crate) fn take(&mut self, limit: u64, interval: Duration, now: Instant) -> bool {
-        if self.is_over(interval, now) {
-            (self.since, self.taken) = (Some(now), 0);
+    pub(crate) fn try_acquire(&mut self, limit: u64, interval: Duration, now: Instant) -> bool {
+        if self.has_elapsed(interval, now) {
+            (self.since, self.attempts) = (Some(now), 0);
         }
-        self.taken += 1;
-        self.taken <= limit
+        self.attempts += 1;
+        self.attempts <= limit
     }
 
     /// Whether the next turn would begin a new interval.
-    pub(crate) fn is_over(&self, interval: Duration, now: Instant) -> bool {
+    pub(crate) fn has_elapsed(&self, interval: Duration, now: Instant) -> bool {
         self.since.is_none_or(|since| since + interval <= now)
     }
 }

@@ -29,25 +29,25 @@
 //! operator grants no locks to instances, so your leaders keep running if it is down.
 
 mod adoption;
+mod cached_object;
 mod change;
 mod collector;
 mod context;
+mod controller;
 mod crash_takeover;
 mod crd_probe;
 mod discovery;
 mod election;
-mod entry;
 mod events;
 mod exits;
 mod limiter;
 mod metrics;
 mod pause;
 mod plan;
-mod queue;
 mod reconcile;
 mod requests;
-mod scope;
 mod selected_pods;
 mod start;
+mod work_queue;
 
 pub(super) use start::run;

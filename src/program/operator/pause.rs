@@ -19,10 +19,10 @@ use tokio::{
 };
 
 use super::{
-    entry::Entry,
-    queue::{Again, Key, Queue},
-    requests::LONGEST_PAUSE,
-    scope::Scope,
+    cached_object::CachedObject,
+    controller::Controller,
+    requests::MAX_BACKOFF,
+    work_queue::{Action, Key, WorkQueue},
 };
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
@@ -43,11 +43,11 @@ use crate::{
 };
 
 /// After this time, the status says that the leader does not stop. The operator then asks again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LEADER_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many streams of a namespace change at the same time. Each needs a place for a note.
-const AT_ONCE: usize = 32;
+const CONCURRENCY_PER_NAMESPACE: usize = 32;
 /// How often a change that is under way checks that it is still wanted, and how long the watch gets to bring its result.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const FOREIGN: &str =
     "The Lease belongs to another tool, so the operator does not pause it. Remove spec.paused.";
@@ -55,9 +55,9 @@ const FOREIGN: &str =
 /// The changes that are due in one scope.
 #[derive(Default)]
 pub(crate) struct Pauses {
-    queue: Queue,
+    queue: WorkQueue,
     /// For each namespace in which the operator follows `spec.paused`.
-    turns: HashMap<String, Semaphore>,
+    permits: HashMap<String, Semaphore>,
     /// Why the last try has failed.
     problems: Mutex<HashMap<Key, (Reason, String)>>,
     /// By namespace and naming. Each watches its Leases, so it lives only while it is needed.
@@ -66,11 +66,11 @@ pub(crate) struct Pauses {
 
 impl Pauses {
     pub(crate) fn new(namespaces: &[String]) -> Self {
-        let turns = namespaces
+        let permits = namespaces
             .iter()
-            .map(|name| (name.clone(), Semaphore::new(AT_ONCE)));
+            .map(|name| (name.clone(), Semaphore::new(CONCURRENCY_PER_NAMESPACE)));
         Self {
-            turns: turns.collect(),
+            permits: permits.collect(),
             ..Self::default()
         }
     }
@@ -82,8 +82,8 @@ enum Step {
     Resume { stream: String, holder: String },
 }
 
-fn is_enabled(scope: &Scope, key: &Key) -> bool {
-    scope.pauses.turns.contains_key(&*key.namespace)
+fn is_enabled(controller: &Controller, key: &Key) -> bool {
+    controller.pauses.permits.contains_key(&*key.namespace)
 }
 
 /// The holder of the Lease, if that is a pause.
@@ -94,12 +94,12 @@ fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
 }
 
 /// The change that this Lease needs. If several objects ask for a pause, the first by name gives the reason.
-fn next_step(scope: &Scope, key: &Key) -> Option<Step> {
-    let lease = scope.lease(key);
+fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
+    let lease = controller.lease(key);
     let holder = lease
         .as_ref()
-        .and_then(|lease| pause_of(lease, scope.operator.connection.now()));
-    let mut objects = scope.objects_of(key);
+        .and_then(|lease| pause_of(lease, controller.context.connection.now()));
+    let mut objects = controller.objects_of(key);
     objects.retain(|object| {
         object.spec.paused.is_some()
             && lease
@@ -121,47 +121,50 @@ fn next_step(scope: &Scope, key: &Key) -> Option<Step> {
 }
 
 /// Starts the change that this Lease needs, if there is one.
-pub(crate) fn reconcile(scope: &Scope, lease: &Key) {
-    if is_enabled(scope, lease) && next_step(scope, lease).is_some() {
-        scope.pauses.queue.add(lease.clone());
+pub(crate) fn reconcile(controller: &Controller, lease: &Key) {
+    if is_enabled(controller, lease) && next_step(controller, lease).is_some() {
+        controller.pauses.queue.add(lease.clone());
     }
 }
 
 /// Carries out the changes, until dropped. Whoever writes next finds those that are left.
-pub(crate) fn run(scope: &Scope) -> impl Future<Output = ()> {
-    lock(&scope.pauses.problems).clear();
+pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
+    lock(&controller.pauses.problems).clear();
     // A change keeps its slot during a backoff, so only the turns limit them.
-    scope.pauses.queue.run(usize::MAX, pending(), async move |key| {
-        converge(scope, key, &scope.pauses.turns[&*key.namespace]).await;
-        Again::Never
-    })
+    controller
+        .pauses
+        .queue
+        .run(usize::MAX, pending(), async move |key| {
+            converge(controller, key, &controller.pauses.permits[&*key.namespace]).await;
+            Action::AwaitChange
+        })
 }
 
 /// Tries until the Lease needs no change any more.
-async fn converge(scope: &Scope, key: &Key, turns: &Semaphore) {
+async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
     let (mut failures, mut last) = (0, None);
-    while let Some(step) = next_step(scope, key) {
+    while let Some(step) = next_step(controller, key) {
         if last.as_ref() != Some(&step) {
             failures = 0;
-            report(scope, key, None);
+            report(controller, key, None);
         }
-        let turn = select! {
+        let permit = select! {
             biased;
-            () = is_outdated(scope, key, &step) => continue,
-            turn = turns.acquire() => turn,
+            () = until_outdated(controller, key, &step) => continue,
+            permit = permits.acquire() => permit,
         };
         // Boxed, so that thousands of streams that wait for their turn keep no room for it.
-        let result = Box::pin(carry_out(scope, key, &step, turns)).await;
-        drop(turn);
-        let rest = match result {
+        let result = Box::pin(apply_step(controller, key, &step, permits)).await;
+        drop(permit);
+        let delay = match result {
             Ok(Some(why)) => {
-                report(scope, key, Some((Reason::LeaderDoesNotStop, why)));
+                report(controller, key, Some((Reason::LeaderDoesNotStop, why)));
                 // A standby would take the lock if the leader stopped now.
                 Duration::ZERO
             }
             Ok(None) => {
-                report(scope, key, None);
-                LOOK_AGAIN
+                report(controller, key, None);
+                POLL_INTERVAL
             }
             Err(error) => {
                 let reason = if matches!(error, LockError::Unknown(_)) {
@@ -169,61 +172,63 @@ async fn converge(scope: &Scope, key: &Key, turns: &Semaphore) {
                 } else {
                     Reason::RequestRefused
                 };
-                report(scope, key, Some((reason, error.to_string())));
+                report(controller, key, Some((reason, error.to_string())));
                 failures += 1;
-                backoff(LOOK_AGAIN, LONGEST_PAUSE, failures)
+                backoff(POLL_INTERVAL, MAX_BACKOFF, failures)
             }
         };
-        let _ = timeout(rest, is_outdated(scope, key, &step)).await;
+        let _ = timeout(delay, until_outdated(controller, key, &step)).await;
         last = Some(step);
     }
-    report(scope, key, None);
+    report(controller, key, None);
 }
 
-async fn is_outdated(scope: &Scope, key: &Key, step: &Step) {
-    while next_step(scope, key).as_ref() == Some(step) {
-        sleep(LOOK_AGAIN).await;
+async fn until_outdated(controller: &Controller, key: &Key, step: &Step) {
+    while next_step(controller, key).as_ref() == Some(step) {
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns an explanation if the leader has not stopped in time.
-async fn carry_out(
-    scope: &Scope,
+async fn apply_step(
+    controller: &Controller,
     key: &Key,
     step: &Step,
-    turns: &Semaphore,
+    permits: &Semaphore,
 ) -> Result<Option<String>, LockError> {
     let (Step::Pause { stream, .. } | Step::Resume { stream, .. }) = step;
     let stream = StreamName::new(stream)?;
-    if matches!(step, Step::Pause { .. }) && is_foreign(scope, key).await? {
+    if matches!(step, Step::Pause { .. }) && is_foreign(controller, key).await? {
         return Err(LockError::ActionRequired(FOREIGN.to_owned()));
     }
-    let locks = service(scope, key, &stream)?;
+    let locks = service(controller, key, &stream)?;
     match step {
         Step::Pause { reason, .. } => {
             let holder = pause_holder(reason, DECLARED)?;
             let mut command = Command::for_any_stream(locks, stream, DECLARED).await?;
             let is_paused = || {
-                let lease = scope.lease(key);
-                lease.is_some_and(|lease| pause_of(&lease, scope.operator.connection.now()).is_some())
+                let lease = controller.lease(key);
+                lease.is_some_and(|lease| pause_of(&lease, controller.context.connection.now()).is_some())
             };
             let give_up = async {
                 // Behind the pause of a person, the claim stays unless others need the turn. Without it, a standby would be next.
-                while timeout(PATIENCE, is_outdated(scope, key, step)).await.is_err()
+                while timeout(LEADER_STOP_TIMEOUT, until_outdated(controller, key, step))
+                    .await
+                    .is_err()
                     && is_paused()
-                    && turns.available_permits() > 0
+                    && permits.available_permits() > 0
                 {
-                    report(scope, key, None);
+                    report(controller, key, None);
                 }
             };
             if let Some(held) = command.hold_until(&holder, Ttl::MAX, give_up).await {
                 return held.map(|()| None);
             }
-            let is_late = !is_paused() && next_step(scope, key).as_ref() == Some(step);
+            let is_late = !is_paused() && next_step(controller, key).as_ref() == Some(step);
             Ok(is_late.then(|| command.not_paused().to_string()))
         }
         Step::Resume { holder, .. } => {
-            if !is_wanted(scope, key, &stream).await? {
+            if !is_wanted(controller, key, &stream).await? {
                 locks.release(&stream, &InstanceId::new(holder)?).await?;
             }
             Ok(None)
@@ -232,18 +237,18 @@ async fn carry_out(
 }
 
 /// Without `--all-leases`, the watch does not report the Leases of other tools.
-async fn is_foreign(scope: &Scope, key: &Key) -> Result<bool, LockError> {
-    if let Some(lease) = scope.lease(key) {
+async fn is_foreign(controller: &Controller, key: &Key) -> Result<bool, LockError> {
+    if let Some(lease) = controller.lease(key) {
         return Ok(lease.foreign.is_some());
     }
-    let leases = Api::<ObservedLease>::namespaced(scope.operator.client.clone(), &key.namespace);
+    let leases = Api::<ObservedLease>::namespaced(controller.context.client.clone(), &key.namespace);
     let lease = leases.get_opt(&key.name).await.map_err(explain)?;
     Ok(lease.is_some_and(|lease| lease.foreign.is_some()))
 }
 
 /// Asks the API server, because work must not start only because this replica's watch is late.
-async fn is_wanted(scope: &Scope, key: &Key, stream: &StreamName) -> Result<bool, LockError> {
-    let objects = Api::<ChangeStreamLeader>::namespaced(scope.operator.client.clone(), &key.namespace);
+async fn is_wanted(controller: &Controller, key: &Key, stream: &StreamName) -> Result<bool, LockError> {
+    let objects = Api::<ChangeStreamLeader>::namespaced(controller.context.client.clone(), &key.namespace);
     match objects.list(&of_stream(stream.as_str())).await {
         Ok(objects) => Ok(objects
             .iter()
@@ -256,14 +261,18 @@ async fn is_wanted(scope: &Scope, key: &Key, stream: &StreamName) -> Result<bool
 }
 
 /// The lock service that uses this Lease for the stream.
-fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLockService>, LockError> {
+fn service(
+    controller: &Controller,
+    key: &Key,
+    stream: &StreamName,
+) -> Result<Arc<LeaseLockService>, LockError> {
     let Some(naming) = Naming::of(&key.name, stream.as_str()) else {
         return Err(LockError::ActionRequired(format!(
             "no instance of Leasewarden uses Lease {} for stream {stream:?}. `leasewarden status -o wide` shows the right leaseName",
             key.name
         )));
     };
-    let mut services = lock(&scope.pauses.services);
+    let mut services = lock(&controller.pauses.services);
     services.retain(|_, service| service.strong_count() > 0);
     let known = services
         .entry((key.namespace.to_string(), naming.clone()))
@@ -271,7 +280,7 @@ fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLoc
     if let Some(service) = known.upgrade() {
         return Ok(service);
     }
-    let builder = LeaseLockService::builder(scope.operator.config.clone()).namespace(&*key.namespace);
+    let builder = LeaseLockService::builder(controller.context.config.clone()).namespace(&*key.namespace);
     let service = Arc::new(
         builder
             .naming(&naming)
@@ -283,8 +292,8 @@ fn service(scope: &Scope, key: &Key, stream: &StreamName) -> Result<Arc<LeaseLoc
 }
 
 /// Has the statuses show a new problem. Only the first of its kind in a namespace is logged, because a missing Role affects all streams.
-fn report(scope: &Scope, key: &Key, problem: Option<(Reason, String)>) {
-    let mut problems = lock(&scope.pauses.problems);
+fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>) {
+    let mut problems = lock(&controller.pauses.problems);
     if problems.get(key) == problem.as_ref() {
         return;
     }
@@ -301,17 +310,17 @@ fn report(scope: &Scope, key: &Key, problem: Option<(Reason, String)>) {
         }
         problems.insert(key.clone(), (reason, why));
     }
-    scope.reconcile_objects_of(key);
+    controller.enqueue_objects_of(key);
 }
 
 /// The condition `Ready` while the Lease differs from `spec.paused`. It is false, so that Helm and Flux wait. WHY shows its message too.
 pub(crate) fn condition(
-    scope: &Scope,
-    object: &Entry,
+    controller: &Controller,
+    object: &CachedObject,
     lease: Option<&ObservedLease>,
     now: Timestamp,
 ) -> Option<Condition> {
-    let (reason, why) = obstacle(scope, object, lease, now)?;
+    let (reason, why) = obstacle(controller, object, lease, now)?;
     let difference = match object.spec.paused {
         Some(_) => "spec.paused is not in effect.",
         None => "The pause goes on without spec.paused.",
@@ -321,8 +330,8 @@ pub(crate) fn condition(
 
 /// Why the Lease differs from `spec.paused`, if it does.
 fn obstacle(
-    scope: &Scope,
-    object: &Entry,
+    controller: &Controller,
+    object: &CachedObject,
     lease: Option<&ObservedLease>,
     now: Timestamp,
 ) -> Option<(Reason, String)> {
@@ -337,12 +346,12 @@ fn obstacle(
         return None;
     }
     let key = &object.lease();
-    let problem = lock(&scope.pauses.problems).get(key).cloned();
+    let problem = lock(&controller.pauses.problems).get(key).cloned();
     match problem {
         _ if is_wanted && lease.is_some_and(|lease| lease.foreign.is_some()) => {
             Some((Reason::RequestRefused, FOREIGN.to_owned()))
         }
-        _ if !is_enabled(scope, key) && next_step(scope, key).is_some() => {
+        _ if !is_enabled(controller, key) && next_step(controller, key).is_some() => {
             let text = "The operator neither starts nor ends pauses in this namespace. Add it to the chart's value operator.pause.namespaces.";
             Some((Reason::PauseNotEnabled, text.to_owned()))
         }

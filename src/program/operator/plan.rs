@@ -13,8 +13,8 @@ use std::{
 use jiff::Timestamp;
 
 use super::{
+    cached_object::CachedObject,
     change::{Change, changes},
-    entry::Entry,
 };
 use crate::{
     crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WORKING, WorkStatus},
@@ -28,14 +28,14 @@ use crate::{
 };
 
 /// How often to look for a Lease that does not exist, because it may be created without our labels.
-const LOOK_FOR_MISSING: Duration = Duration::from_secs(60);
+const MISSING_LEASE_POLL: Duration = Duration::from_secs(60);
 /// How often to read a Lease that has no labels, because no watch reports it.
-const LOOK_AT_UNLABELLED: Duration = Duration::from_secs(15);
+const UNLABELLED_LEASE_POLL: Duration = Duration::from_secs(15);
 /// How soon to look again if a leader is late with a renewal.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const LATE_RENEWAL_POLL: Duration = Duration::from_secs(1);
 
 /// How often to compare the lag and the skips, at least. A renewal causes no reconciliation.
-const LOOK_AT_LAG: Duration = Duration::from_secs(30);
+const LAG_POLL: Duration = Duration::from_secs(30);
 /// A shown lag may be off by this many seconds, or by a tenth.
 const LAG_TOLERANCE: u64 = 5;
 
@@ -76,11 +76,11 @@ pub(crate) struct Plan {
     /// To be reported once the status is written.
     pub(crate) events: Vec<Change>,
     /// Whether to read the Lease first. If it seems to be overdue or expired, or if the status shows a newer version, the watch may be late.
-    pub(crate) is_in_doubt: bool,
+    pub(crate) needs_live_read: bool,
 }
 
 /// `lease` is `None` if there is no Lease.
-pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Facts) -> Plan {
+pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, facts: Facts) -> Plan {
     let (shown, now) = (&object.status, facts.now);
     let overdue_at = lease.and_then(|lease| lease.lock.overdue_at());
     let just_before = overdue_at.and_then(|at| at.checked_sub(Duration::from_nanos(1)).ok());
@@ -125,7 +125,7 @@ pub(crate) fn plan(object: &Entry, lease: Option<&Arc<ObservedLease>>, facts: Fa
             || lease.lock.has_expired(now)
     };
     Plan {
-        is_in_doubt: priority.is_some() && lease.is_some_and(may_be_outdated),
+        needs_live_read: priority.is_some() && lease.is_some_and(may_be_outdated),
         events: match priority {
             Some(Priority::Change) => changes(object, &status, &stream),
             _ => Vec::new(),
@@ -210,7 +210,7 @@ pub(crate) fn requeue_after(
     now: Timestamp,
 ) -> Option<Duration> {
     let Some(lease) = lease else {
-        return Some(LOOK_FOR_MISSING);
+        return Some(MISSING_LEASE_POLL);
     };
     // The lock may have expired since `shown` was computed, and no event would tell of that.
     let held = resource::condition(shown, HELD);
@@ -226,18 +226,18 @@ pub(crate) fn requeue_after(
     let next = refresh_at(shown).into_iter().chain(expiry).chain(unblocked).min();
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();
     // The server's time may have gone back a little since the timer was set. A refresh has no second to lose then.
-    let next = next.map(|at| if at > now { until(at) } else { LOOK_AGAIN });
+    let next = next.map(|at| if at > now { until(at) } else { LATE_RENEWAL_POLL });
     let work = lease.lock.work.as_deref();
     let has_numbers =
         expiry.is_some() && work.is_some_and(|work| work.lag_s.is_some() || work.skips.is_some());
     // Skips become old without an event, perhaps since `shown` was computed.
-    let planned_at = now.checked_sub(LOOK_AT_LAG).unwrap_or(now);
+    let planned_at = now.checked_sub(LAG_POLL).unwrap_or(now);
     let shows_skips = work
         .and_then(|work| work.skips)
         .is_some_and(|skips| skips.are_recent(planned_at));
     next.into_iter()
-        .chain((has_numbers || shows_skips).then_some(LOOK_AT_LAG))
-        .chain((!lease.is_labelled).then_some(LOOK_AT_UNLABELLED))
+        .chain((has_numbers || shows_skips).then_some(LAG_POLL))
+        .chain((!lease.is_labelled).then_some(UNLABELLED_LEASE_POLL))
         .min()
 }
 

@@ -27,10 +27,10 @@ use crate::{
 };
 
 /// The longest pause between two attempts for an object.
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(16);
+pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(16);
 
 /// How often to log a refusal that continues. It lasts until a person acts.
-const REMIND: Duration = Duration::from_secs(600);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How many bytes of the API server's message are logged. It may quote a whole field.
 const MESSAGE_MAX: usize = 1024;
 
@@ -46,12 +46,12 @@ pub(crate) enum Problem {
     )]
     NoCrd,
     #[error("{0}")]
-    Passing(String),
+    Transient(String),
 }
 
 /// A kind of request, in the words of a Role.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Action {
+pub(crate) struct RequestKind {
     pub(crate) verb: &'static str,
     /// With its API group.
     pub(crate) resource: String,
@@ -67,9 +67,9 @@ struct Optional;
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     pub(crate) sent: Family<[(&'static str, String); 3], Counter>,
-    failing: Mutex<BTreeMap<Action, Failure>>,
+    failing: Mutex<BTreeMap<RequestKind, Failure>>,
     /// When a refusal of a single object was logged, by the request and the quota, policy or field that caused it.
-    denials: Mutex<BTreeMap<(Action, String), Instant>>,
+    denials: Mutex<BTreeMap<(RequestKind, String), Instant>>,
 }
 
 /// Why the last request of its kind failed.
@@ -97,16 +97,16 @@ impl Requests {
     }
 
     /// Which kinds of requests fail, and why. This leaves out Events and adoptions, because no status depends on them.
-    pub(crate) fn failing(&self) -> Vec<(Action, Problem)> {
+    pub(crate) fn failing(&self) -> Vec<(RequestKind, Problem)> {
         let mut failing = lock(&self.failing);
-        failing.retain(|_, failure| failure.at.elapsed() < REMIND);
+        failing.retain(|_, failure| failure.at.elapsed() < REFUSAL_LOG_INTERVAL);
         // Some kinds are rare. If nobody has tried again, the request is no longer needed.
         let needed = failing
             .iter()
-            .filter(|(_, failure)| failure.at.elapsed() < 2 * LONGEST_PAUSE)
-            .filter(|(action, _)| !action.resource.starts_with("events.") && action.verb != "patch");
+            .filter(|(_, failure)| failure.at.elapsed() < 2 * MAX_BACKOFF)
+            .filter(|(kind, _)| !kind.resource.starts_with("events.") && kind.verb != "patch");
         needed
-            .map(|(action, failure)| (action.clone(), failure.problem.clone()))
+            .map(|(kind, failure)| (kind.clone(), failure.problem.clone()))
             .collect()
     }
 
@@ -114,10 +114,10 @@ impl Requests {
     pub(crate) fn refusal(&self, namespace: &str, resources: &[&str]) -> Option<String> {
         self.failing()
             .into_iter()
-            .find_map(|(action, problem)| match problem {
+            .find_map(|(kind, problem)| match problem {
                 Problem::Refused(text)
-                    if action.namespace.as_deref() == Some(namespace)
-                        && resources.contains(&action.resource.as_str()) =>
+                    if kind.namespace.as_deref() == Some(namespace)
+                        && resources.contains(&kind.resource.as_str()) =>
                 {
                     Some(text)
                 }
@@ -130,20 +130,20 @@ impl Requests {
         connection: Arc<Connection>,
         request: Request<Body>,
     ) -> Result<Response<Body>, BoxError> {
-        let action = Action::of(&request);
+        let kind = RequestKind::of(&request);
         let is_needed = request.extensions().get::<Optional>().is_none();
         let report = |problem| {
             if is_needed {
-                self.report(&action, problem);
+                self.report(&kind, problem);
             }
         };
         let began = Instant::now();
         let reply = connection.send(request).await.inspect_err(|error| {
-            self.count(&action, began, "error".to_owned());
-            let problem = Problem::Passing(format!("cannot {action}: {}", chain(&**error)));
+            self.count(&kind, began, "error".to_owned());
+            let problem = Problem::Transient(format!("cannot {kind}: {}", chain(&**error)));
             report(Some(problem));
         })?;
-        self.count(&action, began, reply.status().as_u16().to_string());
+        self.count(&kind, began, reply.status().as_u16().to_string());
         if reply.status().is_success() {
             report(None);
             return Ok(reply);
@@ -153,12 +153,12 @@ impl Requests {
         let mut status: Status = serde_json::from_slice(&body).unwrap_or_default();
         status.code = head.status.as_u16();
         status.message = printable(&shorten(&status.message, MESSAGE_MAX));
-        let problem = problem(&action, &status).filter(|_| is_needed);
-        if problem.is_none() && self.is_new_denial(&action, &status) {
+        let problem = problem(&kind, &status).filter(|_| is_needed);
+        if problem.is_none() && self.is_new_denial(&kind, &status) {
             let Status { code, message, .. } = &status;
             tracing::warn!(
                 target: targets::OPERATOR_REQUESTS,
-                "the API server refuses to {action} ({code}), maybe for more objects too: {message}"
+                "the API server refuses to {kind} ({code}), maybe for more objects too: {message}"
             );
         }
         report(problem);
@@ -166,47 +166,47 @@ impl Requests {
     }
 
     /// Whether a reply about a single object needs a line in the log. Thousands may be refused for the same reason, while others succeed.
-    fn is_new_denial(&self, action: &Action, status: &Status) -> bool {
+    fn is_new_denial(&self, kind: &RequestKind, status: &Status) -> bool {
         // The object or its namespace is gone, somebody else was faster, or a version is too old.
         if [404, 409, 410].contains(&status.code) || is_terminating(status) {
             return false;
         }
         // The rest may name the object, or how much of a quota is used.
         let refuser = cause(status).split(": ").next().unwrap_or_default();
-        let (mut denials, key) = (lock(&self.denials), (action.clone(), refuser.to_owned()));
-        denials.retain(|_, logged| logged.elapsed() < REMIND);
+        let (mut denials, key) = (lock(&self.denials), (kind.clone(), refuser.to_owned()));
+        denials.retain(|_, logged| logged.elapsed() < REFUSAL_LOG_INTERVAL);
         !denials.contains_key(&key) && denials.insert(key, Instant::now()).is_none()
     }
 
-    fn count(&self, action: &Action, began: Instant, code: String) {
+    fn count(&self, kind: &RequestKind, began: Instant, code: String) {
         tracing::debug!(
             target: targets::OPERATOR_REQUESTS,
-            operation = %action,
+            operation = %kind,
             duration_ms = i64::try_from(began.elapsed().as_millis()).ok(),
             result = code,
             "API request"
         );
         let labels = [
-            ("verb", action.verb.to_owned()),
-            ("resource", action.resource.clone()),
+            ("verb", kind.verb.to_owned()),
+            ("resource", kind.resource.clone()),
             ("code", code),
         ];
         self.sent.get_or_create(&labels).inc();
     }
 
     /// Remembers whether this kind of request fails, and logs it if it is new or lasts.
-    fn report(&self, action: &Action, problem: Option<Problem>) {
+    fn report(&self, kind: &RequestKind, problem: Option<Problem>) {
         let mut failing = lock(&self.failing);
         let Some(problem) = problem else {
-            if failing.remove(action).is_some() {
-                tracing::info!(target: targets::OPERATOR_REQUESTS, "this request works again: {action}");
+            if failing.remove(kind).is_some() {
+                tracing::info!(target: targets::OPERATOR_REQUESTS, "this request works again: {kind}");
             }
             return;
         };
-        let known = failing.remove(action);
+        let known = failing.remove(kind);
         let mut last_logged = known.map(|known| known.last_logged).unwrap_or_default();
         let every = if matches!(problem, Problem::Refused(_)) {
-            REMIND
+            REFUSAL_LOG_INTERVAL
         } else {
             LOG_AGAIN
         };
@@ -218,25 +218,25 @@ impl Requests {
             at: Instant::now(),
             last_logged,
         };
-        failing.insert(action.clone(), failure);
+        failing.insert(kind.clone(), failure);
     }
 }
 
 /// Why requests of this kind fail. `None` if the reply is only about a single object.
-fn problem(action: &Action, status: &Status) -> Option<Problem> {
+fn problem(kind: &RequestKind, status: &Status) -> Option<Problem> {
     let message = cause(status);
     match status.code {
         _ if is_terminating(status) || is_admission_error(message) => None,
         403 => Some(Problem::Refused(format!(
-            "missing permission (403): {action}. Grant it to the operator's service account ({message})"
+            "missing permission (403): {kind}. Grant it to the operator's service account ({message})"
         ))),
         // Such as a label selector with a mistake.
-        400 if action.verb == "list" => Some(Problem::Refused(format!(
-            "invalid request (400): {action}: {message}"
+        400 if kind.verb == "list" => Some(Problem::Refused(format!(
+            "invalid request (400): {kind}: {message}"
         ))),
-        404 if ["list", "watch"].contains(&action.verb) => Some(Problem::NoCrd),
-        401 | 429 | 500.. => Some(Problem::Passing(format!(
-            "cannot {action}: the API server answered {}: {message}",
+        404 if ["list", "watch"].contains(&kind.verb) => Some(Problem::NoCrd),
+        401 | 429 | 500.. => Some(Problem::Transient(format!(
+            "cannot {kind}: the API server answered {}: {message}",
             status.code
         ))),
         _ => None,
@@ -252,7 +252,7 @@ fn cause(status: &Status) -> &str {
     parts.map_or(&status.message, |(_, cause)| cause)
 }
 
-impl Action {
+impl RequestKind {
     /// Reads the path, such as `/apis/GROUP/VERSION/namespaces/NAMESPACE/RESOURCE/NAME/SUBRESOURCE`.
     fn of<B>(request: &Request<B>) -> Self {
         let mut parts = request.uri().path().split('/').skip(1).peekable();
@@ -293,7 +293,7 @@ impl Action {
     }
 }
 
-impl fmt::Display for Action {
+impl fmt::Display for RequestKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.verb, self.resource)?;
         match &self.namespace {
@@ -311,7 +311,7 @@ mod tests {
     fn requests_are_named_as_in_a_role() {
         let lease = "/apis/coordination.k8s.io/v1/namespaces/shop/leases";
         let object = "/apis/leasewarden.dev/v1beta1/namespaces/shop/changestreamleaders/orders/status";
-        for (method, path, action) in [
+        for (method, path, kind) in [
             (
                 Method::GET,
                 format!("{lease}?watch=true"),
@@ -334,7 +334,7 @@ mod tests {
             ),
         ] {
             let request = Request::builder().method(method).uri(path).body(()).unwrap();
-            assert_eq!(Action::of(&request).to_string(), action);
+            assert_eq!(RequestKind::of(&request).to_string(), kind);
         }
     }
 
@@ -349,8 +349,8 @@ mod tests {
             message: message.to_owned(),
             ..Status::default()
         };
-        let action = Action::of(&request);
-        let reply = |status| requests.report(&action, problem(&action, &status));
+        let kind = RequestKind::of(&request);
+        let reply = |status| requests.report(&kind, problem(&kind, &status));
         reply(status(403, "forbidden"));
         let failing = requests.failing();
         let text = "missing permission (403): watch leases.coordination.k8s.io in all namespaces";

@@ -12,16 +12,16 @@ use tokio::task::JoinSet;
 
 use super::{
     collector::StreamMetrics,
-    context::{MANAGER, Operator},
+    context::{Context, FIELD_MANAGER},
+    controller::Controller,
     crash_takeover::Takeover,
     crd_probe::CrdProbe,
     election::{Candidate, elect},
     events::Events,
     limiter::Limiter,
     metrics::Metrics,
-    reconcile::{self, Stopping},
+    reconcile::{self, StopSignal},
     requests::Requests,
-    scope::Scope,
 };
 use crate::program::{
     cli::operator::Args,
@@ -48,11 +48,11 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let config = args.cluster.clone().config().await?;
     // Outside a Pod, the log and the Events still need a name.
     let name = std::env::var("POD_NAME").ok().filter(|name| !name.is_empty());
-    let name = name.unwrap_or_else(|| MANAGER.to_owned());
+    let name = name.unwrap_or_else(|| FIELD_MANAGER.to_owned());
     let requests = Arc::<Requests>::default();
     let connection = Connection::new(config.clone())?;
     let client = requests.client(&connection);
-    let operator = Arc::new(Operator {
+    let context = Arc::new(Context {
         events: args.events.then(|| Events::new(client.clone(), &name)),
         client,
         optional_client: requests.optional_client(&connection),
@@ -70,8 +70,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
             .collect(),
         args,
     });
-    let args = &operator.args;
-    let candidate = args.leader_election.then(|| Candidate::new(&operator, &name));
+    let args = &context.args;
+    let candidate = args.leader_election.then(|| Candidate::new(&context, &name));
     let candidate = candidate.transpose()?.map(Arc::new);
     // A namespace that is given twice would have each of its metrics twice.
     let namespaces: BTreeSet<_> = match args.namespace.as_slice() {
@@ -80,34 +80,35 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     };
     // All tasks end when this is dropped.
     let mut tasks = JoinSet::new();
-    let scopes = namespaces.into_iter().map(|namespace| {
-        let (scope, stores) = Scope::new(Arc::clone(&operator), namespace);
-        let scope = Arc::new(scope);
-        let watching = Arc::clone(&scope);
-        tasks.spawn(async move { watching.watch(stores).await });
-        scope
+    let controllers = namespaces.into_iter().map(|namespace| {
+        let (controller, writers) = Controller::new(Arc::clone(&context), namespace);
+        let controller = Arc::new(controller);
+        let watching = Arc::clone(&controller);
+        tasks.spawn(async move { watching.watch(writers).await });
+        controller
     });
-    let scopes: Arc<[_]> = scopes.collect();
+    let controllers: Arc<[_]> = controllers.collect();
 
     if let Some(address) = &args.health_probe_bind_address {
         let listener = address
             .listen("/healthz and /readyz", "--health-probe-bind-address")
             .await?;
-        let (requests, scopes, candidate) = (Arc::clone(&requests), Arc::clone(&scopes), candidate.clone());
+        let (requests, controllers, candidate) =
+            (Arc::clone(&requests), Arc::clone(&controllers), candidate.clone());
         tasks.spawn(http::serve(
             listener,
-            http::probes(move || state(&requests, &scopes, candidate.as_deref())),
+            http::probes(move || readiness(&requests, &controllers, candidate.as_deref())),
         ));
     }
     if let Some(address) = &args.metrics_bind_address {
         let listener = address.listen("/metrics", "--metrics-bind-address").await?;
         let streams = StreamMetrics {
-            operator: Arc::clone(&operator),
-            scopes: Arc::clone(&scopes),
+            context: Arc::clone(&context),
+            controllers: Arc::clone(&controllers),
         };
-        let routes = http::metrics(operator.metrics.registry(&requests, streams));
+        let routes = http::metrics(context.metrics.registry(&requests, streams));
         if args.metrics_secure {
-            let (cert_dir, client) = (args.metrics_cert_dir.clone(), operator.client.clone());
+            let (cert_dir, client) = (args.metrics_cert_dir.clone(), context.client.clone());
             tasks.spawn(http::serve_securely(listener, routes, cert_dir, client).await?);
         } else {
             tasks.spawn(http::serve(listener, routes));
@@ -116,15 +117,21 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
 
     tracing::info!(
         target: targets::OPERATOR_RUN, version = env!("CARGO_PKG_VERSION"),
-        server = %operator.config.cluster_url,
+        server = %context.config.cluster_url,
         namespaces = if args.namespace.is_empty() { "all".to_owned() } else { args.namespace.join(", ") },
         "started"
     );
 
     let stop = stop.boxed().shared();
-    let write = |stop: Stopping| join_all(scopes.iter().map(|scope| reconcile::run(scope, stop.clone())));
+    let write = |stop: StopSignal| {
+        join_all(
+            controllers
+                .iter()
+                .map(|controller| reconcile::run(controller, stop.clone())),
+        )
+    };
     if let Some(candidate) = &candidate {
-        elect(&operator, candidate, stop, write).await;
+        elect(&context, candidate, stop, write).await;
     } else {
         write(stop).await;
     }
@@ -134,39 +141,39 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
 }
 
 /// Says what this replica does, or why it is not ready.
-fn state(
+fn readiness(
     requests: &Requests,
-    scopes: &[Arc<Scope>],
+    controllers: &[Arc<Controller>],
     candidate: Option<&Candidate>,
 ) -> Result<&'static str, String> {
     let failing = requests.failing();
     let fails_in = |namespace: &Option<String>| {
         failing
             .iter()
-            .any(|(action, _)| action.namespace.is_none() || action.namespace == *namespace)
+            .any(|(kind, _)| kind.namespace.is_none() || kind.namespace == *namespace)
     };
     // One namespace that refuses the operator, or is gone, must not stop a rollout. The log and the metrics report it.
-    let serves_a_namespace = |scope: &Arc<Scope>| {
-        if scope.namespace.is_some() {
-            return !fails_in(&scope.namespace);
+    let serves_a_namespace = |controller: &Arc<Controller>| {
+        if controller.namespace.is_some() {
+            return !fails_in(&controller.namespace);
         }
         let is_served = |lease: &ObservedLease| !lease.is_hidden && !fails_in(&lease.meta().namespace);
-        scope.leases.locks.find(is_served).is_some()
+        controller.leases.locks.find(is_served).is_some()
     };
-    if !failing.is_empty() && !scopes.iter().any(serves_a_namespace) {
+    if !failing.is_empty() && !controllers.iter().any(serves_a_namespace) {
         let problems: Vec<_> = failing.iter().map(|(_, problem)| problem.to_string()).collect();
         return Err(problems.join("\n"));
     }
-    if !scopes
+    if !controllers
         .iter()
-        .all(|scope| scope.is_listed() || fails_in(&scope.namespace))
+        .all(|controller| controller.has_synced() || fails_in(&controller.namespace))
     {
         return Err("waiting for the lists of Leases and ChangeStreamLeaders".to_owned());
     }
     if let Some(problem) = candidate.and_then(|candidate| candidate.permissions.problem()) {
         return Err(problem);
     }
-    let is_writing = scopes.iter().any(|scope| scope.is_writing());
+    let is_writing = controllers.iter().any(|controller| controller.is_writing());
     Ok(if is_writing {
         "this replica writes the statuses"
     } else {

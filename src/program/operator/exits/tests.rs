@@ -62,7 +62,7 @@ fn an_exit_is_remembered_while_its_pod_shows_it_and_a_little_longer() {
         assert!(exits.apply(&Event::Apply(crashed.clone()), now));
         assert!(events.iter().all(|event| !exits.apply(event, now)));
         assert!(exits.get(&hash).is_some());
-        exits.apply(&Event::Apply(pod("b", &json!({}))), now + KEEP);
+        exits.apply(&Event::Apply(pod("b", &json!({}))), now + RETENTION);
         assert_eq!(exits.get(&hash).is_some(), stays, "{events:?}");
     }
 }

@@ -360,7 +360,7 @@ fn an_overdue_leader_that_another_replica_wrote_stays() {
 }
 
 #[test]
-fn an_overdue_leader_is_in_doubt_and_may_be_deferred_but_other_changes_are_not() {
+fn an_overdue_leader_needs_a_live_read_and_may_be_deferred_but_other_changes_are_not() {
     let leading = first(&lease("a", 1, 100), 100);
     for (lease, defers_overdue, expected) in [
         (lease("a", 1, 100), false, (State::Overdue, true, true)),
@@ -373,7 +373,7 @@ fn an_overdue_leader_is_in_doubt_and_may_be_deferred_but_other_changes_are_not()
         };
         let plan = plan_with(leading.clone(), Some(&lease), 111, facts);
         let state = resource::state(&plan.status).unwrap();
-        assert_eq!((state, plan.priority.is_some(), plan.is_in_doubt), expected);
+        assert_eq!((state, plan.priority.is_some(), plan.needs_live_read), expected);
     }
 }
 

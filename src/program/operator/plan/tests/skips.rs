@@ -49,7 +49,7 @@ fn old_skips_leave_the_status_although_the_lease_does_not_change() {
     assert!(why(&status).contains("Skipped 3 events"));
     assert_eq!(
         requeue_after(&status, Some(&released), second(1000)),
-        Some(LOOK_AT_LAG)
+        Some(LAG_POLL)
     );
     let plan = planned(&status, Some(&released), 1030);
     assert_eq!(plan.priority, Some(Priority::Change));

@@ -23,11 +23,11 @@ use kube::{
 use tokio::sync::watch::Sender;
 
 use super::{
-    context::Operator,
+    cached_object::CachedObject,
+    context::Context,
     discovery::SUFFIX,
-    entry::Entry,
     pause::Pauses,
-    queue::{Key, Queue},
+    work_queue::{Key, WorkQueue},
 };
 use crate::{
     lease::wire::LOCK_AND_NOTE_SELECTOR,
@@ -43,56 +43,56 @@ use crate::{
 };
 
 /// A page of a list is in memory as a whole, more than once, and each of its objects may have hundreds of kilobytes.
-const PAGE: u32 = 50;
+const PAGE_SIZE: u32 = 50;
 
 /// The Leases and objects of one namespace, or of all.
-pub(crate) struct Scope {
-    pub(crate) operator: Arc<Operator>,
+pub(crate) struct Controller {
+    pub(crate) context: Arc<Context>,
     /// `None` for all namespaces.
     pub(crate) namespace: Option<String>,
     pub(crate) leases: LeaseCache,
-    pub(crate) objects: Store<Entry>,
-    pub(crate) lease_queue: Queue,
-    pub(crate) object_queue: Queue,
+    pub(crate) objects: Store<CachedObject>,
+    pub(crate) lease_queue: WorkQueue,
+    pub(crate) object_queue: WorkQueue,
     pub(crate) pauses: Pauses,
     /// The Lease and the object, for those objects that are not named after their Lease.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
     /// Whether the Leases and the objects have a first list. kube's `wait_until_ready` wakes only the last task that has asked.
-    listed: Sender<(bool, bool)>,
+    synced: Sender<(bool, bool)>,
 }
 
 /// The stores of a scope, to be filled by its watches.
-pub(crate) type Stores = (Writer<ObservedLease>, Writer<Entry>);
+pub(crate) type StoreWriters = (Writer<ObservedLease>, Writer<CachedObject>);
 
-impl Scope {
-    pub(crate) fn new(operator: Arc<Operator>, namespace: Option<String>) -> (Self, Stores) {
+impl Controller {
+    pub(crate) fn new(context: Arc<Context>, namespace: Option<String>) -> (Self, StoreWriters) {
         let ((leases, leases_writer), (objects, objects_writer)) = (LeaseCache::new(), store());
-        let scope = Self {
-            pauses: Pauses::new(&operator.args.pause_namespace),
-            operator,
+        let controller = Self {
+            pauses: Pauses::new(&context.args.pause_namespace),
+            context,
             namespace,
             leases,
             objects,
             by_lease: Mutex::default(),
-            listed: Sender::default(),
-            lease_queue: Queue::default(),
-            object_queue: Queue::default(),
+            synced: Sender::default(),
+            lease_queue: WorkQueue::default(),
+            object_queue: WorkQueue::default(),
         };
-        (scope, (leases_writer, objects_writer))
+        (controller, (leases_writer, objects_writer))
     }
 
     /// Waits until both stores have a first list. Cancellation safe.
-    pub(crate) async fn listed(&self) {
+    pub(crate) async fn synced(&self) {
         // It cannot fail while `self` has the sender.
         let _ = self
-            .listed
+            .synced
             .subscribe()
-            .wait_for(|listed| *listed == (true, true))
+            .wait_for(|synced| *synced == (true, true))
             .await;
     }
 
-    pub(crate) fn is_listed(&self) -> bool {
-        *self.listed.borrow() == (true, true)
+    pub(crate) fn has_synced(&self) -> bool {
+        *self.synced.borrow() == (true, true)
     }
 
     /// Whether this replica writes the statuses.
@@ -104,15 +104,15 @@ impl Scope {
         self.leases.locks.get(&key.to_ref())
     }
 
-    pub(crate) fn object(&self, key: &Key) -> Option<Arc<Entry>> {
+    pub(crate) fn object(&self, key: &Key) -> Option<Arc<CachedObject>> {
         self.objects.get(&key.to_ref())
     }
 
     /// The objects that are about this Lease. They may expect another stream there.
-    pub(crate) fn objects_of(&self, lease: &Key) -> Vec<Arc<Entry>> {
+    pub(crate) fn objects_of(&self, lease: &Key) -> Vec<Arc<CachedObject>> {
         let by_lease = lock(&self.by_lease);
         let others = by_lease.range((lease.clone(), lease.sibling(""))..);
-        let others = others.map_while(|(its, object)| (its == lease).then_some(object));
+        let others = others.map_while(|(indexed, object)| (indexed == lease).then_some(object));
         let objects = [lease]
             .into_iter()
             .chain(others)
@@ -123,11 +123,11 @@ impl Scope {
     /// Lets the budget count the stored status of an object. This undoes a reservation for a status that was not written.
     pub(crate) fn update_budget(&self, key: &Key) {
         let object = self.object(key);
-        lock(&self.operator.limiter).record(key, object.as_ref().map(|object| &object.status));
+        lock(&self.context.limiter).record(key, object.as_ref().map(|object| &object.status));
     }
 
     /// Updates the index and the budget after this object was added to the store, changed or removed.
-    fn index(&self, object: &Entry) {
+    fn index(&self, object: &CachedObject) {
         let (key, lease) = (Key::of(object), object.lease());
         self.update_budget(&key);
         if key != lease && self.object(&key).is_some_and(|stored| stored.lease() == lease) {
@@ -137,14 +137,14 @@ impl Scope {
         }
     }
 
-    pub(crate) fn reconcile_objects_of(&self, lease: &Key) {
+    pub(crate) fn enqueue_objects_of(&self, lease: &Key) {
         for object in self.objects_of(lease) {
             self.object_queue.add(Key::of(&*object));
         }
     }
 
     /// Leaders that have changed while nobody wrote the statuses come first.
-    pub(crate) fn reconcile_all(&self) {
+    pub(crate) fn enqueue_all(&self) {
         for object in self.objects.state() {
             self.index(&object);
             let (key, shown) = (Key::of(&*object), &object.status);
@@ -155,11 +155,11 @@ impl Scope {
             if has_changed {
                 self.object_queue.add(key);
             } else {
-                self.object_queue.recheck(key);
+                self.object_queue.resync(key);
             }
         }
         for lease in self.leases.locks.state() {
-            self.lease_queue.recheck(Key::of(&*lease));
+            self.lease_queue.resync(Key::of(&*lease));
         }
     }
 
@@ -169,34 +169,34 @@ impl Scope {
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
     {
         Api::namespaced(
-            self.operator.client.clone(),
+            self.context.client.clone(),
             &object.namespace().unwrap_or_default(),
         )
     }
 
     /// Runs both watches until dropped.
-    pub(crate) async fn watch(&self, (leases, objects): Stores) {
+    pub(crate) async fn watch(&self, (leases, objects): StoreWriters) {
         tokio::join!(self.watch_leases(leases), self.watch_objects(objects));
     }
 
     async fn watch_leases(&self, writer: Writer<ObservedLease>) {
-        let config = Config::default().page_size(PAGE);
-        let config = if self.operator.args.all_leases {
+        let config = Config::default().page_size(PAGE_SIZE);
+        let config = if self.context.args.all_leases {
             config.fields(ELECTION_FIELDS).labels(ELECTION_LABELS)
         } else {
             config.labels(LOCK_AND_NOTE_SELECTOR)
         };
         let mut events = pin!(
             self.leases
-                .watch(writer, self.watched(), config, Recovery::Resume)
+                .watch(writer, self.watched_api(), config, Recovery::Resume)
         );
         while let Some(event) = events.next().await {
-            let (lease, is_news) = match event {
+            let (lease, has_changed) = match event {
                 Ok(LeaseEvent::Renewed(lease)) => (lease, false),
                 Ok(LeaseEvent::Changed(lease)) => (lease, true),
                 Ok(LeaseEvent::Listed) => {
-                    self.listed.send_modify(|(leases, _)| *leases = true);
-                    self.reconcile_all();
+                    self.synced.send_modify(|(leases, _)| *leases = true);
+                    self.enqueue_all();
                     continue;
                 }
                 // It is logged, and the watch tries again.
@@ -205,21 +205,23 @@ impl Scope {
             let lease = Key::new(lease.namespace.as_deref(), &lease.name);
             for object in self.objects_of(&lease) {
                 // An object that shows a leader has a timer for its expiry. If it shows none, or an overdue one, a renewal is news.
-                if is_news || object.status.holder_identity.is_none() || object.state == Some(State::Overdue)
+                if has_changed
+                    || object.status.holder_identity.is_none()
+                    || object.state == Some(State::Overdue)
                 {
                     self.object_queue.add(Key::of(&*object));
                 }
             }
-            if is_news {
+            if has_changed {
                 self.lease_queue.add(lease);
             }
         }
     }
 
-    async fn watch_objects(&self, mut store: Writer<Entry>) {
+    async fn watch_objects(&self, mut store: Writer<CachedObject>) {
         let mut events = pin!(watch(
-            self.watched(),
-            Config::default().page_size(PAGE),
+            self.watched_api(),
+            Config::default().page_size(PAGE_SIZE),
             Recovery::Resume,
             self.objects.clone()
         ));
@@ -244,11 +246,11 @@ impl Scope {
                 }
                 Event::Apply(object) | Event::Delete(object) => {
                     self.index(object);
-                    self.reconcile_related(object);
+                    self.enqueue_related(object);
                 }
                 Event::InitDone => {
-                    self.listed.send_modify(|(_, objects)| *objects = true);
-                    self.reconcile_all();
+                    self.synced.send_modify(|(_, objects)| *objects = true);
+                    self.enqueue_all();
                 }
                 _ => {}
             }
@@ -256,19 +258,19 @@ impl Scope {
     }
 
     /// After an object was created, adopted or deleted, its Lease may need one object more or less. Another Lease may need its name.
-    fn reconcile_related(&self, object: &Entry) {
+    fn enqueue_related(&self, object: &CachedObject) {
         let (key, lease) = (Key::of(object), object.lease());
-        self.reconcile_objects_of(&lease);
+        self.enqueue_objects_of(&lease);
         let unsuffixed = key.name.strip_suffix(SUFFIX).map(|name| key.sibling(name));
-        let namesake = Some(key).filter(|key| *key != lease);
-        for lease in [Some(lease), namesake, unsuffixed].into_iter().flatten() {
+        let same_name = Some(key).filter(|key| *key != lease);
+        for lease in [Some(lease), same_name, unsuffixed].into_iter().flatten() {
             self.lease_queue.add(lease);
         }
     }
 
     /// The API for all objects of type `K` in this scope.
-    fn watched<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
-        let client = self.operator.client.clone();
+    fn watched_api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
+        let client = self.context.client.clone();
         match &self.namespace {
             Some(namespace) => Api::namespaced(client, namespace),
             None => Api::all(client),

@@ -17,13 +17,13 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::requests::LONGEST_PAUSE;
+use super::requests::MAX_BACKOFF;
 use crate::support::{backoff::backoff, mutex::lock};
 
 /// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 /// A TTL may be longer than a timer can be.
-const LONGEST_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_REQUEUE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Names an object or a Lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -57,32 +57,32 @@ impl Key {
 
 /// When to work on a key again, unless it is added earlier.
 #[derive(Clone, Copy)]
-pub(crate) enum Again {
-    Never,
-    After(Duration),
-    AfterBackoff,
+pub(crate) enum Action {
+    AwaitChange,
+    Requeue(Duration),
+    RequeueWithBackoff,
 }
 
 /// It ignores all keys while it does not run.
 #[derive(Default)]
-pub(crate) struct Queue(Mutex<Option<UnboundedSender<Added>>>);
+pub(crate) struct WorkQueue(Mutex<Option<UnboundedSender<Trigger>>>);
 
-enum Added {
-    Changed(Key),
-    Unchanged(Key),
+enum Trigger {
+    Change(Key),
+    Resync(Key),
 }
 
-impl Queue {
+impl WorkQueue {
     pub(crate) fn add(&self, key: Key) {
-        self.send(Added::Changed(key));
+        self.send(Trigger::Change(key));
     }
 
     /// Adds a key that has probably not changed. Like a timer, it lets all changes go first.
-    pub(crate) fn recheck(&self, key: Key) {
-        self.send(Added::Unchanged(key));
+    pub(crate) fn resync(&self, key: Key) {
+        self.send(Trigger::Resync(key));
     }
 
-    fn send(&self, added: Added) {
+    fn send(&self, added: Trigger) {
         if let Some(sender) = &*lock(&self.0) {
             let _ = sender.send(added);
         }
@@ -97,13 +97,13 @@ impl Queue {
         &self,
         slots: usize,
         stop: impl Future<Output = ()>,
-        work: impl AsyncFn(&Key) -> Again,
+        work: impl AsyncFn(&Key) -> Action,
     ) -> impl Future<Output = ()> {
         let (sender, mut added) = unbounded_channel();
         *lock(&self.0) = Some(sender);
         async move {
             let (work, mut stop) = (&work, pin!(stop));
-            let (mut jobs, mut running) = (Jobs::default(), FuturesUnordered::new());
+            let (mut scheduler, mut running) = (Scheduler::default(), FuturesUnordered::new());
             // Changes are due before all timers, and in their order. Otherwise they would wait for hundreds of refreshes.
             let mut change_due = Instant::now();
             let mut received = None;
@@ -111,23 +111,23 @@ impl Queue {
                 // Take all of them. Otherwise a change would wait in the channel, behind thousands of other keys.
                 while let Some(key) = received.take().or_else(|| added.try_recv().ok()) {
                     match key {
-                        Added::Changed(key) => {
+                        Trigger::Change(key) => {
                             change_due = Instant::now().min(change_due + Duration::from_nanos(1));
-                            jobs.schedule(key, change_due);
+                            scheduler.schedule(key, change_due);
                         }
-                        Added::Unchanged(key) => jobs.schedule(key, Instant::now()),
+                        Trigger::Resync(key) => scheduler.schedule(key, Instant::now()),
                     }
                 }
                 let now = Instant::now();
-                while let Some(key) = jobs.start(slots, now) {
+                while let Some(key) = scheduler.start(slots, now) {
                     running.push(async move { (work(&key).await, key) });
                 }
-                let next = jobs.due.first().map(|(at, _)| *at).filter(|at| *at > now);
+                let next = scheduler.due.first().map(|(at, _)| *at).filter(|at| *at > now);
                 tokio::select! {
                     biased;
                     () = &mut stop => break,
-                    Some((again, key)) = running.next() => {
-                        jobs.finish(key, again);
+                    Some((action, key)) = running.next() => {
+                        scheduler.finish(key, action);
                         // After a start, thousands need no request. They must not keep the watches and the probes waiting.
                         tokio::task::yield_now().await;
                     }
@@ -141,31 +141,31 @@ impl Queue {
 }
 
 #[derive(Default)]
-struct Jobs {
+struct Scheduler {
     /// When each key is due. Unless it is running, it is also in `due` or in `waiting`.
-    times: HashMap<Key, Instant>,
+    due_at: HashMap<Key, Instant>,
     due: BTreeSet<(Instant, Key)>,
     /// Those that were due, but whose namespace had taken its share of the slots.
-    waiting: HashMap<Arc<str>, BTreeSet<(Instant, Key)>>,
+    throttled: HashMap<Arc<str>, BTreeSet<(Instant, Key)>>,
     running: HashSet<Key>,
     /// How often the work has failed in a row.
     failures: HashMap<Key, u32>,
 }
 
-impl Jobs {
+impl Scheduler {
     fn schedule(&mut self, key: Key, at: Instant) {
-        match self.times.get(&key) {
+        match self.due_at.get(&key) {
             Some(other) if *other <= at => return,
             Some(other) => {
-                let job = (*other, key.clone());
-                self.due.remove(&job);
-                if let Some(waiting) = self.waiting.get_mut(&key.namespace) {
-                    waiting.remove(&job);
+                let entry = (*other, key.clone());
+                self.due.remove(&entry);
+                if let Some(throttled) = self.throttled.get_mut(&key.namespace) {
+                    throttled.remove(&entry);
                 }
             }
             None => {}
         }
-        self.times.insert(key.clone(), at);
+        self.due_at.insert(key.clone(), at);
         if !self.running.contains(&key) {
             self.due.insert((at, key));
         }
@@ -178,34 +178,34 @@ impl Jobs {
             let (at, key) = self.due.pop_first()?;
             let own = self.running.iter().filter(|own| own.namespace == key.namespace);
             if self.running.len() < free || own.count() < free {
-                self.times.remove(&key);
+                self.due_at.remove(&key);
                 self.running.insert(key.clone());
                 return Some(key);
             }
-            let waiting = self.waiting.entry(key.namespace.clone()).or_default();
-            waiting.insert((at, key));
+            let throttled = self.throttled.entry(key.namespace.clone()).or_default();
+            throttled.insert((at, key));
         }
         None
     }
 
-    fn finish(&mut self, key: Key, again: Again) {
+    fn finish(&mut self, key: Key, action: Action) {
         self.running.remove(&key);
-        if let Some((namespace, mut waiting)) = self.waiting.remove_entry(&key.namespace) {
+        if let Some((namespace, mut throttled)) = self.throttled.remove_entry(&key.namespace) {
             // Two for one, so that the share can grow again.
-            self.due.extend((0..2).filter_map(|_| waiting.pop_first()));
-            self.waiting
-                .extend((!waiting.is_empty()).then_some((namespace, waiting)));
+            self.due.extend((0..2).filter_map(|_| throttled.pop_first()));
+            self.throttled
+                .extend((!throttled.is_empty()).then_some((namespace, throttled)));
         }
         let failures = self.failures.remove(&key).unwrap_or(0) + 1;
-        let delay = match again {
-            Again::Never => None,
-            Again::After(delay) => Some(delay.min(LONGEST_DELAY)),
-            Again::AfterBackoff => {
+        let delay = match action {
+            Action::AwaitChange => None,
+            Action::Requeue(delay) => Some(delay.min(MAX_REQUEUE_DELAY)),
+            Action::RequeueWithBackoff => {
                 self.failures.insert(key.clone(), failures);
-                Some(backoff(FIRST_PAUSE, LONGEST_PAUSE, failures))
+                Some(backoff(INITIAL_BACKOFF, MAX_BACKOFF, failures))
             }
         };
-        let added = self.times.remove(&key);
+        let added = self.due_at.remove(&key);
         if let Some(at) = added.or(delay.map(|delay| Instant::now() + delay)) {
             self.schedule(key, at);
         }
@@ -223,8 +223,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Adds each `namespace/name` at its second, and stops after a minute. Returns when the work on which key began.
-    async fn starts(added: &[(u32, String)], work: impl AsyncFn(&Key) -> Again) -> Vec<(Duration, Key)> {
-        let (queue, starts, begun) = (Queue::default(), Mutex::new(Vec::new()), Instant::now());
+    async fn starts(added: &[(u32, String)], work: impl AsyncFn(&Key) -> Action) -> Vec<(Duration, Key)> {
+        let (queue, starts, begun) = (WorkQueue::default(), Mutex::new(Vec::new()), Instant::now());
         let running = queue.run(100, pending(), async |key| {
             lock(&starts).push((begun.elapsed(), key.clone()));
             work(key).await
@@ -251,7 +251,7 @@ mod tests {
         let added = [0, 1, 2, 15].map(|second| (second, "shop/orders".to_owned()));
         let work = async |_: &Key| {
             sleep(SECOND * 5).await;
-            Again::After(SECOND * 20)
+            Action::Requeue(SECOND * 20)
         };
         let starts = starts(&added, work).await;
         assert_eq!(
@@ -267,10 +267,10 @@ mod tests {
         let (begun, timers) = (Instant::now(), SECOND * 30);
         let work = async |_: &Key| {
             if begun.elapsed() < timers {
-                return Again::After(timers);
+                return Action::Requeue(timers);
             }
             sleep(SECOND * 2).await;
-            Again::Never
+            Action::AwaitChange
         };
         let starts = starts(&added, work).await;
         let (at, _) = starts.iter().find(|(_, key)| &*key.name == "changed").unwrap();
@@ -278,18 +278,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_does_not_wait_for_keys_that_are_only_rechecked() {
-        let (queue, order) = (Queue::default(), Mutex::new(Vec::new()));
+    async fn a_change_does_not_wait_for_keys_that_are_only_resynced() {
+        let (queue, order) = (WorkQueue::default(), Mutex::new(Vec::new()));
         let running = queue.run(100, sleep(SECOND * 60), async |key| {
             lock(&order).push(key.name.to_string());
             if lock(&order).len() == 10 {
                 queue.add(key.sibling("changed"));
             }
-            Again::Never
+            Action::AwaitChange
         });
         let adding = async {
             sleep(SECOND).await;
-            (0..1000).for_each(|n| queue.recheck(Key::new(Some("shop"), &n.to_string())));
+            (0..1000).for_each(|n| queue.resync(Key::new(Some("shop"), &n.to_string())));
         };
         tokio::join!(running, adding);
         let order = order.into_inner().unwrap();
@@ -300,7 +300,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn work_that_fails_is_retried_more_and_more_rarely() {
-        let starts = starts(&[(0, "shop/orders".to_owned())], async |_| Again::AfterBackoff).await;
+        let starts = starts(&[(0, "shop/orders".to_owned())], async |_| {
+            Action::RequeueWithBackoff
+        })
+        .await;
         let pauses = starts.windows(2).map(|pair| pair[1].0.abs_diff(pair[0].0));
         let pauses: Vec<_> = pauses.map(|pause| pause.as_secs()).collect();
         assert!(pauses.len() >= 5, "{pauses:?}");
@@ -315,7 +318,7 @@ mod tests {
         let added = namespaces.map(|namespace| (0..130).map(move |n| (0, format!("{namespace}/{n}"))));
         let work = async |_: &Key| {
             sleep(SECOND * 5).await;
-            Again::Never
+            Action::AwaitChange
         };
         let starts = starts(&added.into_iter().flatten().collect::<Vec<_>>(), work).await;
         let at_once = |own: &str| {

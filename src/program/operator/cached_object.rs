@@ -7,20 +7,20 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Api, Resource, ResourceExt, api::ListParams};
 use serde::Deserialize;
 
-use super::{adoption, context::MANAGER, queue::Key};
+use super::{adoption, context::FIELD_MANAGER, work_queue::Key};
 use crate::{
     crd::{ChangeStreamLeader, ChangeStreamLeaderSpec, ChangeStreamLeaderStatus, HELD, READY},
     program::observe::{resource, state::Reason, work::State},
 };
 
 /// How many bytes of metadata are kept, as JSON. The annotations alone may have 256 kB.
-const KEPT_MAX: usize = 4096;
+const METADATA_MAX: usize = 4096;
 
 /// A `ChangeStreamLeader` in the cache.
 #[derive(Debug, Clone, Deserialize, Resource)]
 #[resource(inherit = "ChangeStreamLeader")]
 #[serde(from = "ChangeStreamLeader")]
-pub(crate) struct Entry {
+pub(crate) struct CachedObject {
     /// Without labels, annotations and the like if only the operator has written them, or if they are too large.
     pub(crate) metadata: ObjectMeta,
     pub(crate) spec: ChangeStreamLeaderSpec,
@@ -32,18 +32,20 @@ pub(crate) struct Entry {
     pub(crate) is_discovered: bool,
     pub(crate) is_adoption_pending: bool,
     /// Whether `metadata` lacks something that a write needs.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl From<ChangeStreamLeader> for Entry {
+impl From<ChangeStreamLeader> for CachedObject {
     fn from(object: ChangeStreamLeader) -> Self {
         let is_discovered = resource::is_discovered(&object);
         let is_adoption_pending = !is_discovered && adoption::looks_discovered(&object);
         let (mut metadata, status) = (object.metadata, object.status.unwrap_or_default());
         let mut owners = metadata.managed_fields.take().into_iter().flatten();
-        let is_needed = is_adoption_pending || owners.any(|owner| owner.manager.as_deref() != Some(MANAGER));
-        let is_cut = is_needed && !serde_json::to_vec(&metadata).is_ok_and(|json| json.len() <= KEPT_MAX);
-        if is_cut || !is_needed {
+        let is_needed =
+            is_adoption_pending || owners.any(|owner| owner.manager.as_deref() != Some(FIELD_MANAGER));
+        let is_truncated =
+            is_needed && !serde_json::to_vec(&metadata).is_ok_and(|json| json.len() <= METADATA_MAX);
+        if is_truncated || !is_needed {
             metadata = ObjectMeta {
                 name: metadata.name,
                 namespace: metadata.namespace,
@@ -63,12 +65,12 @@ impl From<ChangeStreamLeader> for Entry {
             status,
             is_discovered,
             is_adoption_pending,
-            is_cut,
+            is_truncated,
         }
     }
 }
 
-impl Entry {
+impl CachedObject {
     /// The Lease that the object is about.
     pub(crate) fn lease(&self) -> Key {
         Key::new(
@@ -78,7 +80,7 @@ impl Entry {
     }
 
     /// Whether it shows another tool's election that nobody has declared. Clusters are full of abandoned ones, so it must not alert.
-    pub(crate) fn is_only_shown(&self) -> bool {
+    pub(crate) fn is_informational(&self) -> bool {
         self.is_discovered
             && resource::reason(&self.status, READY) == Some(Reason::ForeignLease)
             && !self.was_ours()
@@ -95,7 +97,7 @@ impl Entry {
         &self,
         api: &Api<ChangeStreamLeader>,
     ) -> kube::Result<ChangeStreamLeader> {
-        if self.is_cut {
+        if self.is_truncated {
             // The operator has no permission to get an object.
             let by_name = ListParams::default().fields(&format!("metadata.name={}", self.name_any()));
             let stored = api.list(&by_name).await?.items.pop();
@@ -119,10 +121,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn little_is_kept_of_huge_metadata_and_the_object_stays_whose_it_is() {
+    fn huge_metadata_is_truncated_and_the_object_stays_discovered_or_declared() {
         for (operation, fields, is_ours) in [("Update", "f:metadata", true), ("Apply", "f:spec", false)] {
             for bytes in [10, 256_000] {
-                let object: Entry = serde_json::from_value(json!({
+                let object: CachedObject = serde_json::from_value(json!({
                     "metadata": {
                         "name": "orders", "labels": {"leasewarden.dev/discovered": "true"}, "annotations": {"a": "x".repeat(bytes)},
                         "managedFields": [{"manager": "somebody", "operation": operation, "fieldsV1": {fields: {}}}],
@@ -130,8 +132,11 @@ mod tests {
                     "spec": {"streamName": "orders"},
                 }))
                 .unwrap();
-                assert!(json!(object.metadata).to_string().len() < KEPT_MAX);
-                assert_eq!((object.is_discovered, object.is_cut), (is_ours, bytes > KEPT_MAX));
+                assert!(json!(object.metadata).to_string().len() < METADATA_MAX);
+                assert_eq!(
+                    (object.is_discovered, object.is_truncated),
+                    (is_ours, bytes > METADATA_MAX)
+                );
             }
         }
     }
