@@ -338,7 +338,7 @@ async fn an_open_transaction_does_not_block_a_change(shop: Shop) {
 }
 
 #[tokio::test]
-async fn a_follower_of_an_earlier_release_is_fenced_too_in_mongodb() {
+async fn on_leases_a_follower_of_an_earlier_release_is_fenced_too_in_mongodb() {
     let mongo = replica_set(&[]).await;
     for release in Release::since("0.1.1") {
         let name = format!("released_{}", release.version.replace('.', "_"));

@@ -7,7 +7,7 @@ use mongodb::bson::{Document, doc};
 use crate::shop::{PATIENCE, Shop, replica_set};
 
 #[tokio::test]
-async fn the_guides_program_copies_a_collection_of_mongodb_through_a_bad_document_and_a_handover() {
+async fn on_leases_the_guides_program_copies_a_collection_of_mongodb_through_a_bad_document_and_a_handover() {
     let (mongo, mut namespace) = (replica_set(&[]).await, Namespace::new("mirror").await);
     namespace.put_into_kubeconfig();
     let shop = Shop::new(&mongo, "shop").await;

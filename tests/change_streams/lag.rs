@@ -99,7 +99,7 @@ async fn backlog(shop: &Shop, orders: impl IntoIterator<Item = Document>) {
 }
 
 #[tokio::test]
-async fn a_follower_of_mongodb_shows_its_lag_and_its_failure_everywhere() {
+async fn on_leases_a_follower_of_mongodb_shows_its_lag_and_its_failure_everywhere() {
     let mongo = replica_set(&[]).await;
     let (behind, stuck) = (
         Shop::new(&mongo, "behind").await,

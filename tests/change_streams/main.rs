@@ -11,9 +11,6 @@ mod faults;
 mod forms;
 mod guide;
 mod lag;
-mod moves;
-mod proof;
-mod random;
 mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
@@ -22,9 +19,17 @@ mod scenarios;
 mod shop;
 mod watchdog;
 
-#[tokio::test]
-async fn rust_passes_the_scenarios_on_mongodb() {
-    scenarios::run(scenarios::Language::Rust, "rust_passes_the_scenarios_on_mongodb").await;
+mod long {
+    mod moves;
+    mod proof;
+    mod random;
+
+    use crate::scenarios::{Language, run};
+
+    #[tokio::test]
+    async fn rust_passes_the_scenarios_on_mongodb() {
+        run(Language::Rust, "long::rust_passes_the_scenarios_on_mongodb").await;
+    }
 }
 
 #[test]

@@ -63,7 +63,7 @@ async fn only_a_hang_stalls(shop: Shop) {
 }
 
 #[tokio::test]
-async fn an_error_of_a_follower_of_mongodb_is_a_failure_without_its_text() {
+async fn on_leases_an_error_of_a_follower_of_mongodb_is_a_failure_without_its_text() {
     let (mongo, ns) = (replica_set(&[]).await, Namespace::new("follower-fails").await);
     let shop = Shop::new(&mongo, "fails").await;
     shop.backlog([0]).await;

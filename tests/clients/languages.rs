@@ -160,28 +160,6 @@ async fn java_releases_and_extends_a_shedlock_lock_when_the_server_is_back() {
     }
 }
 
-#[tokio::test]
-async fn jest_can_require_the_node_package() {
-    let server = Server::new().await;
-    let _sidecar = server.start().await;
-    let mut jest = command("node");
-    jest.args([
-        "node_modules/jest/bin/jest.js",
-        "--no-cache",
-        "--no-watchman",
-        "--runInBand",
-    ]);
-    let output = output(
-        jest.current_dir(recipe("jest"))
-            .env("LEASEWARDEN_URL", &server.url),
-    )
-    .await;
-    assert!(
-        output.code() == Some(0) && output.stderr.contains("2 passed"),
-        "{output}"
-    );
-}
-
 #[test]
 fn the_python_node_and_java_packages_have_a_readme_and_the_jar_has_its_sources() {
     let python = format!("leasewarden-{}.dist-info/METADATA", env!("CARGO_PKG_VERSION"));
@@ -203,4 +181,30 @@ fn the_java_package_has_no_stand_ins() {
     let names = String::from_utf8_lossy(&jar);
     assert!(names.contains("dev/leasewarden/FlowWardenLocks.class"));
     assert!(!names.contains("io/flowwarden") && !names.contains("io/flamingock"));
+}
+
+mod nightly {
+    use super::*;
+
+    #[tokio::test]
+    async fn jest_can_require_the_node_package() {
+        let server = Server::new().await;
+        let _sidecar = server.start().await;
+        let mut jest = command("node");
+        jest.args([
+            "node_modules/jest/bin/jest.js",
+            "--no-cache",
+            "--no-watchman",
+            "--runInBand",
+        ]);
+        let output = output(
+            jest.current_dir(recipe("jest"))
+                .env("LEASEWARDEN_URL", &server.url),
+        )
+        .await;
+        assert!(
+            output.code() == Some(0) && output.stderr.contains("2 passed"),
+            "{output}"
+        );
+    }
 }

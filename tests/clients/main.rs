@@ -17,9 +17,12 @@ mod migrations;
 mod mistakes;
 mod promises;
 mod protocol;
-mod recipes;
 mod rust_examples;
 mod scripted;
 mod server;
 mod table;
 mod work;
+
+mod nightly {
+    mod recipes;
+}

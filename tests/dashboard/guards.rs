@@ -106,7 +106,7 @@ async fn wrong_options_are_explained() {
 }
 
 #[tokio::test]
-async fn without_the_permission_to_list_it_does_not_start() {
+async fn without_the_permission_to_list_leases_it_does_not_start() {
     let (streams, proxy) = Streams::in_leases().await;
     proxy.rule(
         Match::any(),

@@ -6,4 +6,4 @@
 mod guards;
 mod reading;
 mod support;
-mod work;
+mod work_on_leases;

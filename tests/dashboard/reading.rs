@@ -71,7 +71,7 @@ async fn it_follows_mongodb() {
 }
 
 #[tokio::test]
-async fn the_time_line_begins_with_the_history_of_the_operator() {
+async fn on_kubernetes_the_time_line_begins_with_the_history_of_the_operator() {
     let (streams, _proxy) = Streams::in_leases().await;
     install_crd(&streams.namespace().client).await;
     let options = [
@@ -101,20 +101,7 @@ async fn the_time_line_begins_with_the_history_of_the_operator() {
 }
 
 #[tokio::test]
-async fn a_silent_api_server_makes_it_stale() {
-    let (streams, proxy) = Streams::in_leases().await;
-    streams.lead("orders", "a").await;
-    let dashboard = streams.dashboard(&[]).await;
-    dashboard.view("", |view| view["total"] == 1).await;
-    proxy.rule(Match::any(), Fault::Hold);
-    let view = dashboard.view("", |view| view["problem"].is_string()).await;
-    assert_eq!(term(&view, 0)["holder"], "a");
-    proxy.clear_rules();
-    dashboard.view("", |view| view["problem"].is_null()).await;
-}
-
-#[tokio::test]
-async fn without_the_permission_to_watch_it_says_so() {
+async fn without_the_permission_to_watch_leases_it_says_so() {
     let (streams, proxy) = Streams::in_leases().await;
     let refusal = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
     proxy.rule(Match::watch("/leases"), Fault::Respond(refusal));
@@ -209,4 +196,21 @@ async fn it_shows_standbys_and_pauses_on_leases() {
 #[tokio::test]
 async fn it_shows_standbys_and_pauses_in_a_file() {
     shows_standbys_and_offers_commands(Streams::in_a_file()).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_kubernetes_api_server_makes_it_stale() {
+        let (streams, proxy) = Streams::in_leases().await;
+        streams.lead("orders", "a").await;
+        let dashboard = streams.dashboard(&[]).await;
+        dashboard.view("", |view| view["total"] == 1).await;
+        proxy.rule(Match::any(), Fault::Hold);
+        let view = dashboard.view("", |view| view["problem"].is_string()).await;
+        assert_eq!(term(&view, 0)["holder"], "a");
+        proxy.clear_rules();
+        dashboard.view("", |view| view["problem"].is_null()).await;
+    }
 }

@@ -219,38 +219,42 @@ async fn a_leader_notices_at_once_that_its_lease_was_deleted() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_thousand_dropped_calls_of_lead_leave_no_overlap_and_no_lock_behind() {
-    const PROCESSES: u64 = 4;
-    let (ns, store) = (Namespace::new("dropped-calls").await, Arc::<Store>::default());
-    let mut processes = tokio::task::JoinSet::new();
-    for process in 0..PROCESSES {
-        let replica = Replica::new(ns.locks(), &format!("process-{process}"), HOUR);
-        let store = Arc::clone(&store);
-        processes.spawn(async move {
-            for call in 0..2000 / PROCESSES {
-                if call % 20 == 0 {
-                    // However busy the machine is, some lead before they are dropped.
-                    assert!(store.write(&replica.leads().await));
-                    continue;
-                }
-                let (elector, store) = (replica.elector.clone(), Arc::clone(&store));
-                let task = tokio::spawn(async move {
-                    let leadership = elector.lead("orders").await.unwrap();
-                    while store.write(&leadership) {
-                        time::sleep(Duration::from_millis(1)).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn two_thousand_dropped_calls_of_lead_leave_no_overlap_and_no_lock_behind() {
+        const PROCESSES: u64 = 4;
+        let (ns, store) = (Namespace::new("dropped-calls").await, Arc::<Store>::default());
+        let mut processes = tokio::task::JoinSet::new();
+        for process in 0..PROCESSES {
+            let replica = Replica::new(ns.locks(), &format!("process-{process}"), HOUR);
+            let store = Arc::clone(&store);
+            processes.spawn(async move {
+                for call in 0..2000 / PROCESSES {
+                    if call % 20 == 0 {
+                        // However busy the machine is, some lead before they are dropped.
+                        assert!(store.write(&replica.leads().await));
+                        continue;
                     }
-                });
-                // Drop each call at a different time, up to 20 ms after its start.
-                let micros = (call * PROCESSES + process) * 7919 % 20_000;
-                time::sleep(Duration::from_micros(micros)).await;
-                task.abort();
-            }
-        });
+                    let (elector, store) = (replica.elector.clone(), Arc::clone(&store));
+                    let task = tokio::spawn(async move {
+                        let leadership = elector.lead("orders").await.unwrap();
+                        while store.write(&leadership) {
+                            time::sleep(Duration::from_millis(1)).await;
+                        }
+                    });
+                    // Drop each call at a different time, up to 20 ms after its start.
+                    let micros = (call * PROCESSES + process) * 7919 % 20_000;
+                    time::sleep(Duration::from_micros(micros)).await;
+                    task.abort();
+                }
+            });
+        }
+        processes.join_all().await;
+        let last = Replica::new(ns.locks(), "last", HOUR).leads().await;
+        assert!(store.write(&last));
+        last.release().await;
+        assert!(ns.is_free("orders").await);
     }
-    processes.join_all().await;
-    let last = Replica::new(ns.locks(), "last", HOUR).leads().await;
-    assert!(store.write(&last));
-    last.release().await;
-    assert!(ns.is_free("orders").await);
 }

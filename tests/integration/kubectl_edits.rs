@@ -125,79 +125,6 @@ async fn person(ns: &Namespace, stream: &'static str) -> Vec<Done> {
     all
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
-    let ns = Namespace::new("kubectl").await;
-    let log = Terms::default();
-    let ours: Vec<_> = ["ours-1", "ours-2", "ours-3"]
-        .map(|id| Ours::start(ns.locks(), id, TTL, &STREAMS, &log))
-        .into();
-    for stream in STREAMS {
-        eventually((stream, "is led"), async || !log.spans(stream).is_empty()).await;
-    }
-
-    let mut given_up = 0;
-    let finished = AtomicBool::new(false);
-    let (done, ()) = tokio::join!(
-        async {
-            let done = futures_util::future::join_all(STREAMS.map(|stream| person(&ns, stream))).await;
-            finished.store(true, Ordering::SeqCst);
-            done.concat()
-        },
-        // At the same time, the leaders keep handing over, one stream after the other.
-        async {
-            for stream in STREAMS.iter().cycle() {
-                if finished.load(Ordering::SeqCst) {
-                    break;
-                }
-                if let Some(leader) = ours.iter().find(|ours| ours.is_leader(stream)) {
-                    leader.coordinator.restart(stream).await.unwrap();
-                    given_up += 1;
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        },
-    );
-
-    // After all edits, each stream must have a leader again, and each Lease its labels.
-    for stream in STREAMS {
-        eventually((stream, "is led and labelled again"), || async {
-            let lease = ns.lease_if_any(stream).await?;
-            let from = now();
-            let label = &lease["metadata"]["labels"]["app.kubernetes.io/managed-by"];
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            let led = log.spans(stream).iter().any(|span| span.to > from);
-            (led && label == "leasewarden").then_some(())
-        })
-        .await;
-    }
-    for instance in &ours {
-        instance.shut_down().await;
-    }
-
-    let ttl = Duration::from_secs(TTL).as_nanos() as u64;
-    let (mut terms, mut excused) = (0, 0);
-    for stream in STREAMS {
-        let spans = log.spans(stream);
-        terms += spans.len();
-        log.assert_tokens_rise(stream);
-        for overlap in overlaps(&spans) {
-            let begun = overlap.second.from;
-            let excuse = done.iter().find(|d| {
-                d.stream == stream && d.edit.may_cause_two_leaders() && d.from <= begun && begun <= d.to + ttl
-            });
-            assert!(excuse.is_some(), "two led {stream} at once: {overlap:#?}");
-            println!("allowed: {overlap:?} after {excuse:?}");
-            excused += 1;
-        }
-    }
-    assert!(given_up > 10, "the leaders gave up only {given_up} times");
-    println!(
-        "{} edits, {given_up} times given up, {terms} terms, {excused} overlaps that are allowed",
-        done.len()
-    );
-}
-
 /// Makes an edit, and checks what the table in `docs/interop.md` says about it.
 ///
 /// The TTL is longer than the test, which moves the clock instead of waiting. With a short TTL, a leader rightly gives up if the API
@@ -262,4 +189,84 @@ async fn edit_a_held_lease(ns: &Namespace, edit: Edit) {
 async fn only_a_deletion_or_another_holder_ends_a_leadership() {
     let ns = Namespace::new("edits").await;
     futures_util::future::join_all(EDITS.map(|edit| edit_a_held_lease(&ns, edit))).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn one_replica_leads_at_a_time_while_kubectl_edits_and_deletes_leases() {
+        let ns = Namespace::new("kubectl").await;
+        let log = Terms::default();
+        let ours: Vec<_> = ["ours-1", "ours-2", "ours-3"]
+            .map(|id| Ours::start(ns.locks(), id, TTL, &STREAMS, &log))
+            .into();
+        for stream in STREAMS {
+            eventually((stream, "is led"), async || !log.spans(stream).is_empty()).await;
+        }
+
+        let mut given_up = 0;
+        let finished = AtomicBool::new(false);
+        let (done, ()) = tokio::join!(
+            async {
+                let done = futures_util::future::join_all(STREAMS.map(|stream| person(&ns, stream))).await;
+                finished.store(true, Ordering::SeqCst);
+                done.concat()
+            },
+            // At the same time, the leaders keep handing over, one stream after the other.
+            async {
+                for stream in STREAMS.iter().cycle() {
+                    if finished.load(Ordering::SeqCst) {
+                        break;
+                    }
+                    if let Some(leader) = ours.iter().find(|ours| ours.is_leader(stream)) {
+                        leader.coordinator.restart(stream).await.unwrap();
+                        given_up += 1;
+                    }
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            },
+        );
+
+        // After all edits, each stream must have a leader again, and each Lease its labels.
+        for stream in STREAMS {
+            eventually((stream, "is led and labelled again"), || async {
+                let lease = ns.lease_if_any(stream).await?;
+                let from = now();
+                let label = &lease["metadata"]["labels"]["app.kubernetes.io/managed-by"];
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                let led = log.spans(stream).iter().any(|span| span.to > from);
+                (led && label == "leasewarden").then_some(())
+            })
+            .await;
+        }
+        for instance in &ours {
+            instance.shut_down().await;
+        }
+
+        let ttl = Duration::from_secs(TTL).as_nanos() as u64;
+        let (mut terms, mut excused) = (0, 0);
+        for stream in STREAMS {
+            let spans = log.spans(stream);
+            terms += spans.len();
+            log.assert_tokens_rise(stream);
+            for overlap in overlaps(&spans) {
+                let begun = overlap.second.from;
+                let excuse = done.iter().find(|d| {
+                    d.stream == stream
+                        && d.edit.may_cause_two_leaders()
+                        && d.from <= begun
+                        && begun <= d.to + ttl
+                });
+                assert!(excuse.is_some(), "two led {stream} at once: {overlap:#?}");
+                println!("allowed: {overlap:?} after {excuse:?}");
+                excused += 1;
+            }
+        }
+        assert!(given_up > 10, "the leaders gave up only {given_up} times");
+        println!(
+            "{} edits, {given_up} times given up, {terms} terms, {excused} overlaps that are allowed",
+            done.len()
+        );
+    }
 }

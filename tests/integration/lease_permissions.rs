@@ -129,18 +129,22 @@ async fn a_quota_that_is_exceeded_is_not_called_a_missing_permission() {
     );
 }
 
-#[tokio::test]
-async fn a_namespace_that_is_deleted_under_a_leader_ends_its_leadership_and_is_named() {
-    let ns = Namespace::new("vanishes").await;
-    let replica = Replica::new(ns.locks(), "a", STEADY_TTL);
-    let leadership = replica.leads().await;
-    let uri = format!("/api/v1/namespaces/{}", ns.name());
-    let delete = http::Request::delete(&uri).body(Vec::new()).unwrap();
-    ns.client.request::<serde_json::Value>(delete).await.unwrap();
-    leadership.lost().await;
-    let error = replica.elector.lead("orders").await.unwrap_err().to_string();
-    assert!(
-        error.contains("namespace") && error.contains(ns.name()),
-        "{error}"
-    );
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_namespace_that_is_deleted_under_a_leader_ends_its_leadership_and_is_named() {
+        let ns = Namespace::new("vanishes").await;
+        let replica = Replica::new(ns.locks(), "a", STEADY_TTL);
+        let leadership = replica.leads().await;
+        let uri = format!("/api/v1/namespaces/{}", ns.name());
+        let delete = http::Request::delete(&uri).body(Vec::new()).unwrap();
+        ns.client.request::<serde_json::Value>(delete).await.unwrap();
+        leadership.lost().await;
+        let error = replica.elector.lead("orders").await.unwrap_err().to_string();
+        assert!(
+            error.contains("namespace") && error.contains(ns.name()),
+            "{error}"
+        );
+    }
 }

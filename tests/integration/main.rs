@@ -29,7 +29,6 @@ mod lease_faults;
 mod lease_foreign;
 mod lease_input;
 mod lease_lock;
-mod lease_overload;
 mod lease_permissions;
 mod lease_watch;
 #[cfg(feature = "cli")]
@@ -41,3 +40,7 @@ mod scenarios;
 #[cfg(all(feature = "cli", unix))]
 mod serve;
 mod work;
+
+mod long {
+    mod lease_overload;
+}

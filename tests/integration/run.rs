@@ -4,16 +4,20 @@ mod acquiring;
 mod exit_codes;
 mod job_control;
 mod log;
-mod outage;
 mod outcomes;
 mod outlives;
 mod probe;
-mod retry_after;
 mod signals;
 mod stopping;
 mod terminal;
 mod transparency;
 mod watchdog;
+
+mod long {
+    mod outage;
+    mod repeated;
+    mod retry_after;
+}
 
 use std::{
     os::unix::process::ExitStatusExt,
@@ -187,19 +191,6 @@ async fn a_credential_plugin_is_not_reaped_with_the_orphans_of_the_command() {
     let said = output.stderr;
     assert!(output.status.success(), "{said}");
     assert!(!said.contains("could not replace"), "{said}");
-}
-
-#[tokio::test]
-async fn a_command_that_ends_at_once_can_run_as_often_as_you_like() {
-    let place = Place::new("run-often").await;
-    let place = &place;
-    let loops = (0..4).map(|n| async move {
-        for _ in 0..25 {
-            let line = ["run", &format!("orders-{n}"), "--ttl=1h", "--", "true"];
-            output(&mut place.ns.command(&line)).await.success();
-        }
-    });
-    futures_util::future::join_all(loops).await;
 }
 
 #[tokio::test]

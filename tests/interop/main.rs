@@ -9,9 +9,12 @@
     missing_docs
 )]
 
-mod client_go;
 mod flowwarden;
 mod follower;
 mod gunicorn;
 mod migration_guide;
-mod rivals;
+
+mod nightly {
+    mod client_go;
+    mod rivals;
+}

@@ -237,61 +237,10 @@ async fn all_cases_outside_kubernetes(user: &User) {
 }
 
 #[tokio::test]
-async fn all_work_on_leases() {
-    let mut user = User::of(Store::kubernetes().await);
-    user.options.extend(user.store.options());
-    all_cases(&user, "/items/0/status/holderIdentity").await;
-
-    // More than a page.
-    for number in 0..260 {
-        user.acquire(&format!("many-{number}"), "a", HOUR).await;
-    }
-    assert_eq!(
-        user.says("status -oname", 0, "orders")
-            .await
-            .matches("/many-")
-            .count(),
-        260
-    );
-
-    user.options.pop();
-    for line in ["status", "who", "history", "release -y", "verify 1"] {
-        user.says(&format!("{line} 1 -nmissing"), 1, "there is no namespace missing")
-            .await;
-    }
-}
-
-#[tokio::test]
 async fn all_work_on_a_file() {
     let mut user = User::of(Store::file());
     user.options = vec!["--store=local:locks.db".to_owned()];
     all_cases_outside_kubernetes(&user).await;
-}
-
-#[tokio::test]
-async fn all_work_on_redis() {
-    let server = Redis::start("").await;
-    let user = User::of(Store::at(&server.url(), ()));
-    all_cases_outside_kubernetes(&user).await;
-    drop(server);
-    for (line, code) in [
-        ("who mail", 2),
-        ("wait mail --for=free", 2),
-        ("verify mail 1", 2),
-        ("status", 1),
-        ("doctor", 1),
-    ] {
-        user.says(line, code, "Redis").await;
-    }
-}
-
-mod mongodb {
-    use super::*;
-
-    #[tokio::test]
-    async fn all_work() {
-        all_cases_outside_kubernetes(&User::of(Store::mongodb().await)).await;
-    }
 }
 
 #[tokio::test]
@@ -335,4 +284,59 @@ async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
     assert!(server.ask::<usize>(&["CLIENT", "KILL", "TYPE", "pubsub"]).await > 0);
     user.says("release payments --yes --force", 0, "released").await;
     assert_eq!(watch.next().await, "payments <none>");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_work_on_leases() {
+        let mut user = User::of(Store::kubernetes().await);
+        user.options.extend(user.store.options());
+        all_cases(&user, "/items/0/status/holderIdentity").await;
+
+        // More than a page.
+        for number in 0..260 {
+            user.acquire(&format!("many-{number}"), "a", HOUR).await;
+        }
+        assert_eq!(
+            user.says("status -oname", 0, "orders")
+                .await
+                .matches("/many-")
+                .count(),
+            260
+        );
+
+        user.options.pop();
+        for line in ["status", "who", "history", "release -y", "verify 1"] {
+            user.says(&format!("{line} 1 -nmissing"), 1, "there is no namespace missing")
+                .await;
+        }
+    }
+
+    #[tokio::test]
+    async fn all_work_on_redis() {
+        let server = Redis::start("").await;
+        let user = User::of(Store::at(&server.url(), ()));
+        all_cases_outside_kubernetes(&user).await;
+        drop(server);
+        for (line, code) in [
+            ("who mail", 2),
+            ("wait mail --for=free", 2),
+            ("verify mail 1", 2),
+            ("status", 1),
+            ("doctor", 1),
+        ] {
+            user.says(line, code, "Redis").await;
+        }
+    }
+
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn all_work() {
+            all_cases_outside_kubernetes(&User::of(Store::mongodb().await)).await;
+        }
+    }
 }

@@ -55,7 +55,7 @@ async fn each_caller_sends_at_most_six_requests_to_mongodb() {
 }
 
 #[tokio::test]
-async fn a_queue_that_never_ends_does_not_starve_a_process_that_loses_each_race() {
+async fn on_kubernetes_a_queue_that_never_ends_does_not_starve_a_process_that_loses_each_race() {
     let namespace = Namespace::new("starving").await;
     let proxy = namespace.proxy();
     let _slow = proxy.rule(Match::put("leases"), Fault::Delay(Duration::from_millis(100)));

@@ -8,18 +8,8 @@ mod certificates;
 mod commands;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod contention;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod cost;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod election;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod jobs;
 #[cfg(feature = "mongodb")]
 mod mongodb;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod mongodb_in_production;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod moving;
 #[cfg(any(feature = "mongodb", feature = "redis"))]
 mod network;
 #[cfg(all(feature = "cli", target_os = "linux"))]
@@ -38,6 +28,15 @@ mod sqlite;
 mod urls;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod work;
+
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod long {
+    mod cost;
+    mod election;
+    mod jobs;
+    mod mongodb_in_production;
+    mod moving;
+}
 
 use leasewarden::{InstanceId, StreamName};
 use leasewarden_harness::{LIMIT, Mongo, Redis, eventually};

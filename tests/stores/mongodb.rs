@@ -74,19 +74,6 @@ async fn a_replica_set_tells_a_standby_of_a_release() {
     .await;
 }
 
-#[tokio::test]
-async fn a_leader_stays_the_leader_when_the_primary_steps_down() {
-    let mongo = Mongo::replica_set().await;
-    let locks = locks_in(&mongo);
-    let elector = LeaderElector::new(locks.clone()).ttl(Ttl::from_secs(30).unwrap());
-    let leadership = elector.lead("orders").await.unwrap();
-    let admin = Client::with_uri_str(&mongo.url).await.unwrap().database("admin");
-    // There is no other server, so the first renewal fails. After 17 s, this server becomes the primary again.
-    let step_down = doc! { "replSetStepDown": 17, "force": true };
-    admin.run_command(step_down).await.unwrap();
-    stays_the_leader(&locks, leadership).await;
-}
-
 async fn keeps_the_contract(mongo: &Mongo) {
     let records = mongo.collection("_fw_locks").await;
     let delete = move |stream: StreamName| {
@@ -238,5 +225,22 @@ async fn a_release_does_not_overtake_a_cancelled_acquisition() {
     for _ in 0..20 {
         assert_eq!(locks.record(&stream).await, Ok(None));
         sleep(Duration::from_millis(50)).await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leader_stays_the_leader_when_the_primary_steps_down() {
+        let mongo = Mongo::replica_set().await;
+        let locks = locks_in(&mongo);
+        let elector = LeaderElector::new(locks.clone()).ttl(Ttl::from_secs(30).unwrap());
+        let leadership = elector.lead("orders").await.unwrap();
+        let admin = Client::with_uri_str(&mongo.url).await.unwrap().database("admin");
+        // There is no other server, so the first renewal fails. After 17 s, this server becomes the primary again.
+        let step_down = doc! { "replSetStepDown": 17, "force": true };
+        admin.run_command(step_down).await.unwrap();
+        stays_the_leader(&locks, leadership).await;
     }
 }

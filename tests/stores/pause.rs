@@ -253,25 +253,29 @@ async fn all_cases(store: Store) {
 }
 
 #[tokio::test]
-async fn on_leases() {
-    all_cases(Store::kubernetes().await).await;
-}
-
-#[tokio::test]
 async fn on_a_file() {
     all_cases(Store::file()).await;
 }
 
-#[tokio::test]
-async fn on_redis() {
-    all_cases(Store::redis().await).await;
-}
-
-mod mongodb {
+mod long {
     use super::*;
 
     #[tokio::test]
-    async fn on_one_server() {
-        all_cases(Store::mongodb().await).await;
+    async fn on_leases() {
+        all_cases(Store::kubernetes().await).await;
+    }
+
+    #[tokio::test]
+    async fn on_redis() {
+        all_cases(Store::redis().await).await;
+    }
+
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_one_server() {
+            all_cases(Store::mongodb().await).await;
+        }
     }
 }

@@ -210,41 +210,6 @@ async fn a_pause_drains_and_holds_back_all_replicas(site: &Site) {
 }
 
 #[tokio::test]
-async fn on_leases() {
-    let store = Store::kubernetes().await;
-    all_cases(&[store.options(), vec!["--name-prefix=shop".to_owned()]].concat()).await;
-}
-
-#[tokio::test]
-async fn on_a_file() {
-    let store = Store::file();
-    all_cases(&store.options()).await;
-}
-
-#[tokio::test]
-async fn on_redis() {
-    let server = Redis::start("").await;
-    let page = include_str!("../../docs/stores/redis.md");
-    let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
-    server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
-    all_cases(&[format!(
-        "--store=redis://locks:PASSWORD@127.0.0.1:{}",
-        server.port
-    )])
-    .await;
-}
-
-mod mongodb {
-    use super::*;
-
-    #[tokio::test]
-    async fn on_one_server() {
-        let store = Store::mongodb().await;
-        all_cases(&store.options()).await;
-    }
-}
-
-#[tokio::test]
 async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restart() {
     let site = Site::with_a_file();
     site.says("status", 0, "").await;
@@ -269,16 +234,6 @@ async fn a_damaged_note_gets_one_warning_and_a_pause_in_a_file_outlasts_a_restar
         .execute_batch("UPDATE locks SET expires_at = 1")
         .unwrap();
     site.says("who orders", 1, "Nobody leads").await;
-}
-
-#[tokio::test]
-async fn a_former_leader_that_gives_up_waiting_says_that_the_lock_is_held() {
-    let site = Site::with_a_file();
-    let mut leader = site.run("first", "orders --restart --wait=20s -E42");
-    eventually_within(PATIENCE, "it works", async || site.worker("orders").is_some()).await;
-    site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
-        .await;
-    assert_eq!(leader.ends_within(PATIENCE).await.code(), Some(42));
 }
 
 #[tokio::test]
@@ -320,22 +275,71 @@ async fn a_host_whose_commands_fail_stops_one_healthy_stream() {
 }
 
 #[tokio::test]
-async fn two_hosts_with_one_name_get_a_warning() {
-    const WARNING: &str = "competes for orders. Both count as one replica";
-    let site = Site::with_a_file();
-    let runs = ["orders", "orders", "bills"]
-        .map(|stream| site.run("localhost", &format!("{stream} --spread --restart")));
-    let warnings = || runs.each_ref().map(|run| run.stderr().matches(WARNING).count());
-    eventually_within(PATIENCE, "both warn", async || warnings() == [1, 1, 0]).await;
-    assert!(!runs[2].stderr().contains("another process"));
-    end(runs.into()).await;
-}
-
-#[tokio::test]
 async fn spreading_needs_restart() {
     let site = Site::with_a_file();
     let mut run = site.command(PROGRAM, "run orders --spread");
     let output = output_within(PATIENCE, run.args(["--", "true"])).await;
     assert!(output.stderr.contains("needs --restart"), "{output}");
     output.assert(64, "");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn on_leases() {
+        let store = Store::kubernetes().await;
+        all_cases(&[store.options(), vec!["--name-prefix=shop".to_owned()]].concat()).await;
+    }
+
+    #[tokio::test]
+    async fn on_a_file() {
+        let store = Store::file();
+        all_cases(&store.options()).await;
+    }
+
+    #[tokio::test]
+    async fn on_redis() {
+        let server = Redis::start("").await;
+        let page = include_str!("../../docs/stores/redis.md");
+        let rights = page.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
+        server.ask::<()>(&rights.split(' ').collect::<Vec<_>>()).await;
+        all_cases(&[format!(
+            "--store=redis://locks:PASSWORD@127.0.0.1:{}",
+            server.port
+        )])
+        .await;
+    }
+
+    mod mongodb {
+        use super::*;
+
+        #[tokio::test]
+        async fn on_one_server() {
+            let store = Store::mongodb().await;
+            all_cases(&store.options()).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_former_leader_that_gives_up_waiting_says_that_the_lock_is_held() {
+        let site = Site::with_a_file();
+        let mut leader = site.run("first", "orders --restart --wait=20s -E42");
+        eventually_within(PATIENCE, "it works", async || site.worker("orders").is_some()).await;
+        site.says("pause orders --reason=x --timeout=5m", 0, "is paused")
+            .await;
+        assert_eq!(leader.ends_within(PATIENCE).await.code(), Some(42));
+    }
+
+    #[tokio::test]
+    async fn two_hosts_with_one_name_get_a_warning() {
+        const WARNING: &str = "competes for orders. Both count as one replica";
+        let site = Site::with_a_file();
+        let runs = ["orders", "orders", "bills"]
+            .map(|stream| site.run("localhost", &format!("{stream} --spread --restart")));
+        let warnings = || runs.each_ref().map(|run| run.stderr().matches(WARNING).count());
+        eventually_within(PATIENCE, "both warn", async || warnings() == [1, 1, 0]).await;
+        assert!(!runs[2].stderr().contains("another process"));
+        end(runs.into()).await;
+    }
 }

@@ -5,17 +5,18 @@ mod access;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod discovery;
 #[cfg(all(feature = "cli", target_os = "linux"))]
-mod failover;
-#[cfg(all(feature = "cli", target_os = "linux"))]
 mod keys;
-#[cfg(all(feature = "cli", target_os = "linux"))]
-mod rights;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod scripts;
 #[cfg(all(feature = "cli", target_os = "linux"))]
-mod shards;
-#[cfg(all(feature = "cli", target_os = "linux"))]
 mod support;
+
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod long {
+    mod failover;
+    mod rights;
+    mod shards;
+}
 
 use std::time::Duration;
 

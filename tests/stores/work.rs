@@ -326,115 +326,119 @@ mod file {
     }
 }
 
-mod redis {
+mod long {
     use super::*;
 
-    const KEY: &str = "{fw:lock:orders}:token";
+    mod redis {
+        use super::*;
 
-    #[tokio::test]
-    async fn shows_how_the_work_is_doing() {
-        cases_of_each_store(&User(Store::redis().await)).await;
-    }
+        const KEY: &str = "{fw:lock:orders}:token";
 
-    #[tokio::test]
-    async fn an_unreadable_report_never_costs_the_lock() {
-        let server = Redis::start("").await;
-        let user = User(Store::at(&server.url(), ()));
-        for garbage in ["{", "7", r#"{"token": "TOKEN", "record": [], "earlier": {}}"#] {
-            survives(&user, async || {
-                let token: String = server.ask(&["HGET", KEY, "token"]).await;
-                server
-                    .ask::<()>(&["HSET", KEY, "work", &garbage.replace("TOKEN", &token)])
-                    .await;
-            })
-            .await;
+        #[tokio::test]
+        async fn shows_how_the_work_is_doing() {
+            cases_of_each_store(&User(Store::redis().await)).await;
+        }
+
+        #[tokio::test]
+        async fn an_unreadable_report_never_costs_the_lock() {
+            let server = Redis::start("").await;
+            let user = User(Store::at(&server.url(), ()));
+            for garbage in ["{", "7", r#"{"token": "TOKEN", "record": [], "earlier": {}}"#] {
+                survives(&user, async || {
+                    let token: String = server.ask(&["HGET", KEY, "token"]).await;
+                    server
+                        .ask::<()>(&["HSET", KEY, "work", &garbage.replace("TOKEN", &token)])
+                        .await;
+                })
+                .await;
+            }
+        }
+
+        #[tokio::test]
+        async fn a_failure_expires_with_the_token_and_is_not_that_of_flowwarden() {
+            let server = Redis::start("").await;
+            let user = User(Store::at(&server.url(), ()));
+            user.fails().await;
+            let left: Vec<i64> = server.ask(&["HTTL", KEY, "FIELDS", "1", "work"]).await;
+            assert!((80_000..=86_400).contains(&left[0]), "{left:?}");
+            server
+                .ask::<()>(&["HSET", "fw:lock:orders", "instanceId", "java"])
+                .await;
+            user.sees("orders", "Leading", "does not report").await;
+        }
+
+        #[tokio::test]
+        async fn a_report_takes_no_request_of_its_own() {
+            let server = Redis::start("").await;
+            let renewals = leads_and_renews(&Store::at(&server.url(), ())).await;
+            // Each script is tried by its hash first.
+            let scripts = crate::redis::statistic(&server, "evalsha", "calls").await;
+            assert!(
+                (2..=3).contains(&(scripts - renewals)),
+                "{scripts} for {renewals}"
+            );
         }
     }
 
-    #[tokio::test]
-    async fn a_failure_expires_with_the_token_and_is_not_that_of_flowwarden() {
-        let server = Redis::start("").await;
-        let user = User(Store::at(&server.url(), ()));
-        user.fails().await;
-        let left: Vec<i64> = server.ask(&["HTTL", KEY, "FIELDS", "1", "work"]).await;
-        assert!((80_000..=86_400).contains(&left[0]), "{left:?}");
-        server
-            .ask::<()>(&["HSET", "fw:lock:orders", "instanceId", "java"])
-            .await;
-        user.sees("orders", "Leading", "does not report").await;
-    }
+    mod mongodb {
+        use ::mongodb::bson::{Document, bson, doc};
 
-    #[tokio::test]
-    async fn a_report_takes_no_request_of_its_own() {
-        let server = Redis::start("").await;
-        let renewals = leads_and_renews(&Store::at(&server.url(), ())).await;
-        // Each script is tried by its hash first.
-        let scripts = crate::redis::statistic(&server, "evalsha", "calls").await;
-        assert!(
-            (2..=3).contains(&(scripts - renewals)),
-            "{scripts} for {renewals}"
-        );
-    }
-}
+        use super::*;
 
-mod mongodb {
-    use ::mongodb::bson::{Document, bson, doc};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn shows_how_the_work_is_doing() {
-        cases_of_each_store(&User(Store::mongodb().await)).await;
-    }
-
-    #[tokio::test]
-    async fn an_unreadable_report_never_costs_the_lock_and_none_is_that_of_flowwarden() {
-        let mongo = Mongo::start().await;
-        let user = User(Store::at(&mongo.url, ()));
-        let (locks, tokens) = (
-            mongo.collection("_fw_locks").await,
-            mongo.collection("_leasewarden_tokens").await,
-        );
-        let orders = || doc! { "_id": "orders" };
-        for garbage in [
-            bson!("text"),
-            bson!([{ "record": 7, "count": "many", "failure": {} }]),
-        ] {
-            survives(&user, async || {
-                let fields = doc! { "leasewarden.work": &garbage, "leasewarden.earlier": &garbage };
-                locks.update_one(orders(), doc! { "$set": fields }).await.unwrap();
-                tokens
-                    .update_one(orders(), doc! { "$set": { "released": &garbage } })
-                    .await
-                    .unwrap();
-            })
-            .await;
+        #[tokio::test]
+        async fn shows_how_the_work_is_doing() {
+            cases_of_each_store(&User(Store::mongodb().await)).await;
         }
 
-        user.job("orders", &["--no-wait", "--min-hold=1h"], 3).await;
-        user.sees("orders", "Failing", "Failed once").await;
-        // FlowWarden keeps our field when it takes over.
-        locks
-            .update_one(orders(), doc! { "$set": { "instanceId": "java" } })
-            .await
-            .unwrap();
-        user.sees("orders", "Leading", "does not report").await;
-    }
+        #[tokio::test]
+        async fn an_unreadable_report_never_costs_the_lock_and_none_is_that_of_flowwarden() {
+            let mongo = Mongo::start().await;
+            let user = User(Store::at(&mongo.url, ()));
+            let (locks, tokens) = (
+                mongo.collection("_fw_locks").await,
+                mongo.collection("_leasewarden_tokens").await,
+            );
+            let orders = || doc! { "_id": "orders" };
+            for garbage in [
+                bson!("text"),
+                bson!([{ "record": 7, "count": "many", "failure": {} }]),
+            ] {
+                survives(&user, async || {
+                    let fields = doc! { "leasewarden.work": &garbage, "leasewarden.earlier": &garbage };
+                    locks.update_one(orders(), doc! { "$set": fields }).await.unwrap();
+                    tokens
+                        .update_one(orders(), doc! { "$set": { "released": &garbage } })
+                        .await
+                        .unwrap();
+                })
+                .await;
+            }
 
-    #[tokio::test]
-    async fn a_report_takes_no_request_of_its_own() {
-        // The profiler sees only the store's database. `serverStatus` would also count the commands with which MongoDB stores its
-        // sessions. It does so when it has started, and here each second.
-        let arguments = ["--profile=2", "--setParameter=logicalSessionRefreshMillis=1000"];
-        let mongo = Mongo::start_with(&arguments).await;
-        let renewals = leads_and_renews(&Store::at(&mongo.url, ())).await;
-        let profile = mongo.collection("system.profile").await;
-        let count = async |filter: Document| profile.count_documents(filter).await.unwrap();
-        // An acquisition takes three writes.
-        let writes = count(doc! { "command.findAndModify": { "$exists": true } }).await;
-        assert!((3..=4).contains(&(writes - renewals)), "{writes} for {renewals}");
-        for (operation, expected) in [("remove", 1), ("update", 0), ("query", 0)] {
-            assert_eq!(count(doc! { "op": operation }).await, expected, "{operation}");
+            user.job("orders", &["--no-wait", "--min-hold=1h"], 3).await;
+            user.sees("orders", "Failing", "Failed once").await;
+            // FlowWarden keeps our field when it takes over.
+            locks
+                .update_one(orders(), doc! { "$set": { "instanceId": "java" } })
+                .await
+                .unwrap();
+            user.sees("orders", "Leading", "does not report").await;
+        }
+
+        #[tokio::test]
+        async fn a_report_takes_no_request_of_its_own() {
+            // The profiler sees only the store's database. `serverStatus` would also count the commands with which MongoDB stores its
+            // sessions. It does so when it has started, and here each second.
+            let arguments = ["--profile=2", "--setParameter=logicalSessionRefreshMillis=1000"];
+            let mongo = Mongo::start_with(&arguments).await;
+            let renewals = leads_and_renews(&Store::at(&mongo.url, ())).await;
+            let profile = mongo.collection("system.profile").await;
+            let count = async |filter: Document| profile.count_documents(filter).await.unwrap();
+            // An acquisition takes three writes.
+            let writes = count(doc! { "command.findAndModify": { "$exists": true } }).await;
+            assert!((3..=4).contains(&(writes - renewals)), "{writes} for {renewals}");
+            for (operation, expected) in [("remove", 1), ("update", 0), ("query", 0)] {
+                assert_eq!(count(doc! { "op": operation }).await, expected, "{operation}");
+            }
         }
     }
 }

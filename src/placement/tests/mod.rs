@@ -1,6 +1,9 @@
 //! Real coordinators on paused time. Only their store is simulated.
 
 mod commands;
-mod moves;
-mod spreading;
 mod world;
+
+mod long {
+    mod moves;
+    mod spreading;
+}

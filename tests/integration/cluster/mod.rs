@@ -1,15 +1,18 @@
 //! Tests how a program reaches the cluster. kubectl and our program get the same kubeconfig and environment. Either both must
 //! work, or both must fail.
 
-mod certificates;
 mod credentials;
-mod formats;
-mod kubeconfigs;
 mod lazy;
-mod oidc;
-mod plugins;
-mod proxies;
 mod proxy;
+
+mod long {
+    mod certificates;
+    mod formats;
+    mod kubeconfigs;
+    mod oidc;
+    mod plugins;
+    mod proxies;
+}
 
 use std::{
     path::{Path, PathBuf},

@@ -104,28 +104,6 @@ async fn a_watch_that_hangs_delays_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_watch_that_has_gone_silent_is_started_again() {
-    let (stage, proxy) = Stage::behind_a_proxy("watch-silent").await;
-    let a = stage.instance("a");
-    a.acquire("orders", TTL).await;
-    stage.holder_is("orders", Some("a")).await;
-    // The API server accepts the watch, and then sends nothing. No error will ever come.
-    let silence = Fault::SlowBody(Duration::from_secs(3600));
-    let silent = proxy.rule(Match::watch("/leases").times(1), silence);
-    proxy.cut_connections();
-    silent.wait_fired(1, LIMIT).await.unwrap();
-    a.release("orders").await;
-    eventually("it watches again", || async {
-        let watches = proxy.count(|seen| seen.path.contains("/leases") && seen.path.contains("watch="));
-        (watches > 2).then_some(())
-    })
-    .await;
-    let status = stage.holder_is("orders", None).await;
-    assert_eq!(condition(&status, HELD), is("False", "LeaseReleased"));
-    assert_eq!(status.history[0].ended, Ended::Released);
-}
-
-#[tokio::test]
 async fn a_probe_during_the_first_list_does_not_keep_it_from_writing() {
     let mut stage = Stage::empty("early-probe").await;
     let proxy = stage.ns.proxy();
@@ -136,4 +114,30 @@ async fn a_probe_during_the_first_list_does_not_keep_it_from_writing() {
     assert_eq!(stage.operator().get("/readyz").await.0, 503);
     lists.release();
     stage.holder_is("orders", Some("a")).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_watch_that_has_gone_silent_is_started_again() {
+        let (stage, proxy) = Stage::behind_a_proxy("watch-silent").await;
+        let a = stage.instance("a");
+        a.acquire("orders", TTL).await;
+        stage.holder_is("orders", Some("a")).await;
+        // The API server accepts the watch, and then sends nothing. No error will ever come.
+        let silence = Fault::SlowBody(Duration::from_secs(3600));
+        let silent = proxy.rule(Match::watch("/leases").times(1), silence);
+        proxy.cut_connections();
+        silent.wait_fired(1, LIMIT).await.unwrap();
+        a.release("orders").await;
+        eventually("it watches again", || async {
+            let watches = proxy.count(|seen| seen.path.contains("/leases") && seen.path.contains("watch="));
+            (watches > 2).then_some(())
+        })
+        .await;
+        let status = stage.holder_is("orders", None).await;
+        assert_eq!(condition(&status, HELD), is("False", "LeaseReleased"));
+        assert_eq!(status.history[0].ended, Ended::Released);
+    }
 }

@@ -216,64 +216,67 @@ async fn it_never_ends_the_pause_of_a_person() {
     stage.holder_is("orders", own).await;
 }
 
-#[tokio::test]
-async fn a_condition_says_what_keeps_it_from_pausing() {
-    let mut stage = Stage::empty("declared-refused").await;
-    let (namespace, user) = (
-        stage.ns.name().to_owned(),
-        format!("operator-of-{}", stage.ns.name()),
-    );
-    grant(&stage, None, &user).await;
-    let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
-    let deaf = stage.instance("deaf");
-    deaf.acquire("orders", Duration::from_secs(3600)).await;
-    stage.write_object("orders", paused("orders")).await;
-    let mut foreign = paused("other");
-    foreign.lease_name = Some("kube-scheduler".to_owned());
-    stage.write_object("other", foreign).await;
-    let mut misspelt = paused("ordres");
-    misspelt.lease_name = Some("orders".to_owned());
-    stage.write_object("ordres", misspelt).await;
+mod long {
+    use super::*;
 
-    let operator = Program::operator(&kubeconfig, &["--namespace", &namespace]);
-    stage
-        .ready_says("orders", "PauseNotEnabled", "operator.pause.namespaces")
-        .await;
-    stage
-        .ready_says("ordres", "LeaseConflict", "spec.paused is not in effect")
-        .await;
-    drop(operator);
-    stage.operator = Some(Program::operator(
-        &kubeconfig,
-        &["--namespace", &namespace, "--pause-namespace", &namespace],
-    ));
-    stage.ready_says("orders", "RequestRefused", "create").await;
-    stage.ready_says("other", "RequestRefused", "leaseName").await;
-    let rule =
-        json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["create", "update"]});
-    bind(&stage, "pause", vec![rule], &user).await;
-    stage
-        .ready_says("orders", "LeaderDoesNotStop", "deaf has not handed over")
-        .await;
-    let cell = stage.shows("Leading", "spec.paused is not in effect").await;
-    assert!(
-        cell("WHY").contains("Role lists Leases by name"),
-        "{}",
-        cell("WHY")
-    );
-    stage
-        .command(&["status", "orders", "-ojson"], 0, "is not in effect")
-        .await;
-    deaf.release("orders").await;
-    stage.says("orders", WORKING, "Paused").await;
-    let status = stage.says("orders", READY, "UpToDate").await;
-    assert_eq!(
-        status.condition(WORKING).unwrap().message,
-        "The stream is paused: migration (spec.paused)."
-    );
+    #[tokio::test]
+    async fn a_condition_says_what_keeps_it_from_pausing() {
+        let mut stage = Stage::empty("declared-refused").await;
+        let (namespace, user) = (
+            stage.ns.name().to_owned(),
+            format!("operator-of-{}", stage.ns.name()),
+        );
+        grant(&stage, None, &user).await;
+        let (_folder, kubeconfig) = kubeconfig_of(stage.control_plane, &user);
+        let deaf = stage.instance("deaf");
+        deaf.acquire("orders", Duration::from_secs(3600)).await;
+        stage.write_object("orders", paused("orders")).await;
+        let mut foreign = paused("other");
+        foreign.lease_name = Some("kube-scheduler".to_owned());
+        stage.write_object("other", foreign).await;
+        let mut misspelt = paused("ordres");
+        misspelt.lease_name = Some("orders".to_owned());
+        stage.write_object("ordres", misspelt).await;
 
-    stage.operator = None;
-    stage
-        .command(&["resume", "orders", "--force"], 0, "is resumed")
-        .await;
+        let operator = Program::operator(&kubeconfig, &["--namespace", &namespace]);
+        stage
+            .ready_says("orders", "PauseNotEnabled", "operator.pause.namespaces")
+            .await;
+        stage
+            .ready_says("ordres", "LeaseConflict", "spec.paused is not in effect")
+            .await;
+        drop(operator);
+        stage.operator = Some(Program::operator(
+            &kubeconfig,
+            &["--namespace", &namespace, "--pause-namespace", &namespace],
+        ));
+        stage.ready_says("orders", "RequestRefused", "create").await;
+        stage.ready_says("other", "RequestRefused", "leaseName").await;
+        let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": ["create", "update"]});
+        bind(&stage, "pause", vec![rule], &user).await;
+        stage
+            .ready_says("orders", "LeaderDoesNotStop", "deaf has not handed over")
+            .await;
+        let cell = stage.shows("Leading", "spec.paused is not in effect").await;
+        assert!(
+            cell("WHY").contains("Role lists Leases by name"),
+            "{}",
+            cell("WHY")
+        );
+        stage
+            .command(&["status", "orders", "-ojson"], 0, "is not in effect")
+            .await;
+        deaf.release("orders").await;
+        stage.says("orders", WORKING, "Paused").await;
+        let status = stage.says("orders", READY, "UpToDate").await;
+        assert_eq!(
+            status.condition(WORKING).unwrap().message,
+            "The stream is paused: migration (spec.paused)."
+        );
+
+        stage.operator = None;
+        stage
+            .command(&["resume", "orders", "--force"], 0, "is resumed")
+            .await;
+    }
 }

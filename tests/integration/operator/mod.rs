@@ -13,25 +13,28 @@ mod events;
 mod exact_names;
 mod failures;
 mod foreign;
-mod killed;
-mod outages;
 mod pauses;
 mod permissions;
-mod poison;
 mod process;
 mod quiet;
-mod random_edits;
 mod replicas;
 mod retries;
 mod secure;
 mod selftest;
 mod serving;
 mod states;
-mod tenants;
 mod transitions;
 mod true_status;
 mod unused;
 mod writes;
+
+mod long {
+    mod killed;
+    mod outages;
+    mod poison;
+    mod random_edits;
+    mod tenants;
+}
 
 use std::{
     ops::{Deref, DerefMut},

@@ -27,25 +27,6 @@ async fn admin(plane: &ControlPlane, line: &str) -> String {
     printed.trim().to_owned()
 }
 
-/// The operator serves all namespaces, so it must not share a control plane with other tests. These two cases share one.
-#[tokio::test]
-async fn secure_metrics_need_a_permission_of_the_client_and_two_of_the_operator() {
-    let plane = ControlPlane::builder().without_controller_manager();
-    let plane = plane.start().await.unwrap();
-    install_crd(&plane.client().unwrap()).await;
-    for line in [
-        "create serviceaccount prometheus",
-        "create clusterrole reader --verb=get --non-resource-url=/metrics",
-        "create clusterrolebinding reader --clusterrole=reader --serviceaccount=default:prometheus",
-    ] {
-        admin(&plane, line).await;
-    }
-    let prometheus = admin(&plane, "create token prometheus").await;
-    only_authorized_clients_can_read(&plane, &prometheus).await;
-    a_missing_permission_for_reviews_is_named_until_it_is_granted(&plane, &prometheus).await;
-    plane.stop().unwrap();
-}
-
 /// Waits until the API server has noticed the new binding.
 async fn reads(operator: &Program, token: &str) {
     eventually("prometheus may", || async {
@@ -136,4 +117,27 @@ async fn a_certificate_that_cannot_be_read_is_named() {
         .refuses()
         .await;
     assert!(said.contains("cannot use tls.crt and tls.key in"), "{said}");
+}
+
+mod long {
+    use super::*;
+
+    /// The operator serves all namespaces, so it must not share a control plane with other tests. These two cases share one.
+    #[tokio::test]
+    async fn secure_metrics_need_a_permission_of_the_client_and_two_of_the_operator() {
+        let plane = ControlPlane::builder().without_controller_manager();
+        let plane = plane.start().await.unwrap();
+        install_crd(&plane.client().unwrap()).await;
+        for line in [
+            "create serviceaccount prometheus",
+            "create clusterrole reader --verb=get --non-resource-url=/metrics",
+            "create clusterrolebinding reader --clusterrole=reader --serviceaccount=default:prometheus",
+        ] {
+            admin(&plane, line).await;
+        }
+        let prometheus = admin(&plane, "create token prometheus").await;
+        only_authorized_clients_can_read(&plane, &prometheus).await;
+        a_missing_permission_for_reviews_is_named_until_it_is_granted(&plane, &prometheus).await;
+        plane.stop().unwrap();
+    }
 }

@@ -43,14 +43,6 @@ async fn without_permission_it_fails_and_names_what_is_missing() {
 }
 
 #[tokio::test]
-async fn without_an_api_server_it_says_what_went_wrong() {
-    let (_folder, kubeconfig) = to_nowhere();
-    let (code, out, err) = selftest(&kubeconfig, "default").await;
-    assert_eq!(code, Some(1), "{out}{err}");
-    assert!(err.contains("the request to the API server failed: "), "{err}");
-}
-
-#[tokio::test]
 async fn its_lease_is_not_shown_as_a_stream() {
     let stage = Stage::new("selftest-hidden").await;
     let (code, out, err) = selftest(stage.control_plane.kubeconfig_path(), stage.ns.name()).await;
@@ -60,4 +52,16 @@ async fn its_lease_is_not_shown_as_a_stream() {
     stage.holder_is("orders", Some("a")).await;
     let shown = stage.objects().get_opt("leasewarden-selftest").await.unwrap();
     assert!(shown.is_none(), "{shown:#?}");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn without_an_api_server_it_says_what_went_wrong() {
+        let (_folder, kubeconfig) = to_nowhere();
+        let (code, out, err) = selftest(&kubeconfig, "default").await;
+        assert_eq!(code, Some(1), "{out}{err}");
+        assert!(err.contains("the request to the API server failed: "), "{err}");
+    }
 }

@@ -60,97 +60,6 @@ pub(super) fn cell(table: &str, column: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() {
-    let stage = Stage::new("w1").await;
-    let start = |ttl| stage.run(&["--ttl", ttl], "echo working >&2; exec sleep 600");
-    let mut old = start("10m");
-    _ = stage.shows("Leading", "The work runs").await;
-    let mut new = start("9s");
-    new.logs("standing by").await;
-    old.ends_after(Signal::TERM).await;
-    new.logs("working\n").await;
-    let status = stage.status("orders", |s| s.lease_transitions == Some(2)).await;
-    assert_eq!(condition(&status, WORKING), is("True", "Leading"));
-    assert_eq!(status.history[0].outcome.as_deref(), Some("Stopped"));
-    assert_eq!(stage.warnings().await, "");
-
-    let mut next = start("10m");
-    next.logs("standing by").await;
-    new.kill();
-    _ = stage
-        .shows(
-            "Leading",
-            "did not renew the lock in time). The work has started again.",
-        )
-        .await;
-    let wait = [
-        "wait",
-        "csleaders/orders",
-        "--for=condition=Working",
-        "--timeout=0s",
-    ];
-    stage.kubectl(&wait).await.success();
-    let waited = stage.program("wait orders --for=working --timeout=0s").await;
-    waited.assert(0, "Leading. Failed once");
-    let status = stage.says("orders", WORKING, "Leading").await;
-    let lost = &status.history[0];
-    assert_eq!(
-        (lost.ended, lost.outcome.as_deref()),
-        (Ended::Expired, Some("Failed"))
-    );
-    let findings = stage.program("doctor orders").await.stdout;
-    assert!(
-        findings.contains("hint  orders: Leading. Failed once"),
-        "{findings}"
-    );
-    // A minute of work would end the failure too.
-    next.ends_after(Signal::TERM).await;
-    assert_eq!(stage.run(&[], "true").code().await, Some(0));
-    let _last = start("10m");
-    _ = stage.shows("Leading", "The work runs").await;
-}
-
-#[tokio::test]
-async fn a_job_is_idle_between_its_runs_and_during_its_minimum_hold() {
-    let stage = Stage::new("w4").await;
-    // A declared job is idle too.
-    stage.write_object("orders", spec("orders")).await;
-    for _ in 0..3 {
-        assert_eq!(stage.run(&["--no-wait"], "true").code().await, Some(0));
-    }
-    _ = stage.shows("Idle", "The last run finished.").await;
-
-    assert_eq!(
-        stage.run(&["--no-wait", "--min-hold=3s"], "true").code().await,
-        Some(0)
-    );
-    let has_ended = |status: &ChangeStreamLeaderStatus| {
-        status.lease_transitions == Some(4) && status.holder_identity.is_none()
-    };
-    let status = stage.status("orders", has_ended).await;
-    assert_eq!(condition(&status, HELD), is("False", "LeaseReleased"));
-    assert_eq!(condition(&status, WORKING), is("False", "Idle"));
-    let history = stage.program("history orders").await.success();
-    assert_eq!(
-        [cell(&history, "ENDED"), cell(&history, "OUTCOME")],
-        ["Released", "Finished"]
-    );
-
-    assert_eq!(stage.run(&["--min-hold=1h"], "true").code().await, Some(0));
-    let cell = stage.shows("Idle", "stays held for its minimum hold").await;
-    assert_eq!(cell("HELD"), "True");
-    let status = stage.says("orders", WORKING, "Idle").await;
-    assert_eq!(status.work.unwrap().finished_runs, 5);
-    stage
-        .program("wait orders --for=state=idle --timeout=0s")
-        .await
-        .success();
-    assert_eq!(stage.warnings().await, "");
-    let events = stage.kubectl(&["get", "events"]).await.success();
-    assert!(!events.contains("missed"), "{events}");
-}
-
-#[tokio::test]
 async fn a_stream_that_was_stopped_is_idle_until_somebody_declares_it() {
     let stage = Stage::new("declared").await;
     Replica::new(stage.ns.locks(), "a", 600)
@@ -246,74 +155,6 @@ async fn a_renewal_ends_the_state_overdue_and_silence_brings_it_back() {
 }
 
 #[tokio::test]
-async fn many_leaders_turn_overdue_ten_in_a_second_although_the_operator_has_missed_the_moment() {
-    let (stage, _proxy) = stage_in_the_future("late").await;
-    let a = stage.instance("a");
-    let streams = Vec::from_iter((0..60).map(|n| format!("s-{n}")));
-    for stream in &streams {
-        a.acquire(stream, Duration::from_secs(3600)).await;
-    }
-    for stream in &streams {
-        stage.says(stream, WORKING, "Leading").await;
-    }
-    let begun = std::time::Instant::now();
-    // With this TTL, each has been overdue for 12 s when the operator hears of it.
-    let ttl = Duration::from_secs(570);
-    join_all(streams.iter().map(|stream| a.renew(stream, ttl))).await;
-    eventually("all are overdue", async || {
-        let objects = stage.objects().list(&ListParams::default()).await.unwrap();
-        let statuses = objects.iter().filter_map(|object| object.status.as_ref());
-        let overdue = statuses.filter(|status| condition(status, WORKING).1 == "Overdue");
-        let (overdue, took) = (overdue.count(), begun.elapsed());
-        assert!(
-            overdue as u64 <= 10 * (took.as_secs() + 1),
-            "{overdue} in {took:?}"
-        );
-        overdue == streams.len()
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_pause_shows_its_reason_and_is_not_working() {
-    let stage = Stage::new("w11").await;
-    assert_eq!(stage.run(&[], "true").code().await, Some(0));
-    stage
-        .program("pause orders --reason=migration --timeout=1m")
-        .await
-        .success();
-    let cell = stage.shows("Paused", "The stream is paused: migration").await;
-    assert_eq!(cell("EXPIRES"), "never");
-    let wait = ["wait", "csleaders/orders", "--for=condition=Working"];
-    stage
-        .kubectl(&[&wait[..], &["--timeout=1s"]].concat())
-        .await
-        .assert(1, "timed out");
-    stage
-        .program("wait orders --for=working --timeout=0s")
-        .await
-        .assert(1, "Paused.");
-
-    stage.program("resume orders").await.success();
-    stage
-        .program("pause orders --reason=backup --for=1h --timeout=1m")
-        .await
-        .success();
-    let cell = stage.shows("Paused", "backup").await;
-    assert!(cell("EXPIRES").ends_with('Z'));
-
-    let _worker = stage.run(&["--ttl=10m"], "exec sleep 600");
-    let mut waits = Process::start(
-        kubectl(stage.control_plane, &["-n", stage.ns.name()])
-            .args(wait)
-            .arg("--timeout=1m"),
-    );
-    stage.program("resume orders").await.success();
-    assert_eq!(waits.code().await, Some(0));
-    stage.program("wait orders --for=working").await.success();
-}
-
-#[tokio::test]
 async fn a_lag_is_shown_but_not_written_with_each_renewal() {
     let mut stage = Stage::empty("w12").await;
     stage.start(&serving::SERVES);
@@ -359,5 +200,168 @@ async fn a_lag_is_shown_but_not_written_with_each_renewal() {
             lag(&stage.status("orders", |_| true).await) == Some(behind as i64)
         })
         .await;
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() {
+        let stage = Stage::new("w1").await;
+        let start = |ttl| stage.run(&["--ttl", ttl], "echo working >&2; exec sleep 600");
+        let mut old = start("10m");
+        _ = stage.shows("Leading", "The work runs").await;
+        let mut new = start("9s");
+        new.logs("standing by").await;
+        old.ends_after(Signal::TERM).await;
+        new.logs("working\n").await;
+        let status = stage.status("orders", |s| s.lease_transitions == Some(2)).await;
+        assert_eq!(condition(&status, WORKING), is("True", "Leading"));
+        assert_eq!(status.history[0].outcome.as_deref(), Some("Stopped"));
+        assert_eq!(stage.warnings().await, "");
+
+        let mut next = start("10m");
+        next.logs("standing by").await;
+        new.kill();
+        _ = stage
+            .shows(
+                "Leading",
+                "did not renew the lock in time). The work has started again.",
+            )
+            .await;
+        let wait = [
+            "wait",
+            "csleaders/orders",
+            "--for=condition=Working",
+            "--timeout=0s",
+        ];
+        stage.kubectl(&wait).await.success();
+        let waited = stage.program("wait orders --for=working --timeout=0s").await;
+        waited.assert(0, "Leading. Failed once");
+        let status = stage.says("orders", WORKING, "Leading").await;
+        let lost = &status.history[0];
+        assert_eq!(
+            (lost.ended, lost.outcome.as_deref()),
+            (Ended::Expired, Some("Failed"))
+        );
+        let findings = stage.program("doctor orders").await.stdout;
+        assert!(
+            findings.contains("hint  orders: Leading. Failed once"),
+            "{findings}"
+        );
+        // A minute of work would end the failure too.
+        next.ends_after(Signal::TERM).await;
+        assert_eq!(stage.run(&[], "true").code().await, Some(0));
+        let _last = start("10m");
+        _ = stage.shows("Leading", "The work runs").await;
+    }
+
+    #[tokio::test]
+    async fn a_job_is_idle_between_its_runs_and_during_its_minimum_hold() {
+        let stage = Stage::new("w4").await;
+        // A declared job is idle too.
+        stage.write_object("orders", spec("orders")).await;
+        for _ in 0..3 {
+            assert_eq!(stage.run(&["--no-wait"], "true").code().await, Some(0));
+        }
+        _ = stage.shows("Idle", "The last run finished.").await;
+
+        assert_eq!(
+            stage.run(&["--no-wait", "--min-hold=3s"], "true").code().await,
+            Some(0)
+        );
+        let has_ended = |status: &ChangeStreamLeaderStatus| {
+            status.lease_transitions == Some(4) && status.holder_identity.is_none()
+        };
+        let status = stage.status("orders", has_ended).await;
+        assert_eq!(condition(&status, HELD), is("False", "LeaseReleased"));
+        assert_eq!(condition(&status, WORKING), is("False", "Idle"));
+        let history = stage.program("history orders").await.success();
+        assert_eq!(
+            [cell(&history, "ENDED"), cell(&history, "OUTCOME")],
+            ["Released", "Finished"]
+        );
+
+        assert_eq!(stage.run(&["--min-hold=1h"], "true").code().await, Some(0));
+        let cell = stage.shows("Idle", "stays held for its minimum hold").await;
+        assert_eq!(cell("HELD"), "True");
+        let status = stage.says("orders", WORKING, "Idle").await;
+        assert_eq!(status.work.unwrap().finished_runs, 5);
+        stage
+            .program("wait orders --for=state=idle --timeout=0s")
+            .await
+            .success();
+        assert_eq!(stage.warnings().await, "");
+        let events = stage.kubectl(&["get", "events"]).await.success();
+        assert!(!events.contains("missed"), "{events}");
+    }
+
+    #[tokio::test]
+    async fn many_leaders_turn_overdue_ten_in_a_second_although_the_operator_has_missed_the_moment() {
+        let (stage, _proxy) = stage_in_the_future("late").await;
+        let a = stage.instance("a");
+        let streams = Vec::from_iter((0..60).map(|n| format!("s-{n}")));
+        for stream in &streams {
+            a.acquire(stream, Duration::from_secs(3600)).await;
+        }
+        for stream in &streams {
+            stage.says(stream, WORKING, "Leading").await;
+        }
+        let begun = std::time::Instant::now();
+        // With this TTL, each has been overdue for 12 s when the operator hears of it.
+        let ttl = Duration::from_secs(570);
+        join_all(streams.iter().map(|stream| a.renew(stream, ttl))).await;
+        eventually("all are overdue", async || {
+            let objects = stage.objects().list(&ListParams::default()).await.unwrap();
+            let statuses = objects.iter().filter_map(|object| object.status.as_ref());
+            let overdue = statuses.filter(|status| condition(status, WORKING).1 == "Overdue");
+            let (overdue, took) = (overdue.count(), begun.elapsed());
+            assert!(
+                overdue as u64 <= 10 * (took.as_secs() + 1),
+                "{overdue} in {took:?}"
+            );
+            overdue == streams.len()
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn a_pause_shows_its_reason_and_is_not_working() {
+        let stage = Stage::new("w11").await;
+        assert_eq!(stage.run(&[], "true").code().await, Some(0));
+        stage
+            .program("pause orders --reason=migration --timeout=1m")
+            .await
+            .success();
+        let cell = stage.shows("Paused", "The stream is paused: migration").await;
+        assert_eq!(cell("EXPIRES"), "never");
+        let wait = ["wait", "csleaders/orders", "--for=condition=Working"];
+        stage
+            .kubectl(&[&wait[..], &["--timeout=1s"]].concat())
+            .await
+            .assert(1, "timed out");
+        stage
+            .program("wait orders --for=working --timeout=0s")
+            .await
+            .assert(1, "Paused.");
+
+        stage.program("resume orders").await.success();
+        stage
+            .program("pause orders --reason=backup --for=1h --timeout=1m")
+            .await
+            .success();
+        let cell = stage.shows("Paused", "backup").await;
+        assert!(cell("EXPIRES").ends_with('Z'));
+
+        let _worker = stage.run(&["--ttl=10m"], "exec sleep 600");
+        let mut waits = Process::start(
+            kubectl(stage.control_plane, &["-n", stage.ns.name()])
+                .args(wait)
+                .arg("--timeout=1m"),
+        );
+        stage.program("resume orders").await.success();
+        assert_eq!(waits.code().await, Some(0));
+        stage.program("wait orders --for=working").await.success();
     }
 }

@@ -11,44 +11,6 @@ use tokio::{
 
 use crate::{LIMIT, instance, orders};
 
-/// Each service has its own thread and connections, so they compete for the file as processes do.
-#[tokio::test]
-async fn three_services_keep_a_thousand_leaderships() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut contenders = JoinSet::new();
-    for locks in [(); 3].map(|()| SqliteLockService::open(folder.path().join("locks.db")).unwrap()) {
-        let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(45).unwrap());
-        for number in 0..1000 {
-            let elector = elector.clone();
-            contenders.spawn(async move { elector.lead(format!("orders-{number}")).await.unwrap() });
-        }
-    }
-    let mut leaderships = Vec::new();
-    while leaderships.len() < 1000 {
-        leaderships.push(
-            timeout(LIMIT, contenders.join_next())
-                .await
-                .unwrap()
-                .unwrap()
-                .unwrap(),
-        );
-    }
-    let renewed = leaderships.iter().map(async |leadership| {
-        let mut least = Duration::MAX;
-        loop {
-            let remaining = leadership.remaining();
-            assert!(leadership.is_valid(), "{} is lost", leadership.stream());
-            if remaining > least {
-                break;
-            }
-            least = remaining;
-            sleep(Duration::from_secs(1)).await;
-        }
-    });
-    join_all(renewed).await;
-    assert!(contenders.try_join_next().is_none(), "a stream has two leaders");
-}
-
 #[tokio::test]
 async fn names_that_were_locked_once_leave_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
@@ -78,4 +40,46 @@ async fn names_that_were_locked_once_leave_nothing_behind() {
     assert!(next.try_acquire(&orders(), &a, Ttl::MAX).await.unwrap().token > highest);
     assert_eq!(rows(), 2);
     assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+}
+
+mod long {
+    use super::*;
+
+    /// Each service has its own thread and connections, so they compete for the file as processes do.
+    #[tokio::test]
+    async fn three_services_keep_a_thousand_leaderships() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut contenders = JoinSet::new();
+        for locks in [(); 3].map(|()| SqliteLockService::open(folder.path().join("locks.db")).unwrap()) {
+            let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(45).unwrap());
+            for number in 0..1000 {
+                let elector = elector.clone();
+                contenders.spawn(async move { elector.lead(format!("orders-{number}")).await.unwrap() });
+            }
+        }
+        let mut leaderships = Vec::new();
+        while leaderships.len() < 1000 {
+            leaderships.push(
+                timeout(LIMIT, contenders.join_next())
+                    .await
+                    .unwrap()
+                    .unwrap()
+                    .unwrap(),
+            );
+        }
+        let renewed = leaderships.iter().map(async |leadership| {
+            let mut least = Duration::MAX;
+            loop {
+                let remaining = leadership.remaining();
+                assert!(leadership.is_valid(), "{} is lost", leadership.stream());
+                if remaining > least {
+                    break;
+                }
+                least = remaining;
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
+        join_all(renewed).await;
+        assert!(contenders.try_join_next().is_none(), "a stream has two leaders");
+    }
 }

@@ -83,12 +83,6 @@ async fn leaders_under_random_faults_are_never_two_and_lose_or_double_no_work() 
     }
 }
 
-#[tokio::test]
-async fn every_fault_happens_even_if_leaders_hand_over_within_half_a_ttl() {
-    let report = passes(&["--term=800ms", "--spread=0", "--for=1s", "--faults-at-least=1"]).await;
-    assert!(times(&report, "Lease deleted") >= 1);
-}
-
 /// The processes of a soak with this name. They have it only after they have told the kernel to end them together with the driver.
 fn processes_of(driver: &Process, wanted: &str) -> Vec<Pid> {
     let id = driver.id();
@@ -98,35 +92,6 @@ fn processes_of(driver: &Process, wanted: &str) -> Vec<Pid> {
         name.trim_end() == wanted
     });
     pids.filter_map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
-}
-
-#[test]
-fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut driver = Process::start(soak(&folder).args(["--for", "10m", "--nodes", "3", "--quiet", "10m"]));
-    let nodes = || {
-        ["soak-node", "soak-serve", "leasewarden"]
-            .map(|name| processes_of(&driver, name))
-            .concat()
-    };
-    eventually_within(PATIENCE, "three processes and three servers contend", || {
-        nodes().len() == 6
-    });
-    let nodes = nodes();
-    for &node in &nodes[1..] {
-        kill_process(node, Signal::STOP).unwrap();
-        eventually_within(PATIENCE, "it stands still", || is_stopped(node.as_raw_nonzero()));
-    }
-    driver.kill();
-    eventually_within(PATIENCE, "all are gone", || {
-        nodes.iter().all(|node| !is_alive(node.as_raw_nonzero()))
-    });
-    assert!(
-        evidence(folder.path(), "timeline.log")
-            .unwrap()
-            .contains("starts node-3")
-    );
-    assert!(end_of_ci(folder.path()).contains("The soak has left no summary"));
 }
 
 #[tokio::test]
@@ -149,23 +114,63 @@ async fn the_output_of_ci_ends_with_the_seed_and_the_failures_of_a_soak() {
     }
 }
 
-#[tokio::test]
-async fn a_soak_that_ends_without_a_report_keeps_its_terms_and_the_logs_of_its_servers() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut driver = Process::start(soak(&folder).args(["--streams=1", "--spread=0", "--quiet=10h"]));
-    let has = |file, text| evidence(folder.path(), file).is_some_and(|all| all.contains(text));
-    eventually_within(PATIENCE, "a leader hands over", || {
-        has("timeline.log", "Released")
-    });
-    driver.signal(Signal::TERM);
-    assert_eq!(driver.ends_within(PATIENCE).await.code(), Some(143));
-    for (file, text) in [
-        ("summary.txt", "FAILED: interrupted"),
-        ("timeline.log", "Elected"),
-        ("terms.json", "stream-00000"),
-        ("kube-apiserver.log", "Serving securely"),
-        ("etcd.log", "etcd"),
-    ] {
-        assert!(has(file, text), "{file}: {text}");
+mod nightly {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_fault_happens_even_if_leaders_hand_over_within_half_a_ttl() {
+        let report = passes(&["--term=800ms", "--spread=0", "--for=1s", "--faults-at-least=1"]).await;
+        assert!(times(&report, "Lease deleted") >= 1);
+    }
+
+    #[test]
+    fn if_a_soak_is_killed_its_processes_end_even_if_they_are_paused() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut driver =
+            Process::start(soak(&folder).args(["--for", "10m", "--nodes", "3", "--quiet", "10m"]));
+        let nodes = || {
+            ["soak-node", "soak-serve", "leasewarden"]
+                .map(|name| processes_of(&driver, name))
+                .concat()
+        };
+        eventually_within(PATIENCE, "three processes and three servers contend", || {
+            nodes().len() == 6
+        });
+        let nodes = nodes();
+        for &node in &nodes[1..] {
+            kill_process(node, Signal::STOP).unwrap();
+            eventually_within(PATIENCE, "it stands still", || is_stopped(node.as_raw_nonzero()));
+        }
+        driver.kill();
+        eventually_within(PATIENCE, "all are gone", || {
+            nodes.iter().all(|node| !is_alive(node.as_raw_nonzero()))
+        });
+        assert!(
+            evidence(folder.path(), "timeline.log")
+                .unwrap()
+                .contains("starts node-3")
+        );
+        assert!(end_of_ci(folder.path()).contains("The soak has left no summary"));
+    }
+
+    #[tokio::test]
+    async fn a_soak_that_ends_without_a_report_keeps_its_terms_and_the_logs_of_its_servers() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut driver = Process::start(soak(&folder).args(["--streams=1", "--spread=0", "--quiet=10h"]));
+        let has = |file, text| evidence(folder.path(), file).is_some_and(|all| all.contains(text));
+        eventually_within(PATIENCE, "a leader hands over", || {
+            has("timeline.log", "Released")
+        });
+        driver.signal(Signal::TERM);
+        assert_eq!(driver.ends_within(PATIENCE).await.code(), Some(143));
+        for (file, text) in [
+            ("summary.txt", "FAILED: interrupted"),
+            ("timeline.log", "Elected"),
+            ("terms.json", "stream-00000"),
+            ("kube-apiserver.log", "Serving securely"),
+            ("etcd.log", "etcd"),
+        ] {
+            assert!(has(file, text), "{file}: {text}");
+        }
     }
 }

@@ -5,18 +5,14 @@
 mod alerts;
 mod cases;
 mod cluster;
-mod crd;
 mod dashboard;
 mod docs;
 mod flags;
 mod flow;
 mod fresh;
 mod gitops;
-mod helm3_and_4;
-mod immutable;
 mod installing;
 mod namespace_admin;
-mod others;
 mod permissions;
 mod pods;
 mod queries;
@@ -25,6 +21,13 @@ mod rendering;
 mod server;
 mod shape;
 mod support;
-mod upgrades;
 mod values;
 mod working;
+
+mod long {
+    mod crd;
+    mod helm3_and_4;
+    pub(crate) mod immutable;
+    mod others;
+    mod upgrades;
+}

@@ -7,32 +7,12 @@ use serde_json::{Value, json};
 use crate::{
     cases::{Case, cases},
     flags::{AGREED, accepted_options},
-    immutable::Immutable,
+    long::immutable::Immutable,
     support::{
         FULLNAME, NAMESPACE, RELEASE, all, chart, kind, name, objects, output, program, read, render,
         template,
     },
 };
-
-#[test]
-fn helm_lint_accepts_the_chart() {
-    for case in cases("other") {
-        let file = crate::support::values_file(&case.values);
-        let mut helm = program("helm");
-        helm.args(["lint", "--strict", "--values"])
-            .arg(file.path())
-            .arg(chart());
-        output(&mut helm).unwrap_or_else(|said| panic!("{}: {said}", case.name));
-    }
-}
-
-#[test]
-fn each_case_renders_the_same_bytes_twice() {
-    for case in cases("other") {
-        let [one, two] = [0, 1].map(|_| template(NAMESPACE, &case.values).unwrap());
-        assert_eq!(one, two, "{}", case.name);
-    }
-}
 
 /// The checks share one rendering of each case, because Helm takes most of the time.
 #[test]
@@ -243,5 +223,29 @@ fn the_chart_has_the_metadata_for_artifact_hub() {
     assert!(read(path).starts_with("<svg "), "{path}");
     for link in ["links", "crdsExamples"] {
         serde_saphyr::from_str::<Value>(annotation(link)).unwrap();
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn helm_lint_accepts_the_chart() {
+        for case in cases("other") {
+            let file = crate::support::values_file(&case.values);
+            let mut helm = program("helm");
+            helm.args(["lint", "--strict", "--values"])
+                .arg(file.path())
+                .arg(chart());
+            output(&mut helm).unwrap_or_else(|said| panic!("{}: {said}", case.name));
+        }
+    }
+
+    #[test]
+    fn each_case_renders_the_same_bytes_twice() {
+        for case in cases("other") {
+            let [one, two] = [0, 1].map(|_| template(NAMESPACE, &case.values).unwrap());
+            assert_eq!(one, two, "{}", case.name);
+        }
     }
 }

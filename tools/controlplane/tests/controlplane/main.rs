@@ -2,9 +2,12 @@
 
 #![allow(clippy::unwrap_used)]
 
-mod a_control_plane_of_ones_own;
 mod a_shared_control_plane;
 mod common;
-mod nothing_is_left_behind;
-mod programs_are_built_once;
-mod run_passes_everything_on;
+
+mod nightly {
+    mod a_control_plane_of_ones_own;
+    mod nothing_is_left_behind;
+    mod programs_are_built_once;
+    mod run_passes_everything_on;
+}

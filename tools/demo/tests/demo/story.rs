@@ -106,98 +106,102 @@ fn it_replaces_leaders_and_leaves_nothing() {
     );
 }
 
-#[test]
-fn it_works_with_a_file_if_the_api_server_does_not_start() {
-    let text = tells_its_story(
-        |demo| demo.env("TEST_ASSET_KUBE_APISERVER", "/bin/false"),
-        "locks.db\nSTREAM ",
-    );
-    assert!(text.contains("The API server did not start"), "{text}");
-}
+mod nightly {
+    use super::*;
 
-#[test]
-fn it_works_with_redis() {
-    tells_its_story(
-        |demo| demo.arg("--store=redis").env("LC_ALL", "not_INSTALLED"),
-        "redis.sock\nSTREAM ",
-    );
-}
-
-#[test]
-fn it_leaves_nothing_if_it_is_killed() {
-    let temporary = tempfile::tempdir().unwrap();
-    let mut child = start(
-        &mut demo(DEMO.as_ref(), temporary.path()),
-        "$ kubectl get csleaders",
-    );
-    child.kill();
-    blocking::eventually_within(PATIENCE, "nothing is left", || {
-        processes(temporary.path()) == 0 && files(temporary.path()).is_empty()
-    });
-}
-
-#[test]
-fn it_shows_why_a_worker_failed() {
-    let temporary = tempfile::tempdir().unwrap();
-    let programs = tempfile::tempdir().unwrap();
-    for name in ["leasewarden-demo", "leasewarden", "controlplane"] {
-        std::fs::copy(Path::new(DEMO).with_file_name(name), programs.path().join(name)).unwrap();
+    #[test]
+    fn it_works_with_a_file_if_the_api_server_does_not_start() {
+        let text = tells_its_story(
+            |demo| demo.env("TEST_ASSET_KUBE_APISERVER", "/bin/false"),
+            "locks.db\nSTREAM ",
+        );
+        assert!(text.contains("The API server did not start"), "{text}");
     }
-    let worker = programs.path().join("examples/worker");
-    std::fs::create_dir(programs.path().join("examples")).unwrap();
-    std::fs::write(&worker, "#!/bin/sh\necho no work today >&2\nexit 3\n").unwrap();
-    std::fs::set_permissions(&worker, PermissionsExt::from_mode(0o755)).unwrap();
-    let (code, text) = finish(&mut demo(
-        &programs.path().join("leasewarden-demo"),
-        temporary.path(),
-    ));
-    assert_eq!(code, Some(1), "{text}");
-    assert!(
-        text.contains("ended (exit status: 3)") && text.contains("no work today"),
-        "{text}"
-    );
-    assert_eq!(
-        (processes(temporary.path()), files(temporary.path())),
-        (0, vec![])
-    );
-}
 
-#[tokio::test]
-async fn on_your_cluster_it_deletes_what_it_made() {
-    let plane = ControlPlane::builder().start().await.unwrap();
-    let temporary = tempfile::tempdir().unwrap();
-    let mut demo = demo(DEMO.as_ref(), temporary.path());
-    demo.args(["--current-cluster", "--keep"])
-        .env("KUBECONFIG", plane.kubeconfig_path());
-    let mut child = start(&mut demo, "Press Ctrl-C");
-    let printed = child.stdout();
-    assert!(
-        printed.contains("in your browser: http://127.0.0.1:"),
-        "{printed}"
-    );
-    assert!(child.ends_after(Signal::INT).await.success());
-    assert_eq!(
-        (processes(temporary.path()), files(temporary.path())),
-        (0, vec![])
-    );
+    #[test]
+    fn it_works_with_redis() {
+        tells_its_story(
+            |demo| demo.arg("--store=redis").env("LC_ALL", "not_INSTALLED"),
+            "redis.sock\nSTREAM ",
+        );
+    }
 
-    let client = plane.client().unwrap();
-    let is_left = async |group, version, kind| {
-        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
-        let objects = kube::Api::<DynamicObject>::all_with(client.clone(), &resource);
-        let objects = objects.list(&ListParams::default()).await.unwrap().items;
-        objects
-            .iter()
-            .any(|object| object.name_any().contains("leasewarden"))
-    };
-    for (group, version, kind) in [
-        ("", "v1", "Namespace"),
-        ("apiextensions.k8s.io", "v1", "CustomResourceDefinition"),
-    ] {
-        // The cluster deletes them in the background.
-        eventually_within(PATIENCE, (kind, "is gone"), async || {
-            !is_left(group, version, kind).await
-        })
-        .await;
+    #[test]
+    fn it_leaves_nothing_if_it_is_killed() {
+        let temporary = tempfile::tempdir().unwrap();
+        let mut child = start(
+            &mut demo(DEMO.as_ref(), temporary.path()),
+            "$ kubectl get csleaders",
+        );
+        child.kill();
+        blocking::eventually_within(PATIENCE, "nothing is left", || {
+            processes(temporary.path()) == 0 && files(temporary.path()).is_empty()
+        });
+    }
+
+    #[test]
+    fn it_shows_why_a_worker_failed() {
+        let temporary = tempfile::tempdir().unwrap();
+        let programs = tempfile::tempdir().unwrap();
+        for name in ["leasewarden-demo", "leasewarden", "controlplane"] {
+            std::fs::copy(Path::new(DEMO).with_file_name(name), programs.path().join(name)).unwrap();
+        }
+        let worker = programs.path().join("examples/worker");
+        std::fs::create_dir(programs.path().join("examples")).unwrap();
+        std::fs::write(&worker, "#!/bin/sh\necho no work today >&2\nexit 3\n").unwrap();
+        std::fs::set_permissions(&worker, PermissionsExt::from_mode(0o755)).unwrap();
+        let (code, text) = finish(&mut demo(
+            &programs.path().join("leasewarden-demo"),
+            temporary.path(),
+        ));
+        assert_eq!(code, Some(1), "{text}");
+        assert!(
+            text.contains("ended (exit status: 3)") && text.contains("no work today"),
+            "{text}"
+        );
+        assert_eq!(
+            (processes(temporary.path()), files(temporary.path())),
+            (0, vec![])
+        );
+    }
+
+    #[tokio::test]
+    async fn on_your_cluster_it_deletes_what_it_made() {
+        let plane = ControlPlane::builder().start().await.unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let mut demo = demo(DEMO.as_ref(), temporary.path());
+        demo.args(["--current-cluster", "--keep"])
+            .env("KUBECONFIG", plane.kubeconfig_path());
+        let mut child = start(&mut demo, "Press Ctrl-C");
+        let printed = child.stdout();
+        assert!(
+            printed.contains("in your browser: http://127.0.0.1:"),
+            "{printed}"
+        );
+        assert!(child.ends_after(Signal::INT).await.success());
+        assert_eq!(
+            (processes(temporary.path()), files(temporary.path())),
+            (0, vec![])
+        );
+
+        let client = plane.client().unwrap();
+        let is_left = async |group, version, kind| {
+            let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(group, version, kind));
+            let objects = kube::Api::<DynamicObject>::all_with(client.clone(), &resource);
+            let objects = objects.list(&ListParams::default()).await.unwrap().items;
+            objects
+                .iter()
+                .any(|object| object.name_any().contains("leasewarden"))
+        };
+        for (group, version, kind) in [
+            ("", "v1", "Namespace"),
+            ("apiextensions.k8s.io", "v1", "CustomResourceDefinition"),
+        ] {
+            // The cluster deletes them in the background.
+            eventually_within(PATIENCE, (kind, "is gone"), async || {
+                !is_left(group, version, kind).await
+            })
+            .await;
+        }
     }
 }
