@@ -31,7 +31,7 @@ into = > $(1).new && mv $(1).new $(1)
 # Only the command line sets these, because many environments have such names for other purposes.
 ARGS :=
 FMT :=
-RUNS := 5
+RUNS := 3
 STORE :=
 CLUSTER :=
 KEEP :=
@@ -94,8 +94,9 @@ e2e e2e-release:
 	cargo build $(WORKSPACE) --lib --bins --examples --test $(SUITE)
 	SUITE=$(SUITE) WORKSPACE='$(WORKSPACE)' $(E2E) $(ARGS)
 
-test-loaded: ## Look for flaky tests beside busy loops (RUNS=5)
-	@hack/beside-load.sh $(RUNS) $(MAKE) test
+test-loaded: ## Run the quick tests with pauses of 3 s in every 8 (RUNS=3)
+	@[ "$(RUNS)" -ge 1 ] || { echo 'test-loaded: RUNS must be 1 or more' >&2; exit 2; }
+	@for run in $$(seq $(RUNS)); do LEASEWARDEN_TEST_PAUSES=1 $(MAKE) test; echo "Run $$run of $(RUNS) has passed"; done
 
 soak: ## Run many leaders under random faults (ARGS=--help)
 	cargo build --locked --release -p leasewarden-soak -p leasewarden-controlplane --bins
@@ -203,7 +204,7 @@ test-release:
 # So many stories need an optimized library. In the profile `dev`, the dependencies are not compiled again.
 test-recovery:
 	LEASEWARDEN_TEST_RECOVERIES=500 cargo test $(WORKSPACE) --config profile.dev.package.leasewarden.opt-level=1 --lib -- \
-	  --nocapture lease::tests::recovery::leaders_come_back_
+	  --nocapture lease::tests::recovery::long::leaders_come_back_
 
 test-bare:
 	hack/bare.sh make demo test

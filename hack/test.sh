@@ -42,9 +42,9 @@ case $level in
         chosen="$(profile quick) - $(profile release-only)"
         # nextest would also compile the targets that the profile leaves out.
         packages=(-p leasewarden -p leasewarden-chart) targets=(--lib)
-        while IFS='()' read -r _ name; do
+        for name in $(profile quick | sed -n 's/.*binary(.^(\([^)]*\).*/\1/p' | tr '|' ' '); do
             if [ -e "examples/$name.rs" ]; then targets+=("--example=$name"); else targets+=("--test=$name"); fi
-        done < <(profile quick | grep -o 'binary([^)]*)')
+        done
         programs=(--bin={leasewarden,controlplane} --example={follow,mirror})
         ;;
     long)
@@ -76,7 +76,7 @@ code=0
 
 logged() { # command...
     # After Ctrl-C, nextest still has failures to print.
-    "$@" 2>&1 | tee -ia "$work/log" || code=$?
+    ${LEASEWARDEN_TEST_PAUSES:+hack/with-pauses.py} "$@" 2>&1 | tee -ia "$work/log" || code=$?
 }
 
 is_existing_cluster() {
@@ -172,10 +172,8 @@ portable_tests() { # what the others need, how to get it
     # The tests of a target share one process, with its limit of open files. macOS may refuse its own hard limit.
     ulimit -Sn hard 2>/dev/null || ulimit -Sn 10240
     cargo test --no-run "${cargo[@]}" --lib --test={contract,telemetry,stores}
-    logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={contract,telemetry} -- \
-        --skip={lease::model::{server,walk},placement::tests::{moves,spreading},stores::work::tests}:: \
-        --skip=lease::tests::{overload::also,overload::after,recovery::leaders}_
-    logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=sqlite::{others::,many::three_services_}
+    logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={contract,telemetry} -- --skip=long:: --skip=lease::model::server::
+    logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=long:: --skip=sqlite::others::
     echo "This ran only $ran. The other tests need $1. To run them, $2" >>"$work/notes"
     skipped='the others'
 }
