@@ -1,14 +1,19 @@
-//! Keeps the latest version of each Lease and `ChangeStreamLeader` in a store, and says what to reconcile.
+//! The controller: the watches that fill the caches, the work queues that call the reconcilers, and the error policy.
 //!
-//! Both watches run on every replica, so that each can take over at once. Only the replica that writes runs the queues.
+//! Every replica runs [`Controller::watch`], so that a standby takes over with warm caches. Only the elected replica runs
+//! [`Controller::run`].
 
 use std::{
     collections::BTreeSet,
     pin::pin,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
-use futures_util::StreamExt;
+use futures_util::{
+    StreamExt,
+    future::{BoxFuture, Shared},
+};
 use k8s_openapi::NamespaceResourceScope;
 use kube::{
     Api, Resource, ResourceExt,
@@ -20,30 +25,48 @@ use kube::{
         watcher::{Config, Event},
     },
 };
-use tokio::sync::watch::Sender;
+use tokio::{sync::watch::Sender, time::Instant};
+use tracing::Instrument;
 
 use super::{
     cached_object::CachedObject,
     context::Context,
+    crash_takeover,
     discovery::SUFFIX,
-    pause::Pauses,
-    work_queue::{Key, WorkQueue},
+    pause::{self, Pauses},
+    reconcile::{reconcile, reconcile_lease},
+    triggers,
+    work_queue::{Action, Key, WorkQueue},
 };
 use crate::{
-    lease::wire::LOCK_AND_NOTE_SELECTOR,
-    program::observe::{
-        foreign::{ELECTION_FIELDS, ELECTION_LABELS},
-        lease::ObservedLease,
-        lease_cache::{LeaseCache, LeaseEvent},
-        observation::Holding,
-        watch::{Recovery, watch},
-        work::State,
+    LockError,
+    lease::{is_terminating, wire::LOCK_AND_NOTE_SELECTOR},
+    program::{
+        observe::{
+            foreign::{ELECTION_FIELDS, ELECTION_LABELS},
+            lease::ObservedLease,
+            lease_cache::{LeaseCache, LeaseEvent},
+            observation::Holding,
+            watch::{Recovery, watch},
+            work::State,
+        },
+        targets,
     },
-    support::mutex::lock,
+    support::{
+        last_logged::{LOG_AGAIN, LastLogged},
+        mutex::lock,
+    },
 };
 
 /// A page of a list is in memory as a whole, more than once, and each of its objects may have hundreds of kilobytes.
 const PAGE_SIZE: u32 = 50;
+/// How many reconciles run at once in the queue of objects, and in that of Leases. One namespace gets at most half of them.
+const CONCURRENCY: usize = 100;
+/// How long a graceful shutdown waits for the running reconciles.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Completes when the controller should shut down gracefully.
+pub(crate) type StopSignal = Shared<BoxFuture<'static, ()>>;
 
 /// The Leases and objects of one namespace, or of all.
 pub(crate) struct Controller {
@@ -81,97 +104,34 @@ impl Controller {
         (controller, (leases_writer, objects_writer))
     }
 
-    /// Waits until both stores have a first list. Cancellation safe.
-    pub(crate) async fn synced(&self) {
-        // It cannot fail while `self` has the sender.
-        let _ = self
-            .synced
-            .subscribe()
-            .wait_for(|synced| *synced == (true, true))
-            .await;
-    }
-
-    pub(crate) fn has_synced(&self) -> bool {
-        *self.synced.borrow() == (true, true)
-    }
-
-    /// Whether this replica writes the statuses.
-    pub(crate) fn is_writing(&self) -> bool {
-        self.object_queue.is_running()
-    }
-
-    pub(crate) fn lease(&self, key: &Key) -> Option<Arc<ObservedLease>> {
-        self.leases.locks.get(&key.to_ref())
-    }
-
-    pub(crate) fn object(&self, key: &Key) -> Option<Arc<CachedObject>> {
-        self.objects.get(&key.to_ref())
-    }
-
-    /// The objects that are about this Lease. They may expect another stream there.
-    pub(crate) fn objects_of(&self, lease: &Key) -> Vec<Arc<CachedObject>> {
-        let by_lease = lock(&self.by_lease);
-        let others = by_lease.range((lease.clone(), lease.sibling(""))..);
-        let others = others.map_while(|(indexed, object)| (indexed == lease).then_some(object));
-        let objects = [lease]
-            .into_iter()
-            .chain(others)
-            .filter_map(|key| self.object(key));
-        objects.filter(|object| object.lease() == *lease).collect()
-    }
-
-    /// Lets the budget count the stored status of an object. This undoes a reservation for a status that was not written.
-    pub(crate) fn update_budget(&self, key: &Key) {
-        let object = self.object(key);
-        lock(&self.context.limiter).record(key, object.as_ref().map(|object| &object.status));
-    }
-
-    /// Updates the index and the budget after this object was added to the store, changed or removed.
-    fn index(&self, object: &CachedObject) {
-        let (key, lease) = (Key::of(object), object.lease());
-        self.update_budget(&key);
-        if key != lease && self.object(&key).is_some_and(|stored| stored.lease() == lease) {
-            lock(&self.by_lease).insert((lease, key));
-        } else {
-            lock(&self.by_lease).remove(&(lease, key));
+    /// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
+    pub(crate) async fn run(&self, stop: StopSignal) {
+        // Wait for the first lists. Before that, a Lease may only seem to be missing.
+        tokio::select! {
+            () = self.synced() => {}
+            () = stop.clone() => return,
         }
-    }
-
-    pub(crate) fn enqueue_objects_of(&self, lease: &Key) {
-        for object in self.objects_of(lease) {
-            self.object_queue.add(Key::of(&*object));
+        let statuses = self.object_queue.run(
+            CONCURRENCY,
+            stop.clone(),
+            with_error_policy(self, &self.objects, reconcile),
+        );
+        let leases = with_error_policy(self, &self.leases.locks, reconcile_lease);
+        let leases = self.lease_queue.run(CONCURRENCY, stop.clone(), leases);
+        let pauses = pause::run(self);
+        self.enqueue_all();
+        let drain_timeout = async {
+            stop.await;
+            tokio::time::sleep(DRAIN_TIMEOUT).await;
+        };
+        tokio::select! {
+            _ = async { tokio::join!(statuses, leases) } => {}
+            () = crash_takeover::watch_pods(self) => {}
+            () = pauses => {}
+            () = triggers::enqueue_overdue(self) => {}
+            () = triggers::backfill_expires(self) => {}
+            () = drain_timeout => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
         }
-    }
-
-    /// Leaders that have changed while nobody wrote the statuses come first.
-    pub(crate) fn enqueue_all(&self) {
-        for object in self.objects.state() {
-            self.index(&object);
-            let (key, shown) = (Key::of(&*object), &object.status);
-            let has_changed = self.lease(&object.lease()).is_some_and(|lease| {
-                let is_released = shown.holder_identity.is_some() && lease.lock.holding == Holding::Free;
-                is_released || lease.transitions != shown.lease_transitions
-            });
-            if has_changed {
-                self.object_queue.add(key);
-            } else {
-                self.object_queue.resync(key);
-            }
-        }
-        for lease in self.leases.locks.state() {
-            self.lease_queue.resync(Key::of(&*lease));
-        }
-    }
-
-    /// The API for objects of type `K` in the namespace of `object`.
-    pub(crate) fn api<K>(&self, object: &impl ResourceExt) -> Api<K>
-    where
-        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
-    {
-        Api::namespaced(
-            self.context.client.clone(),
-            &object.namespace().unwrap_or_default(),
-        )
     }
 
     /// Runs both watches until dropped.
@@ -268,6 +228,99 @@ impl Controller {
         }
     }
 
+    pub(crate) fn enqueue_objects_of(&self, lease: &Key) {
+        for object in self.objects_of(lease) {
+            self.object_queue.add(Key::of(&*object));
+        }
+    }
+
+    /// Leaders that have changed while nobody wrote the statuses come first.
+    pub(crate) fn enqueue_all(&self) {
+        for object in self.objects.state() {
+            self.index(&object);
+            let (key, shown) = (Key::of(&*object), &object.status);
+            let has_changed = self.lease(&object.lease()).is_some_and(|lease| {
+                let is_released = shown.holder_identity.is_some() && lease.lock.holding == Holding::Free;
+                is_released || lease.transitions != shown.lease_transitions
+            });
+            if has_changed {
+                self.object_queue.add(key);
+            } else {
+                self.object_queue.resync(key);
+            }
+        }
+        for lease in self.leases.locks.state() {
+            self.lease_queue.resync(Key::of(&*lease));
+        }
+    }
+
+    /// Waits until both stores have a first list. Cancellation safe.
+    pub(crate) async fn synced(&self) {
+        // It cannot fail while `self` has the sender.
+        let _ = self
+            .synced
+            .subscribe()
+            .wait_for(|synced| *synced == (true, true))
+            .await;
+    }
+
+    pub(crate) fn has_synced(&self) -> bool {
+        *self.synced.borrow() == (true, true)
+    }
+
+    /// Whether this replica writes the statuses.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.object_queue.is_running()
+    }
+
+    pub(crate) fn lease(&self, key: &Key) -> Option<Arc<ObservedLease>> {
+        self.leases.locks.get(&key.to_ref())
+    }
+
+    pub(crate) fn object(&self, key: &Key) -> Option<Arc<CachedObject>> {
+        self.objects.get(&key.to_ref())
+    }
+
+    /// The objects that are about this Lease. They may expect another stream there.
+    pub(crate) fn objects_of(&self, lease: &Key) -> Vec<Arc<CachedObject>> {
+        let by_lease = lock(&self.by_lease);
+        let others = by_lease.range((lease.clone(), lease.sibling(""))..);
+        let others = others.map_while(|(indexed, object)| (indexed == lease).then_some(object));
+        let objects = [lease]
+            .into_iter()
+            .chain(others)
+            .filter_map(|key| self.object(key));
+        objects.filter(|object| object.lease() == *lease).collect()
+    }
+
+    /// Lets the budget count the stored status of an object. This undoes a reservation for a status that was not written.
+    pub(crate) fn update_budget(&self, key: &Key) {
+        let object = self.object(key);
+        lock(&self.context.limiter).record(key, object.as_ref().map(|object| &object.status));
+    }
+
+    /// Updates the index and the budget after this object was added to the store, changed or removed.
+    fn index(&self, object: &CachedObject) {
+        let (key, lease) = (Key::of(object), object.lease());
+        self.update_budget(&key);
+        if key != lease && self.object(&key).is_some_and(|stored| stored.lease() == lease) {
+            lock(&self.by_lease).insert((lease, key));
+        } else {
+            lock(&self.by_lease).remove(&(lease, key));
+        }
+    }
+
+    /// The API for objects of type `K` in the namespace of `object`.
+    pub(crate) fn api<K>(&self, object: &impl ResourceExt) -> Api<K>
+    where
+        K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+    {
+        Api::namespaced(
+            self.context.client.clone(),
+            &object.namespace().unwrap_or_default(),
+        )
+    }
+
     /// The API for all objects of type `K` in this scope.
     fn watched_api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
         let client = self.context.client.clone();
@@ -275,5 +328,56 @@ impl Controller {
             Some(namespace) => Api::namespaced(client, namespace),
             None => Api::all(client),
         }
+    }
+}
+
+/// Wraps a reconciler for a [`WorkQueue`]: looks the key up in the cache, reconciles within a span, and turns an error into an [`Action`].
+fn with_error_policy<K: Resource<DynamicType = ()> + Clone + 'static>(
+    controller: &Controller,
+    store: &Store<K>,
+    reconcile: impl AsyncFn(&Controller, &K) -> kube::Result<Action>,
+) -> impl AsyncFn(&Key) -> Action {
+    let logged = Mutex::new(LastLogged::default());
+    async move |key| {
+        let begun = Instant::now();
+        let object = key.to_ref();
+        let Some(stored) = store.get(&object) else {
+            return Action::AwaitChange;
+        };
+        let span = tracing::debug_span!(target: targets::OPERATOR_RECONCILE, "reconcile", %object);
+        let reconciled = reconcile(controller, &stored).instrument(span.clone()).await;
+        let _entered = span.enter();
+        tracing::debug!(
+            target: targets::OPERATOR_RECONCILE,
+            duration_ms = i64::try_from(begun.elapsed().as_millis()).ok(),
+            error = reconciled.as_ref().err().map(|error| crate::lock::chain(error)),
+            "reconciled"
+        );
+        let (action, is_ok) = match reconciled {
+            Ok(action) => (action, true),
+            // A deleted object, a terminating namespace and a write conflict are routine, so the metric counts no error.
+            Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {
+                (Action::AwaitChange, true)
+            }
+            Err(kube::Error::Api(status)) if status.code == 409 => (Action::RequeueWithBackoff, true),
+            Err(error) => {
+                // Rate-limit the warning, because thousands of objects may fail for the same reason.
+                if !is_logged(&error) && lock(&logged).is_due((), LOG_AGAIN) {
+                    tracing::warn!(target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error), "could not reconcile this object, and maybe others. Trying again");
+                }
+                (Action::RequeueWithBackoff, false)
+            }
+        };
+        controller.context.metrics.reconciled(begun.elapsed(), is_ok);
+        action
+    }
+}
+
+/// Whether [`requests`](super::requests) has logged this error.
+fn is_logged(error: &kube::Error) -> bool {
+    match error {
+        kube::Error::Api(_) => true,
+        kube::Error::Service(error) => matches!(error.downcast_ref(), Some(LockError::ActionRequired(_))),
+        _ => false,
     }
 }

@@ -11,7 +11,11 @@ use kube::{
 };
 
 use super::{
-    adoption, cached_object::CachedObject, context::write_params, controller::Controller, work_queue::Key,
+    adoption,
+    cached_object::CachedObject,
+    context::write_params,
+    controller::Controller,
+    work_queue::{Action, Key},
 };
 use crate::{
     StreamName,
@@ -40,14 +44,11 @@ const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(10 * 60);
 
 /// Reconciles a Lease: creates an object for it if there is none, or deletes the Lease if nobody needs it.
 /// Returns when to look again.
-pub(crate) async fn reconcile(
-    controller: &Controller,
-    lease: &ObservedLease,
-) -> kube::Result<Option<Duration>> {
+pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {
     let args = &controller.context.args;
     let namespace = lease.namespace().unwrap_or_default();
     if lease.is_hidden {
-        return Ok(None);
+        return Ok(Action::AwaitChange);
     }
     let now = controller.context.connection.now();
     let delete_in = args
@@ -68,7 +69,7 @@ pub(crate) async fn reconcile(
             lease = lease.name_any(),
             "deleted an unused Lease"
         );
-        return Ok(None);
+        return Ok(Action::AwaitChange);
     }
     let is_shown = objects
         .iter()
@@ -78,7 +79,7 @@ pub(crate) async fn reconcile(
             Err(kube::Error::Api(status))
                 if lease.foreign.is_some() && [400, 403, 422].contains(&status.code) =>
             {
-                return Ok(Some(RETRY_AFTER_REFUSAL));
+                return Ok(Action::Requeue(RETRY_AFTER_REFUSAL));
             }
             created => created?,
         }
@@ -86,7 +87,10 @@ pub(crate) async fn reconcile(
     for object in objects.iter().filter(|object| object.is_adoption_pending) {
         adoption::complete(object, controller.api(&**object)).await?;
     }
-    Ok(delete_in.filter(|wait| !wait.is_zero()))
+    Ok(match delete_in {
+        Some(delay) if !delay.is_zero() => Action::Requeue(delay),
+        _ => Action::AwaitChange,
+    })
 }
 
 async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<()> {

@@ -5,7 +5,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
-use super::{context::Context, reconcile::StopSignal};
+use super::{context::Context, controller::StopSignal};
 use crate::{
     LeaderElector, LeaseLockService, StreamName,
     election::{Permissions, StopReason},

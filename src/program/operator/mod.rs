@@ -1,32 +1,64 @@
 //! The operator. It shows each lock as a `ChangeStreamLeader`, so that `kubectl get csleaders` shows who leads each stream.
 //!
-//! | file | what it does |
-//! |---|---|
-//! | `plan` | **decides what a status says, how urgent its write is, and which Events it causes** |
-//! | `limiter` | **decides which statuses may be written now**, and how many show an `expirationTime` |
-//! | `queue` | decides when each object or Lease is reconciled, and shares that out among the namespaces |
-//! | `reconcile` | carries out the plan for each object |
-//! | `crd_probe` | knows whether the installed CRD has `status.expires`, and limits the dry runs that find out |
-//! | `discovery` | creates an object for each Lease, and deletes unused Leases |
-//! | `adoption` | hands a discovered object over to the person who has applied or changed it |
-//! | `exits` | **decides whether a Pod's status proves a crash** |
-//! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
-//! | `selected_pods` | knows which Pods match the selector of crash takeover |
-//! | `pause` | holds the pauses that `spec.paused` asks for, and ends them |
-//! | `requests` | counts requests, and remembers which kinds fail |
-//! | `scope` | keeps the latest Leases and objects, and queues what has changed |
-//! | `entry` | what is kept of each object |
-//! | `context` | the settings and the state that all scopes share |
-//! | `change` | finds changes of leadership and failures, and reports them as Events and in the log |
-//! | `events` | sends Events, and limits their number |
-//! | `election` | elects the replica that writes |
-//! | `start` | starts and stops all that |
-//! | `metrics`, `collector` | the counters, and the metrics of streams |
+//! Start with `controller.rs` and `reconcile.rs`. A change takes this path:
 //!
-//! [`observe`](super::observe) decides what a status says. The command line and the dashboard show the same.
+//! ```text
+//! watch -> cache -> WorkQueue -> reconcile -> plan -> Limiter -> status write -> Events
+//! ```
 //!
 //! The operator is level-triggered: it looks at a Lease as it is now. So it can miss a short leadership, but the Lease still counts it. The
 //! operator grants no locks to instances, so your leaders keep running if it is down.
+//!
+//! # Relation to kube-runtime
+//!
+//! The watches are kube-runtime's `watcher`, with the retries of [`observe::watch`](super::observe::watch), and the caches are its
+//! reflector `Store`. `Controller`, `Action` and the work queue are our own, because kube-runtime's `Controller` lacks three things:
+//!
+//! - **Fairness among namespaces.** It has one concurrency limit for all objects, so a namespace whose admission webhook hangs could
+//!   occupy every slot.
+//! - **Priorities.** Its scheduler keeps the requests that wait for a slot in an unordered set, so a change of leader could wait
+//!   behind hundreds of periodic refreshes.
+//! - **Watches that outlive the reconciler.** A standby keeps its caches warm, and the same watches feed several queues. `Controller`
+//!   accepts such external streams only with unstable features.
+//!
+//! The lower-level `applier` accepts any stream, but has the same scheduler and the same limit.
+//!
+//! # Terms
+//!
+//! - An **object** is a `ChangeStreamLeader`. It is **discovered** if the operator created it for a Lease, and **declared** if a user
+//!   created or adopted it.
+//! - A **foreign** Lease belongs to another tool's leader election.
+//! - A leader is **overdue** if it has missed its renewals, but its lock has not expired yet.
+//! - A **refresh** is a status write that only updates `expirationTime`. The **budget** is `--status-writes-per-second`.
+//!
+//! # Files
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `start` | starts the controllers, the probes and the metrics, and decides readiness |
+//! | `election` | elects the replica that reconciles |
+//! | `controller` | runs the watches and the work queues, and has the error policy |
+//! | `reconcile` | reconciles one object or one Lease |
+//! | `plan` | **decides what a status says, how urgent its write is, and which Events it causes** |
+//! | `limiter` | **decides which statuses may be written now**, and how many show an `expirationTime` |
+//! | `work_queue` | decides when each key is reconciled, and shares the slots among the namespaces |
+//! | `triggers` | enqueues objects after changes that no watch reports |
+//! | `context` | holds the settings and the state that all controllers share |
+//! | `cached_object` | trims an object for the cache |
+//! | `crd_probe` | knows whether the installed CRD has `status.expires`, and limits the dry runs that find out |
+//! | `discovery` | creates an object for each Lease, and deletes unused Leases |
+//! | `adoption` | hands a discovered object over to the user who has applied or changed it |
+//! | `exits` | **decides whether a Pod's status proves a crash** |
+//! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
+//! | `selected_pods` | knows which Pods match the selector of crash takeover |
+//! | `pause` | pauses and resumes streams as `spec.paused` asks |
+//! | `change` | finds changes of leadership and failures, and reports them as Events and in the log |
+//! | `events` | sends Events, and limits their number |
+//! | `requests` | counts and logs API requests, and remembers which kinds fail |
+//! | `metrics`, `collector` | export the metrics of the operator, and those of the streams |
+//!
+//! `plan` gets the fields of a status from [`observe::resource`](super::observe::resource). The command line and the dashboard
+//! render the same observations.
 
 mod adoption;
 mod cached_object;
@@ -48,6 +80,7 @@ mod reconcile;
 mod requests;
 mod selected_pods;
 mod start;
+mod triggers;
 mod work_queue;
 
 pub(super) use start::run;

@@ -13,14 +13,13 @@ use tokio::task::JoinSet;
 use super::{
     collector::StreamMetrics,
     context::{Context, FIELD_MANAGER},
-    controller::Controller,
+    controller::{Controller, StopSignal},
     crash_takeover::Takeover,
     crd_probe::CrdProbe,
     election::{Candidate, elect},
     events::Events,
     limiter::Limiter,
     metrics::Metrics,
-    reconcile::{self, StopSignal},
     requests::Requests,
 };
 use crate::program::{
@@ -123,13 +122,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     );
 
     let stop = stop.boxed().shared();
-    let write = |stop: StopSignal| {
-        join_all(
-            controllers
-                .iter()
-                .map(|controller| reconcile::run(controller, stop.clone())),
-        )
-    };
+    let write =
+        |stop: StopSignal| join_all(controllers.iter().map(|controller| controller.run(stop.clone())));
     if let Some(candidate) = &candidate {
         elect(&context, candidate, stop, write).await;
     } else {

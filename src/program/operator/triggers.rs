@@ -1,0 +1,73 @@
+//! Enqueues objects after two changes that no watch reports: a leader becomes overdue, or an administrator upgrades the CRD.
+
+use std::time::Duration;
+
+use kube::api::PostParams;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    context::write_params,
+    controller::Controller,
+    limiter::OVERDUE_PER_SECOND,
+    plan::{is_overdue, lacks_expiry},
+    reconcile::write_status,
+    work_queue::Key,
+};
+use crate::{crd::ChangeStreamLeaderStatus, lock::random_below, program::observe::work::State};
+
+/// Queues the objects whose leaders have become overdue, until dropped. No event tells of that, because the Lease stays the same.
+///
+/// One pass each second is much cheaper than a timer for each stream, which would reconcile all healthy ones too. A timer would also miss
+/// some, because a renewal may arrive late.
+pub(super) async fn enqueue_overdue(controller: &Controller) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let now = controller.context.connection.now();
+        let leases = controller
+            .leases
+            .locks
+            .state_filter(|lease| is_overdue(lease, now));
+        let unshown = leases
+            .iter()
+            .flat_map(|lease| controller.objects_of(&Key::of(&**lease)))
+            .filter(|object| object.status.holder_identity.is_some() && object.state != Some(State::Overdue));
+        for object in unshown.take(OVERDUE_PER_SECOND.into()) {
+            controller.object_queue.add(Key::of(&*object));
+        }
+    }
+}
+
+/// Queues the objects whose column EXPIRES is empty as soon as the CRD has its field, until dropped. Their own timers may be hours away.
+pub(super) async fn backfill_expires(controller: &Controller) {
+    let probe = &controller.context.crd_probe;
+    let mut has_expires = probe.subscribe();
+    let unfilled = || {
+        controller
+            .objects
+            .state_filter(|object| lacks_expiry(&object.status))
+    };
+    loop {
+        // The time and the object are random, so that a namespace or an object whose writes fail does not get every dry run.
+        let _ = timeout(random_below(Duration::from_secs(4)), has_expires.changed()).await;
+        while *has_expires.borrow_and_update() {
+            for object in unfilled() {
+                controller.object_queue.resync(Key::of(&*object));
+            }
+            let _ = has_expires.changed().await;
+        }
+        if let Some(object) = fastrand::choice(unfilled())
+            && probe.admit(Instant::now())
+        {
+            let status = ChangeStreamLeaderStatus {
+                expires: Some("never".to_owned()),
+                ..object.status.clone()
+            };
+            let dry_run = PostParams {
+                dry_run: true,
+                ..write_params()
+            };
+            // The client logs a refusal, and the next dry run is the retry.
+            let _ = write_status(controller, &object, &status, dry_run).await;
+        }
+    }
+}
