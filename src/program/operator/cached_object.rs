@@ -39,7 +39,8 @@ impl From<ChangeStreamLeader> for CachedObject {
     fn from(object: ChangeStreamLeader) -> Self {
         let is_discovered = resource::is_discovered(&object);
         let is_adoption_pending = !is_discovered && adoption::looks_discovered(&object);
-        let (mut metadata, status) = (object.metadata, object.status.unwrap_or_default());
+        let mut metadata = object.metadata;
+        let status = object.status.unwrap_or_default();
         let mut owners = metadata.managed_fields.take().into_iter().flatten();
         let is_needed =
             is_adoption_pending || owners.any(|owner| owner.manager.as_deref() != Some(FIELD_MANAGER));

@@ -72,8 +72,8 @@ pub(super) fn changes(
     stream: &ObservedStream,
 ) -> Vec<Change> {
     let found = [
-        of_work(&object.status, after, stream),
-        of_leader(object, after, stream),
+        work_change(&object.status, after, stream),
+        leader_change(object, after, stream),
     ];
     // People alert on Warnings too, and most Leases of other tools that expire were only abandoned.
     let is_informational = object.is_discovered && stream.is_foreign() && !object.was_ours();
@@ -91,12 +91,13 @@ pub(super) fn changes(
 type Found = Option<(EventType, &'static str, String)>;
 
 /// This compares the counts that leaders carry on, so it also notices failures of leaderships that the operator has missed.
-fn of_work(
+fn work_change(
     before: &ChangeStreamLeaderStatus,
     after: &ChangeStreamLeaderStatus,
     stream: &ObservedStream,
 ) -> Found {
-    let (is, lock) = (after.work.as_ref()?, &stream.lease()?.lock);
+    let is = after.work.as_ref()?;
+    let lock = &stream.lease()?.lock;
     let [old, new] = [before, after].map(|status| status.condition(WORKING).map(|working| &working.message));
     // The API server drops `work` if the CRD is older than the operator.
     if before.work.is_none() && old == new {
@@ -118,17 +119,18 @@ fn of_work(
 }
 
 /// `None` if the leader is still the same, or if there is still none, for the same reason.
-fn of_leader(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
-    let (before, is) = (&object.status, stream.held_reason()?);
+fn leader_change(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
+    let before = &object.status;
+    let held = stream.held_reason()?;
     let was_paused = object.held == Some(Reason::Paused);
     let is_same =
         (&before.holder_identity, before.fencing_token) == (&after.holder_identity, after.fencing_token);
-    if is_same && (after.holder_identity.is_some() || object.held == Some(is)) {
+    if is_same && (after.holder_identity.is_some() || object.held == Some(held)) {
         return None;
     }
     if let Some(leader) = &after.holder_identity {
         let (reason, text) = match &before.holder_identity {
-            _ if is == Reason::Paused => ("StreamPaused", format!("The stream is {leader}.")),
+            _ if held == Reason::Paused => ("StreamPaused", format!("The stream is {leader}.")),
             Some(last) if last != leader && !was_paused => {
                 ("LeaderChanged", format!("{leader} took over from {last}."))
             }
@@ -139,7 +141,7 @@ fn of_leader(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream: &O
     let last = after.history.first();
     let last = last.map_or("The last leader", |last| &last.holder_identity);
     let outcome = last_outcome(stream);
-    Some(match is {
+    Some(match held {
         Reason::LeaseReleased if was_paused => (Normal, "LeaderReleased", "The pause has ended.".into()),
         // The failure has an Event of its own, and this one would look like a clean end.
         Reason::LeaseReleased if outcome.is_some_and(Outcome::is_failure) => return None,
@@ -184,11 +186,10 @@ fn last_outcome(stream: &ObservedStream) -> Option<Outcome> {
 
 /// Says how many leaders there were between two statuses, if there were any. Finished runs do not count: a job is often that short.
 fn missed(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> String {
-    let same_lease = before.lease_uid == after.lease_uid;
-    let transitions = before
-        .lease_transitions
-        .zip(after.lease_transitions)
-        .filter(|_| same_lease);
+    if before.lease_uid != after.lease_uid {
+        return String::new();
+    }
+    let transitions = before.lease_transitions.zip(after.lease_transitions);
     let [ran, runs] = [before, after].map(|status| status.work.as_ref().map_or(0, |work| work.finished_runs));
     let missed = transitions.map_or(0, |(before, after)| i64::from(after) - i64::from(before) - 1);
     match missed.saturating_sub(runs.saturating_sub(ran).max(0)) {

@@ -128,7 +128,10 @@ impl<'a> Stream<'a> {
     /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
     fn new(object: &'a CachedObject, skips: Option<Skips>, now: Timestamp) -> Option<Self> {
         // Until the operator writes it, the status is the CRD's default.
-        let status = Some(&object.status).filter(|status| !status.conditions.is_empty())?;
+        let status = &object.status;
+        if status.conditions.is_empty() {
+            return None;
+        }
         let is_inactive = object.is_discovered
             && matches!(object.state, None | Some(State::Idle))
             && !is_blocked(status)
@@ -218,12 +221,15 @@ impl<'a> Stream<'a> {
     }
 
     fn standbys(&self, standbys: &Standbys) -> Option<i64> {
+        if self.is_inactive {
+            return None;
+        }
         let names = standbys.of(
             self.object.metadata.namespace.as_deref()?,
             &lease_name_of(&self.object.spec),
             &self.object.spec.stream_name,
         )?;
-        names.len().try_into().ok().filter(|_| !self.is_inactive)
+        names.len().try_into().ok()
     }
 }
 
@@ -289,7 +295,8 @@ impl<'a> StreamEncoder<'a, '_> {
 
     /// Repeats other metrics with the stream's alert labels, because a query that joins labels of unknown names is too long to read.
     fn alert_inputs(&mut self, standbys: &Standbys) -> fmt::Result {
-        let (name, help) = ("stream_alert_input", "The numbers that the alerts read");
+        let name = "stream_alert_input";
+        let help = "The numbers that the alerts read";
         let mut family = self
             .encoder
             .encode_descriptor(name, help, None, MetricType::Gauge)?;

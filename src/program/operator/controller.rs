@@ -89,7 +89,8 @@ pub(crate) type StoreWriters = (Writer<ObservedLease>, Writer<CachedObject>);
 
 impl Controller {
     pub(crate) fn new(context: Arc<Context>, namespace: Option<String>) -> (Self, StoreWriters) {
-        let ((leases, leases_writer), (objects, objects_writer)) = (LeaseCache::new(), store());
+        let (leases, leases_writer) = LeaseCache::new();
+        let (objects, objects_writer) = store();
         let controller = Self {
             pauses: Pauses::new(&context.args.pause_namespace),
             context,
@@ -219,12 +220,16 @@ impl Controller {
 
     /// After an object was created, adopted or deleted, its Lease may need one object more or less. Another Lease may need its name.
     fn enqueue_related(&self, object: &CachedObject) {
-        let (key, lease) = (Key::of(object), object.lease());
+        let key = Key::of(object);
+        let lease = object.lease();
         self.enqueue_objects_of(&lease);
         let unsuffixed = key.name.strip_suffix(SUFFIX).map(|name| key.sibling(name));
-        let same_name = Some(key).filter(|key| *key != lease);
-        for lease in [Some(lease), same_name, unsuffixed].into_iter().flatten() {
-            self.lease_queue.add(lease);
+        self.lease_queue.add(lease.clone());
+        if key != lease {
+            self.lease_queue.add(key);
+        }
+        if let Some(unsuffixed) = unsuffixed {
+            self.lease_queue.add(unsuffixed);
         }
     }
 
@@ -238,7 +243,8 @@ impl Controller {
     pub(crate) fn enqueue_all(&self) {
         for object in self.objects.state() {
             self.index(&object);
-            let (key, shown) = (Key::of(&*object), &object.status);
+            let key = Key::of(&*object);
+            let shown = &object.status;
             let has_changed = self.lease(&object.lease()).is_some_and(|lease| {
                 let is_released = shown.holder_identity.is_some() && lease.lock.holding == Holding::Free;
                 is_released || lease.transitions != shown.lease_transitions
@@ -301,7 +307,8 @@ impl Controller {
 
     /// Updates the index and the budget after this object was added to the store, changed or removed.
     fn index(&self, object: &CachedObject) {
-        let (key, lease) = (Key::of(object), object.lease());
+        let key = Key::of(object);
+        let lease = object.lease();
         self.update_budget(&key);
         if key != lease && self.object(&key).is_some_and(|stored| stored.lease() == lease) {
             lock(&self.by_lease).insert((lease, key));

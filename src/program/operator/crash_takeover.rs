@@ -137,12 +137,14 @@ fn exit_of_holder(context: &Context, lease: &ObservedLease) -> Option<Exit> {
 /// Releases the lock if its holder has crashed.
 pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) -> kube::Result<()> {
     let context = &controller.context;
-    let (Some(exit), Some(container), Some(leader)) =
-        (exit_of_holder(context, lease), &lease.container, &lease.lock.term)
-    else {
+    let Some(exit) = exit_of_holder(context, lease) else {
         return Ok(());
     };
-    let (namespace, name) = (lease.namespace().unwrap_or_default(), lease.name_any());
+    let (Some(container), Some(leader)) = (&lease.container, &lease.lock.term) else {
+        return Ok(());
+    };
+    let namespace = lease.namespace().unwrap_or_default();
+    let name = lease.name_any();
     let released = release_crashed(&context.client, &namespace, &name, container, exit.reason).await;
     if !released.map_err(|error| kube::Error::Service(error.into()))? {
         return Ok(());

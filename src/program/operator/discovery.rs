@@ -51,14 +51,14 @@ pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) ->
         return Ok(Action::AwaitChange);
     }
     let now = controller.context.connection.now();
-    let delete_in = args
-        .delete_unused_leases_after
-        .filter(|_| {
-            !args
-                .keep_lease
-                .contains(&format!("{namespace}/{}", lease.name_any()))
-        })
-        .and_then(|age| lease.until_unused_for(age, now));
+    let is_exempt = || {
+        args.keep_lease
+            .contains(&format!("{namespace}/{}", lease.name_any()))
+    };
+    let delete_in = match args.delete_unused_leases_after {
+        Some(age) if !is_exempt() => lease.until_unused_for(age, now),
+        _ => None,
+    };
     // If a person wrote an object for this Lease, it is needed.
     let objects = controller.objects_of(&Key::of(lease));
     if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| object.is_discovered) {
@@ -94,7 +94,8 @@ pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) ->
 }
 
 async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<()> {
-    let (name, stream) = (lease.name_any(), lease.stream());
+    let name = lease.name_any();
+    let stream = lease.stream();
     let namespace = lease.namespace().unwrap_or_default();
     if let Err(error) = StreamName::new(stream) {
         // The API server would refuse each attempt.
@@ -225,8 +226,10 @@ impl ObservedLease {
             Err(_) => false,
         };
         let never_expires = self.lock.holding != Holding::Free && self.lock.expiry.is_none();
-        let since = self.lock.expiry.max(self.lock.written);
-        let since = since.filter(|_| self.is_labelled && token_may_go && !never_expires && !self.is_kept)?;
+        if !self.is_labelled || !token_may_go || never_expires || self.is_kept {
+            return None;
+        }
+        let since = self.lock.expiry.max(self.lock.written)?;
         let by_clocks =
             Duration::try_from(since.checked_add(age).ok()?.duration_since(now)).unwrap_or_default();
         // The clock of a leader or of an API server may be wrong. Deleting a Lease that is held would allow a second leader.

@@ -26,7 +26,8 @@ pub(super) struct Candidate {
 impl Candidate {
     /// Starts to check the permissions, but does not compete yet.
     pub(super) fn new(context: &Context, name: &str) -> Result<Self, Box<dyn std::error::Error>> {
-        let (args, config) = (&context.args, context.config.clone());
+        let args = &context.args;
+        let config = context.config.clone();
         let namespace = args.leader_election_namespace.clone();
         let namespace = namespace
             .or_else(|| std::env::var("POD_NAMESPACE").ok())

@@ -94,9 +94,11 @@ impl Events {
             "Normal"
         };
         let key = (regarding.namespace.clone().unwrap_or_default(), type_);
-        let (uid, note) = (regarding.uid.clone().unwrap_or_default(), shorten(note, NOTE_MAX));
+        let uid = regarding.uid.clone().unwrap_or_default();
+        let note = shorten(note, NOTE_MAX);
         let earlier = {
-            let (mut periods, now) = (lock(&self.periods), Instant::now());
+            let mut periods = lock(&self.periods);
+            let now = Instant::now();
             periods.retain(|_, period| !period.window.has_elapsed(PERIOD, now));
             let sent = periods.entry(key.clone()).or_default().try_acquire(&uid, now);
             sent.map(|sent| {

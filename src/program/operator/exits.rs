@@ -46,7 +46,10 @@ fn proven_exits(pod: &ObservedPod) -> impl Iterator<Item = (MarkHash, Exit)> {
         let reason = ["Completed", "Error", "OOMKilled"]
             .into_iter()
             .find(|reason| end.reason.as_deref() == Some(reason))?;
-        let code = Some(end.exit_code).filter(|code| (0..255).contains(code))?;
+        let code = end.exit_code;
+        if !(0..255).contains(&code) {
+            return None;
+        }
         let hash = hash_in(end.message.as_ref()?)?;
         Some((
             hash,

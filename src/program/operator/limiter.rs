@@ -62,17 +62,22 @@ impl Limiter {
         let mut cost = ttl.and_then(cost);
         let ready = refreshed.and_then(|status| resource::reason(status, READY));
         self.foreign_used -= self.foreign_costs.remove(object).unwrap_or(0);
-        if let Some(cost) = cost.take_if(|_| ready == Some(Reason::ForeignLease)) {
+        if ready == Some(Reason::ForeignLease)
+            && let Some(cost) = cost.take()
+        {
             self.foreign_used += cost;
             self.foreign_costs.insert(object.clone(), cost);
         }
         let before = self.costs.remove(object).unwrap_or(0);
         let change = |sum: u64| sum - before + cost.unwrap_or(0);
         self.used = change(self.used);
-        self.costs.extend(cost.map(|cost| (object.clone(), cost)));
+        if let Some(cost) = cost {
+            self.costs.insert(object.clone(), cost);
+        }
         let own = change(self.by_namespace.remove(&object.namespace).unwrap_or(0));
-        self.by_namespace
-            .extend((own > 0).then(|| (object.namespace.clone(), own)));
+        if own > 0 {
+            self.by_namespace.insert(object.namespace.clone(), own);
+        }
     }
 
     /// Whether an `expirationTime` with this TTL would exceed both the budget and the share of its namespace.
@@ -135,7 +140,8 @@ impl FixedWindow {
     /// Whether there is one more turn, if each `interval` has `limit` of them.
     pub(crate) fn try_acquire(&mut self, limit: u64, interval: Duration, now: Instant) -> bool {
         if self.has_elapsed(interval, now) {
-            (self.since, self.attempts) = (Some(now), 0);
+            self.since = Some(now);
+            self.attempts = 0;
         }
         self.attempts += 1;
         self.attempts <= limit
@@ -180,8 +186,8 @@ mod tests {
             .count()
     }
 
-    #[test]
-    fn a_namespace_that_has_taken_the_whole_budget_gives_others_their_share() {
+    #[tokio::test(start_paused = true)]
+    async fn a_namespace_that_has_taken_the_whole_budget_gives_others_their_share() {
         let mut limiter = Limiter::new(20);
         assert_eq!(refresh(&mut limiter, "flood", 1000), 200);
         for _ in 0..2 {
@@ -191,8 +197,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn other_tools_get_only_what_our_streams_and_their_lags_leave() {
+    #[tokio::test(start_paused = true)]
+    async fn other_tools_get_only_what_our_streams_and_their_lags_leave() {
         let at = "2026-01-01T00:00:00Z";
         let ready = json!({"type": READY, "status": "True", "reason": "ForeignLease", "message": "", "lastTransitionTime": at});
         let status = json!({"expirationTime": at, "leaseDurationSeconds": 15, "conditions": [ready]});
@@ -214,8 +220,8 @@ mod tests {
         assert_eq!(refresh_foreign(&mut limiter), 0);
     }
 
-    #[test]
-    fn each_priority_has_its_rate_and_lags_get_a_tenth_of_a_full_budget() {
+    #[tokio::test(start_paused = true)]
+    async fn each_priority_has_its_rate_and_lags_get_a_tenth_of_a_full_budget() {
         let mut limiter = Limiter::new(20);
         assert_eq!(refresh(&mut limiter, "shop", 1000), 200);
         assert_eq!(count(|now| limiter.admit(Priority::Lag, *now)), 0);

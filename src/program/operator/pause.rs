@@ -89,8 +89,10 @@ fn is_enabled(controller: &Controller, key: &Key) -> bool {
 /// The holder of the Lease, if that is a pause.
 fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
     let lock = &lease.lock;
-    let is_paused = matches!(lock.phase(now), Phase::Paused { .. });
-    Some(lock.term.as_ref().filter(|_| is_paused)?.holder.as_str())
+    if !matches!(lock.phase(now), Phase::Paused { .. }) {
+        return None;
+    }
+    Some(lock.term.as_ref()?.holder.as_str())
 }
 
 /// The change that this Lease needs. If several objects ask for a pause, the first by name gives the reason.
@@ -112,7 +114,8 @@ fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
             stream: lease.as_ref()?.stream().to_owned(),
         });
     };
-    let (stream, reason) = (&object.spec.stream_name, &object.spec.paused.as_ref()?.reason);
+    let stream = &object.spec.stream_name;
+    let reason = &object.spec.paused.as_ref()?.reason;
     let is_done = pause_holder(reason, DECLARED).is_ok_and(|own| holder == Some(own.as_str()));
     (!is_done).then(|| Step::Pause {
         stream: stream.clone(),
@@ -142,7 +145,8 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
 
 /// Tries until the Lease needs no change any more.
 async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
-    let (mut failures, mut last) = (0, None);
+    let mut failures = 0;
+    let mut last = None;
     while let Some(step) = next_step(controller, key) {
         if last.as_ref() != Some(&step) {
             failures = 0;

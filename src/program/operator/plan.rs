@@ -81,11 +81,14 @@ pub(crate) struct Plan {
 
 /// `lease` is `None` if there is no Lease.
 pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, facts: Facts) -> Plan {
-    let (shown, now) = (&object.status, facts.now);
+    let shown = &object.status;
+    let now = facts.now;
     let overdue_at = lease.and_then(|lease| lease.lock.overdue_at());
     let just_before = overdue_at.and_then(|at| at.checked_sub(Duration::from_nanos(1)).ok());
-    let as_of = just_before.filter(|at| facts.defers_overdue && *at < now);
-    let as_of = as_of.unwrap_or(now);
+    let as_of = match just_before {
+        Some(at) if facts.defers_overdue && at < now => at,
+        _ => now,
+    };
     let namespace = object.metadata.namespace.clone();
     let mut stream = resource::recorded_in(namespace, &object.spec, shown, !object.is_discovered);
     stream.observe_lease(lease.cloned(), as_of);
@@ -104,11 +107,11 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
         let ready = ready.after(resource::condition(shown, READY).as_ref());
         resource::replace_ready(&mut status, &ready);
     }
-    let limit = status.expires.take();
+    let fallback = status.expires.take();
     let column = |status: &ChangeStreamLeaderStatus| {
         let time = status.expiration_time.as_ref();
         time.map(|time| format!("{:.0}", time.0))
-            .or_else(|| limit.clone())
+            .or_else(|| fallback.clone())
     };
     // An older CRD drops the field, so writing it again would not help.
     let is_column_wrong =
@@ -116,7 +119,9 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
     let counts_skips = facts.policy == StatusPolicy::Full && stream.recent_skips(as_of).is_some();
     let priority = priority(shown, &status, facts.is_over_budget, counts_skips, now)
         .or(is_column_wrong.then_some(Priority::LateRefresh));
-    status.expiration_time.take_if(|_| facts.is_over_budget);
+    if facts.is_over_budget {
+        status.expiration_time = None;
+    }
     status.expires = column(&status);
 
     let may_be_outdated = |lease: &Arc<ObservedLease>| {
@@ -168,7 +173,8 @@ fn priority(
         .map(|(work, lag_seconds)| WorkStatus { lag_seconds, ..work });
     for (past, shown) in unchanged.history.iter_mut().zip(&before.history) {
         if shown.outcome.is_none() {
-            (past.outcome, past.failure) = (None, None);
+            past.outcome = None;
+            past.failure = None;
         }
     }
     let mut is_count_off = false;
@@ -196,8 +202,10 @@ fn priority(
         (Some(None), Some(_)) => true,
         _ => false,
     };
+    if !refresh {
+        return (is_lag_off || is_count_off).then_some(Priority::Lag);
+    }
     match &before.expiration_time {
-        _ if !refresh => (is_lag_off || is_count_off).then_some(Priority::Lag),
         Some(shown) if shown.0 > now => Some(Priority::Refresh),
         _ => Some(Priority::LateRefresh),
     }
@@ -221,7 +229,11 @@ pub(crate) fn requeue_after(
     let may_act = lease.lock.holding != Holding::Free && (shows_holder || !lease.lock.has_expired(now));
     let shows_its_end = resource::version(shown) == Some(lease.version)
         && held.is_some_and(|held| held.is_true == Some(false));
-    let expiry = lease.lock.expiry.filter(|_| may_act && !shows_its_end);
+    let expiry = if may_act && !shows_its_end {
+        lease.lock.expiry
+    } else {
+        None
+    };
     let unblocked = lease.blocked_until.filter(|until| *until > now);
     let next = refresh_at(shown).into_iter().chain(expiry).chain(unblocked).min();
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();

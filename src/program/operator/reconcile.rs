@@ -29,7 +29,9 @@ const LATE_REFRESH_RETRY: Duration = Duration::from_secs(1);
 
 /// Makes the status of a `ChangeStreamLeader` show its Lease: plans the status, writes it if the limiter allows, and sends its Events.
 pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) -> kube::Result<Action> {
-    let (context, key, lease_key) = (&controller.context, Key::of(object), object.lease());
+    let context = &controller.context;
+    let key = Key::of(object);
+    let lease_key = object.lease();
     pause::reconcile(controller, &lease_key);
     let mut lease = controller.lease(&lease_key);
     let own_lease = lease
@@ -38,11 +40,13 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
     let defers_overdue = object.state != Some(State::Overdue)
         && own_lease.is_some_and(|lease| is_overdue(lease, context.connection.now()))
         && !lock(&context.limiter).admit_overdue(Instant::now());
-    let policy = match object.spec.status_policy {
-        // A lag that can never be written again would soon be wrong.
-        _ if context.args.status_writes_per_second == 0 => StatusPolicy::TransitionsOnly,
-        own => own.unwrap_or(context.args.status_policy()),
+    let policy = if context.args.status_writes_per_second == 0 {
+        // With a write budget of 0, omit `lagSeconds`: it could not be refreshed.
+        StatusPolicy::TransitionsOnly
+    } else {
+        object.spec.status_policy.unwrap_or(context.args.status_policy())
     };
+
     let plan_for = |lease: Option<&Arc<ObservedLease>>| {
         let now = context.connection.now();
         let facts = Facts {
@@ -92,7 +96,8 @@ pub(super) async fn reconcile_lease(controller: &Controller, lease: &ObservedLea
 }
 
 fn is_over_budget(controller: &Controller, object: &Key, lease: &ObservedLease) -> bool {
-    let (limiter, ttl) = (&controller.context.limiter, lease.duration.unwrap_or_default());
+    let limiter = &controller.context.limiter;
+    let ttl = lease.duration.unwrap_or_default();
     if lease.foreign.is_none() {
         return lock(limiter).is_over_budget(object, ttl, Instant::now());
     }

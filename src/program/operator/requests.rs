@@ -153,7 +153,7 @@ impl Requests {
         let mut status: Status = serde_json::from_slice(&body).unwrap_or_default();
         status.code = head.status.as_u16();
         status.message = printable(&shorten(&status.message, MESSAGE_MAX));
-        let problem = problem(&kind, &status).filter(|_| is_needed);
+        let problem = if is_needed { problem(&kind, &status) } else { None };
         if problem.is_none() && self.is_new_denial(&kind, &status) {
             let Status { code, message, .. } = &status;
             tracing::warn!(
@@ -173,9 +173,12 @@ impl Requests {
         }
         // The rest may name the object, or how much of a quota is used.
         let refuser = cause(status).split(": ").next().unwrap_or_default();
-        let (mut denials, key) = (lock(&self.denials), (kind.clone(), refuser.to_owned()));
+        let mut denials = lock(&self.denials);
+        let key = (kind.clone(), refuser.to_owned());
         denials.retain(|_, logged| logged.elapsed() < REFUSAL_LOG_INTERVAL);
-        !denials.contains_key(&key) && denials.insert(key, Instant::now()).is_none()
+        let is_new = !denials.contains_key(&key);
+        denials.entry(key).or_insert_with(Instant::now);
+        is_new
     }
 
     fn count(&self, kind: &RequestKind, began: Instant, code: String) {
@@ -225,8 +228,10 @@ impl Requests {
 /// Why requests of this kind fail. `None` if the reply is only about a single object.
 fn problem(kind: &RequestKind, status: &Status) -> Option<Problem> {
     let message = cause(status);
+    if is_terminating(status) || is_admission_error(message) {
+        return None;
+    }
     match status.code {
-        _ if is_terminating(status) || is_admission_error(message) => None,
         403 => Some(Problem::Refused(format!(
             "missing permission (403): {kind}. Grant it to the operator's service account ({message})"
         ))),
@@ -267,7 +272,8 @@ impl RequestKind {
             .and_then(|_| parts.next())
             .map(str::to_owned);
         let resource = parts.next().unwrap_or_default();
-        let (name, subresource) = (parts.next(), parts.next());
+        let name = parts.next();
+        let subresource = parts.next();
         let is_watch = request
             .uri()
             .query()

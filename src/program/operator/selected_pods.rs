@@ -25,7 +25,9 @@ impl SelectedPods {
     pub(crate) fn apply(&mut self, event: &Event<ObservedPod>) -> bool {
         match event {
             Event::Init => self.listed.clear(),
-            Event::InitApply(pod) => self.listed.extend([pod.name_any()]),
+            Event::InitApply(pod) => {
+                self.listed.insert(pod.name_any());
+            }
             Event::InitDone => {
                 self.names = Some(take(&mut self.listed));
                 return true;

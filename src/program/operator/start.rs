@@ -92,8 +92,9 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         let listener = address
             .listen("/healthz and /readyz", "--health-probe-bind-address")
             .await?;
-        let (requests, controllers, candidate) =
-            (Arc::clone(&requests), Arc::clone(&controllers), candidate.clone());
+        let requests = Arc::clone(&requests);
+        let controllers = Arc::clone(&controllers);
+        let candidate = candidate.clone();
         tasks.spawn(http::serve(
             listener,
             http::probes(move || readiness(&requests, &controllers, candidate.as_deref())),
@@ -107,7 +108,8 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         };
         let routes = http::metrics(context.metrics.registry(&requests, streams));
         if args.metrics_secure {
-            let (cert_dir, client) = (args.metrics_cert_dir.clone(), context.client.clone());
+            let cert_dir = args.metrics_cert_dir.clone();
+            let client = context.client.clone();
             tasks.spawn(http::serve_securely(listener, routes, cert_dir, client).await?);
         } else {
             tasks.spawn(http::serve(listener, routes));

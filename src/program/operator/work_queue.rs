@@ -102,8 +102,10 @@ impl WorkQueue {
         let (sender, mut added) = unbounded_channel();
         *lock(&self.0) = Some(sender);
         async move {
-            let (work, mut stop) = (&work, pin!(stop));
-            let (mut scheduler, mut running) = (Scheduler::default(), FuturesUnordered::new());
+            let work = &work;
+            let mut stop = pin!(stop);
+            let mut scheduler = Scheduler::default();
+            let mut running = FuturesUnordered::new();
             // Changes are due before all timers, and in their order. Otherwise they would wait for hundreds of refreshes.
             let mut change_due = Instant::now();
             let mut received = None;
@@ -193,8 +195,9 @@ impl Scheduler {
         if let Some((namespace, mut throttled)) = self.throttled.remove_entry(&key.namespace) {
             // Two for one, so that the share can grow again.
             self.due.extend((0..2).filter_map(|_| throttled.pop_first()));
-            self.throttled
-                .extend((!throttled.is_empty()).then_some((namespace, throttled)));
+            if !throttled.is_empty() {
+                self.throttled.insert(namespace, throttled);
+            }
         }
         let failures = self.failures.remove(&key).unwrap_or(0) + 1;
         let delay = match action {
@@ -224,7 +227,9 @@ mod tests {
 
     /// Adds each `namespace/name` at its second, and stops after a minute. Returns when the work on which key began.
     async fn starts(added: &[(u32, String)], work: impl AsyncFn(&Key) -> Action) -> Vec<(Duration, Key)> {
-        let (queue, starts, begun) = (WorkQueue::default(), Mutex::new(Vec::new()), Instant::now());
+        let queue = WorkQueue::default();
+        let starts = Mutex::new(Vec::new());
+        let begun = Instant::now();
         let running = queue.run(100, pending(), async |key| {
             lock(&starts).push((begun.elapsed(), key.clone()));
             work(key).await
@@ -264,7 +269,8 @@ mod tests {
     async fn a_change_does_not_wait_for_the_timers_of_other_keys() {
         let mut added: Vec<_> = (0..500).map(|n| (0, format!("shop/{n}"))).collect();
         added.push((31, "shop/changed".to_owned()));
-        let (begun, timers) = (Instant::now(), SECOND * 30);
+        let begun = Instant::now();
+        let timers = SECOND * 30;
         let work = async |_: &Key| {
             if begun.elapsed() < timers {
                 return Action::Requeue(timers);
@@ -279,7 +285,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_change_does_not_wait_for_keys_that_are_only_resynced() {
-        let (queue, order) = (WorkQueue::default(), Mutex::new(Vec::new()));
+        let queue = WorkQueue::default();
+        let order = Mutex::new(Vec::new());
         let running = queue.run(100, sleep(SECOND * 60), async |key| {
             lock(&order).push(key.name.to_string());
             if lock(&order).len() == 10 {

@@ -49,7 +49,8 @@ fn an_exit_is_remembered_while_its_pod_shows_it_and_a_little_longer() {
         "a",
         &json!({"containerStatuses": [{"state": terminated("Error", 1, MARK)}]}),
     );
-    let (hash, now) = (hash_in(MARK).unwrap(), Instant::now());
+    let hash = hash_in(MARK).unwrap();
+    let now = Instant::now();
     for (events, stays) in [
         (vec![Event::Apply(crashed.clone())], true),
         (vec![Event::Init, Event::InitApply(crashed.clone())], true),

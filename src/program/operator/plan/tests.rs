@@ -1,5 +1,6 @@
 //! Tables: a Lease, a time, and the status, the priority and the Events that follow.
 
+mod events;
 mod skips;
 
 use kube::Resource as _;
@@ -192,7 +193,8 @@ fn renewals_are_written_once_for_two_thirds_of_a_ttl_if_the_policy_and_the_budge
         (StatusPolicy::TransitionsOnly, false, &[0, 60, 65]),
     ];
     for (policy, is_over_budget, expected) in table {
-        let (mut status, mut writes) = (ChangeStreamLeaderStatus::default(), Vec::new());
+        let mut status = ChangeStreamLeaderStatus::default();
+        let mut writes = Vec::new();
         // Renewed every five seconds until second 50, and looked at every second.
         for now in 0..=100 {
             let facts = Facts {
@@ -292,7 +294,8 @@ fn refreshes_of_the_same_second_are_spread_between_the_second_renewal_and_the_la
 fn an_empty_expires_is_written_only_if_the_crd_is_known_to_keep_it() {
     let held = lease("a", 1, 100);
     let mut old = first(&held, 100);
-    (old.expiration_time, old.expires) = (None, None);
+    old.expiration_time = None;
+    old.expires = None;
     for crd_has_expires in [false, true] {
         let facts = || Facts {
             is_over_budget: true,
@@ -349,7 +352,9 @@ fn fields_that_an_older_crd_drops_are_not_written_again_and_again() {
         json!({"outcome": "failed", "failures": 1, "failure": "x"}),
     );
     let mut stored = first(&failed, 100);
-    (stored.work, stored.history[0].outcome, stored.history[0].failure) = (None, None, None);
+    stored.work = None;
+    stored.history[0].outcome = None;
+    stored.history[0].failure = None;
     assert_eq!(planned(&stored, Some(&failed), 101).priority, None);
 }
 
@@ -374,54 +379,5 @@ fn an_overdue_leader_needs_a_live_read_and_may_be_deferred_but_other_changes_are
         let plan = plan_with(leading.clone(), Some(&lease), 111, facts);
         let state = resource::state(&plan.status).unwrap();
         assert_eq!((state, plan.priority.is_some(), plan.needs_live_read), expected);
-    }
-}
-
-#[test]
-fn each_change_has_its_events_once() {
-    let held = |holder, transitions| Some(lease(holder, transitions, 100));
-    let work = |holder, transitions, work| Some(reporting(lease(holder, transitions, 100), work));
-    let failure = |outcome| json!({"outcome": outcome, "failures": 1, "failure": "x"});
-    let mut conflict = lease("a", 1, 100);
-    conflict.named_stream = Some("payments".to_owned());
-    // Each row follows the one before it.
-    #[rustfmt::skip]
-    let story = [
-        (None, 100, "Normal LeaseNotFound: There is no Lease yet. The first instance creates it."),
-        (held("a", 1), 100, "Normal LeaderElected: a leads."),
-        (held("b", 2), 100, "Normal LeaderChanged: b took over from a."),
-        (held("a", 5), 100, "Normal LeaderChanged: a took over from b. The operator missed 2 short leaderships in between."),
-        (held("", 5), 100, "Normal LeaderReleased: a released the lock."),
-        (held("paused: x (kim)", 6), 100, "Normal StreamPaused: The stream is paused: x (kim)."),
-        (held("paused: x (kim)", 6), 115, "Normal LeaderReleased: The pause has ended."),
-        (work("a", 9, json!({"finished": 2})), 100, "Normal LeaderElected: a leads."),
-        (work("a", 9, json!({"problem": "x"})), 100, "Warning WorkProblem: The leader reports a problem (x)."),
-        (work("a", 9, json!({})), 100, "Normal WorkRecovered: The work no longer fails."),
-        (work("", 9, failure("failed")), 100, "Warning WorkFailed: Failed once (x)."),
-        (work("a", 10, json!({})), 100, "Normal WorkRecovered: The work no longer fails.|Normal LeaderElected: a leads."),
-        (work("a", 10, failure("stalled")), 100, "Warning WorkStalled: Failed once (x)."),
-        (work("a", 10, failure("stalled")), 115, "Warning LeaseExpired: The lock of a has expired after its work stalled."),
-        (held("b", 11), 100, "Normal LeaderElected: b leads."),
-        (held("b", 11), 115, "Warning LeaseExpired: b did not renew the lock in time."),
-        (held("a", 12), 100, "Normal LeaderElected: a leads."),
-        (Some(wiped(12, 100)), 100, "Warning HolderWiped: Somebody removed the leader a from the Lease."),
-        (Some(conflict), 100, "Warning LeaseConflict: The Lease belongs to another stream."),
-        (None, 100, "Warning LeaseNotFound: The Lease was deleted."),
-    ];
-    let mut status = ChangeStreamLeaderStatus::default();
-    for (lease, now, expected) in story {
-        let plan = planned(&status, lease.as_ref(), now);
-        let told = plan
-            .events
-            .iter()
-            .map(|event| format!("{:?} {}: {}", event.type_, event.reason, event.text));
-        assert_eq!(told.collect::<Vec<_>>().join("|"), expected);
-        status = plan.status;
-        // Another write, such as for a new generation, repeats no Event.
-        status.observed_generation = None;
-        assert!(
-            planned(&status, lease.as_ref(), now).events.is_empty(),
-            "{expected}"
-        );
     }
 }
