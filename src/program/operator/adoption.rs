@@ -1,5 +1,5 @@
-//! Removes the operator's labels and its owner reference from a discovered object that a person has adopted. [`CachedObject`] knows
-//! whether somebody has.
+//! Removes the operator's labels and its owner reference from a discovered object that a user has adopted by applying or changing
+//! its spec. [`CachedObject`] detects the adoption.
 //!
 //! Otherwise, Kubernetes would delete the object with its Lease, and a label selector would still take it for a discovered one.
 
@@ -20,7 +20,8 @@ use crate::{
 
 /// Whether the object has the operator's label or its owner reference.
 pub(crate) fn looks_discovered(object: &ChangeStreamLeader) -> bool {
-    // Removing the label by hand adopts an object too. But a person may also let a Lease own an object on purpose.
+    // A user can also adopt an object by removing `DISCOVERED`, which leaves our owner reference. `MANAGED_BY` distinguishes that
+    // reference from one that a user has set on purpose.
     let is_owned = object
         .owner_references()
         .iter()
@@ -40,7 +41,7 @@ pub(crate) async fn complete(object: &CachedObject, api: Api<ChangeStreamLeader>
         .iter()
         .filter(|owner| owner.kind != "Lease")
         .collect();
-    // The patch replaces the list of owners, so it is only right for this version.
+    // A merge patch replaces the whole list of owners, so the resourceVersion guards against a concurrent change.
     let patch = json!({"metadata": {"resourceVersion": object.resource_version(), "labels": labels, "ownerReferences": owners}});
     let params = PatchParams::apply(FIELD_MANAGER);
     api.patch(&object.name_any(), &params, &Patch::Merge(patch))

@@ -1,7 +1,7 @@
-//! What the operator keeps in memory of a `ChangeStreamLeader`. It reads the rest of the metadata when a write needs it.
+//! Trims a `ChangeStreamLeader` for the cache, to bound memory. Large metadata is read again when a write needs it.
 //!
-//! If a status is written without somebody's label, Kubernetes 1.34 keeps the label, but forgets its owner. Server-side apply can then no
-//! longer remove it. So a write must have all metadata that others have written.
+//! A status update must carry all metadata that other field managers own. If it omits a label, Kubernetes 1.34 keeps the label
+//! but forgets its manager, and server-side apply can then no longer remove the label.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{Api, Resource, ResourceExt, api::ListParams};
@@ -25,11 +25,12 @@ pub(crate) struct CachedObject {
     pub(crate) metadata: ObjectMeta,
     pub(crate) spec: ChangeStreamLeaderSpec,
     pub(crate) status: ChangeStreamLeaderStatus,
-    /// As the status shows it.
+    /// The stream's state, parsed from `status`.
     pub(crate) state: Option<State>,
     /// The reason of the condition `Held`.
     pub(crate) held: Option<Reason>,
     pub(crate) is_discovered: bool,
+    /// Whether a user has adopted the object, but the operator has not yet removed its labels and owner reference.
     pub(crate) is_adoption_pending: bool,
     /// Whether `metadata` lacks something that a write needs.
     is_truncated: bool,
@@ -72,7 +73,7 @@ impl From<ChangeStreamLeader> for CachedObject {
 }
 
 impl CachedObject {
-    /// The Lease that the object is about.
+    /// The key of the Lease that the object refers to.
     pub(crate) fn lease(&self) -> Key {
         Key::new(
             self.metadata.namespace.as_deref(),
@@ -80,14 +81,16 @@ impl CachedObject {
         )
     }
 
-    /// Whether it shows another tool's election that nobody has declared. Clusters are full of abandoned ones, so it must not alert.
+    /// Whether this is a discovered object for a foreign Lease. Clusters are full of abandoned Leases, so such an object must not
+    /// alert.
     pub(crate) fn is_informational(&self) -> bool {
         self.is_discovered
             && resource::reason(&self.status, READY) == Some(Reason::ForeignLease)
             && !self.was_ours()
     }
 
-    /// Whether one of our instances has led. `kubectl replace` makes such a Lease look foreign, which must cost neither its history nor its alerts.
+    /// Whether the status shows that a Leasewarden instance has led. `kubectl replace` can make our Lease look foreign, and the
+    /// object must keep its history and its alerts then.
     pub(crate) fn was_ours(&self) -> bool {
         let mut past = self.status.history.iter();
         self.status.fencing_token.is_some() || past.any(|past| past.fencing_token.is_some())
@@ -99,10 +102,10 @@ impl CachedObject {
         api: &Api<ChangeStreamLeader>,
     ) -> kube::Result<ChangeStreamLeader> {
         if self.is_truncated {
-            // The operator has no permission to get an object.
+            // List by name, because the operator's Role has no `get` for these objects.
             let by_name = ListParams::default().fields(&format!("metadata.name={}", self.name_any()));
             let stored = api.list(&by_name).await?.items.pop();
-            // If it has changed or is gone, the write fails as it should.
+            // If the object has changed or is gone, use the cached version. The write then fails with 409 or 404, as it should.
             if let Some(same) = stored.filter(|stored| stored.resource_version() == self.resource_version()) {
                 return Ok(same);
             }

@@ -34,6 +34,7 @@ pub(crate) async fn report(context: &Context, object: &CachedObject, plan: &Plan
     }
 }
 
+/// A change to report, as a Kubernetes Event and as a log line.
 pub(crate) struct Change {
     pub(crate) type_: EventType,
     pub(crate) reason: &'static str,
@@ -75,7 +76,8 @@ pub(super) fn changes(
         work_change(&object.status, after, stream),
         leader_change(object, after, stream),
     ];
-    // People alert on Warnings too, and most Leases of other tools that expire were only abandoned.
+    // Users alert on Warning Events, and most foreign Leases that expire are merely abandoned. So a discovered object for a
+    // foreign Lease gets only Normal Events, and none for its first status.
     let is_informational = object.is_discovered && stream.is_foreign() && !object.was_ours();
     if is_informational && object.status.conditions.is_empty() {
         return Vec::new();
@@ -88,9 +90,11 @@ pub(super) fn changes(
     found.into_iter().flatten().map(change).collect()
 }
 
+/// The type, reason and text of a [`Change`], if there is one.
 type Found = Option<(EventType, &'static str, String)>;
 
-/// This compares the counts that leaders carry on, so it also notices failures of leaderships that the operator has missed.
+/// Finds a new failure or a recovery of the work. Each leader inherits the counters in the Lease, so comparing them also reveals
+/// failures of leaderships that the operator has missed.
 fn work_change(
     before: &ChangeStreamLeaderStatus,
     after: &ChangeStreamLeaderStatus,
@@ -99,7 +103,7 @@ fn work_change(
     let is = after.work.as_ref()?;
     let lock = &stream.lease()?.lock;
     let [old, new] = [before, after].map(|status| status.condition(WORKING).map(|working| &working.message));
-    // The API server drops `work` if the CRD is older than the operator.
+    // An older CRD prunes `work`, so each failure would look new. Compare the messages of the condition `Working` then.
     if before.work.is_none() && old == new {
         return None;
     }
@@ -118,7 +122,8 @@ fn work_change(
     Some((Warning, reason, text))
 }
 
-/// `None` if the leader is still the same, or if there is still none, for the same reason.
+/// Finds a change of leader. `None` if the leader is the same, or if there is still no leader and the reason of `Held` is the
+/// same.
 fn leader_change(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream: &ObservedStream) -> Found {
     let before = &object.status;
     let held = stream.held_reason()?;
@@ -143,7 +148,7 @@ fn leader_change(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream
     let outcome = last_outcome(stream);
     Some(match held {
         Reason::LeaseReleased if was_paused => (Normal, "LeaderReleased", "The pause has ended.".into()),
-        // The failure has an Event of its own, and this one would look like a clean end.
+        // `work_change` reports the failure. `LeaderReleased` would suggest a clean end.
         Reason::LeaseReleased if outcome.is_some_and(Outcome::is_failure) => return None,
         Reason::LeaseReleased => (Normal, "LeaderReleased", format!("{last} released the lock.")),
         // Other tools leave no trace of the holder that has released the lock.
@@ -174,7 +179,7 @@ fn leader_change(object: &CachedObject, after: &ChangeStreamLeaderStatus, stream
             let text = "The Lease belongs to another stream.";
             (Warning, "LeaseConflict", text.into())
         }
-        // A crash is reported with its release, because a standby may lead before the next status.
+        // `crash_takeover` reports a crash when it releases the lock, because a standby may take over before the next reconcile.
         _ => return None,
     })
 }
@@ -184,7 +189,8 @@ fn last_outcome(stream: &ObservedStream) -> Option<Outcome> {
     stream.timeline.past.first()?.end.as_ref()?.outcome
 }
 
-/// Says how many leaders there were between two statuses, if there were any. Finished runs do not count: a job is often that short.
+/// A sentence on how many leaderships the operator missed between two statuses, or an empty string. Finished runs do not count,
+/// because a job often begins and ends between two reconciles.
 fn missed(before: &ChangeStreamLeaderStatus, after: &ChangeStreamLeaderStatus) -> String {
     if before.lease_uid != after.lease_uid {
         return String::new();

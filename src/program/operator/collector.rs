@@ -103,13 +103,15 @@ impl StreamMetrics {
     }
 }
 
-/// These come from the Lease, so that lost events show with any status policy and budget.
+/// The skipped events of a stream. They are read from the Lease, because the status policy or the budget may leave the status
+/// outdated.
 fn skips(controller: &Controller, object: &CachedObject) -> Option<Skips> {
     let lease = controller
         .lease(&object.lease())
         .filter(|lease| lease.may_lock(&object.spec.stream_name))?;
     let work = lease.lock.work.as_ref()?;
-    // Each follower reports a lag. Its counter begins at 0, or else `increase` would miss the first skips.
+    // Each change stream follower reports a lag. Export 0 for such a stream, or else Prometheus's `increase` would miss the first
+    // skips.
     work.skips.or(work.lag_s.map(|_| Skips::default()))
 }
 
@@ -117,15 +119,16 @@ fn skips(controller: &Controller, object: &CachedObject) -> Option<Skips> {
 struct Stream<'a> {
     object: &'a CachedObject,
     status: &'a ChangeStreamLeaderStatus,
-    /// Whether the last leader released the lock, and nobody misses a new one. If a person wrote the object, somebody may.
+    /// Whether the lock is free and no leader is expected. Never true for a declared object, whose author expects a leader.
     is_inactive: bool,
     skips: Option<Skips>,
-    /// The same, if the last one is recent.
+    /// `skips`, if the last event was skipped recently.
     recent_skips: Option<Skips>,
 }
 
 impl<'a> Stream<'a> {
-    /// `None` if the stream has ended. A job between two runs has not: its counters must go on.
+    /// `None` if the stream has no status yet, or is inactive. A job between two runs keeps its series, so that its counters
+    /// continue, and so does a stream with recent skips.
     fn new(object: &'a CachedObject, skips: Option<Skips>, now: Timestamp) -> Option<Self> {
         // Until the operator writes it, the status is the CRD's default.
         let status = &object.status;
@@ -155,7 +158,8 @@ impl<'a> Stream<'a> {
         ]
     }
 
-    /// The CRD only accepts names that Prometheus accepts, and neither `state` nor those of [`Self::labels`].
+    /// The labels of `spec.alertLabels`. The CRD ensures that their names are valid, and collide with neither `state` nor
+    /// [`Self::labels`].
     fn alert_labels(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
         let labels = self.object.spec.alert_labels.iter();
         labels.map(|(name, value)| (name.as_str(), value.as_str()))
@@ -205,9 +209,9 @@ impl<'a> Stream<'a> {
         Some(self.status.work.as_ref()?.finished_runs).filter(|runs| *runs > 0)
     }
 
-    /// The failures in a row and the cause, if the work is not well. That may also be so in other states than `Failing`.
+    /// The consecutive failures and their cause, if the work has failed or reports a problem. The state need not be `Failing`.
     fn trouble(&self) -> Option<(i64, Option<&'a String>)> {
-        // The status of a stream that was shut down keeps its count for the next leader.
+        // A stream that was shut down keeps its failure count for the next leader, but must not alert.
         if matches!(self.object.state, Some(State::Idle | State::NoLeader)) {
             return None;
         }
@@ -241,7 +245,7 @@ fn is_blocked(status: &ChangeStreamLeaderStatus) -> bool {
     resource::reason(status, READY) == Some(Reason::TTLTooLong)
 }
 
-/// Writes the metrics of all streams. There may be tens of thousands, so a series is absent where it would say nothing.
+/// Encodes the metrics of all streams. There may be tens of thousands of streams, so series that do not apply are omitted.
 struct StreamEncoder<'a, 'e> {
     encoder: DescriptorEncoder<'e>,
     streams: &'a [Stream<'a>],

@@ -1,4 +1,4 @@
-//! The settings and the state that all scopes share.
+//! The settings and the state that all controllers share. There is one controller for each `--namespace`, or one for the cluster.
 
 use std::{
     collections::HashMap,
@@ -15,10 +15,10 @@ use crate::program::{cli::operator::Args, observe::connection::Connection};
 
 pub(crate) const FIELD_MANAGER: &str = "leasewarden-operator";
 
-/// The state that all scopes share.
+/// The context of the reconcilers. There is one for the process.
 pub(crate) struct Context {
     pub(crate) client: Client,
-    /// For requests that the operator can do without. Their failures cause no alert, and leave it ready.
+    /// For requests that the operator can do without. Their failures affect neither alerts nor readiness.
     pub(crate) optional_client: Client,
     /// For lock services, which have clients of their own.
     pub(crate) config: Config,
@@ -31,11 +31,11 @@ pub(crate) struct Context {
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
     pub(crate) crd_probe: CrdProbe,
-    /// For each namespace with crash takeover.
+    /// The state of crash takeover, for each namespace in which it is enabled.
     pub(crate) takeovers: HashMap<String, Takeover>,
 }
 
-/// The operator's writes own their fields under its name.
+/// The parameters of a create or an update, with the operator as the field manager.
 pub(crate) fn write_params() -> PostParams {
     PostParams {
         field_manager: Some(FIELD_MANAGER.to_owned()),

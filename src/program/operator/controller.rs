@@ -58,7 +58,7 @@ use crate::{
     },
 };
 
-/// A page of a list is in memory as a whole, more than once, and each of its objects may have hundreds of kilobytes.
+/// Pages are small because a whole page is in memory while it is parsed, and one object may have hundreds of kilobytes.
 const PAGE_SIZE: u32 = 50;
 /// How many reconciles run at once in the queue of objects, and in that of Leases. One namespace gets at most half of them.
 const CONCURRENCY: usize = 100;
@@ -68,7 +68,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Completes when the controller should shut down gracefully.
 pub(crate) type StopSignal = Shared<BoxFuture<'static, ()>>;
 
-/// The Leases and objects of one namespace, or of all.
+/// Watches and reconciles the Leases and objects of one namespace, or of the whole cluster.
 pub(crate) struct Controller {
     pub(crate) context: Arc<Context>,
     /// `None` for all namespaces.
@@ -78,13 +78,14 @@ pub(crate) struct Controller {
     pub(crate) lease_queue: WorkQueue,
     pub(crate) object_queue: WorkQueue,
     pub(crate) pauses: Pauses,
-    /// The Lease and the object, for those objects that are not named after their Lease.
+    /// An index of `(Lease, object)` pairs. It omits objects that are named after their Lease, which are found by name.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
-    /// Whether the Leases and the objects have a first list. kube's `wait_until_ready` wakes only the last task that has asked.
+    /// Whether the caches of `(Leases, objects)` have their initial list. `Store::wait_until_ready` would wake only its last
+    /// caller.
     synced: Sender<(bool, bool)>,
 }
 
-/// The stores of a scope, to be filled by its watches.
+/// The write halves of the caches, for [`Controller::watch`].
 pub(crate) type StoreWriters = (Writer<ObservedLease>, Writer<CachedObject>);
 
 impl Controller {
@@ -105,9 +106,9 @@ impl Controller {
         (controller, (leases_writer, objects_writer))
     }
 
-    /// Reconciles the Leases and objects of a scope until `stop` completes. Then it waits for the requests that it has sent.
+    /// Runs the work queues until `stop` completes, and then waits up to [`DRAIN_TIMEOUT`] for the running reconciles.
     pub(crate) async fn run(&self, stop: StopSignal) {
-        // Wait for the first lists. Before that, a Lease may only seem to be missing.
+        // Before the caches have synced, an existing Lease would look deleted.
         tokio::select! {
             () = self.synced() => {}
             () = stop.clone() => return,
@@ -160,12 +161,13 @@ impl Controller {
                     self.enqueue_all();
                     continue;
                 }
-                // It is logged, and the watch tries again.
+                // `watch` has logged the error, and retries.
                 Err(_) => continue,
             };
             let lease = Key::new(lease.namespace.as_deref(), &lease.name);
             for object in self.objects_of(&lease) {
-                // An object that shows a leader has a timer for its expiry. If it shows none, or an overdue one, a renewal is news.
+                // A mere renewal needs a reconcile only if the status shows no leader or an overdue one. Otherwise, the object is
+                // already requeued for its next refresh or its expiry.
                 if has_changed
                     || object.status.holder_identity.is_none()
                     || object.state == Some(State::Overdue)
@@ -218,7 +220,8 @@ impl Controller {
         }
     }
 
-    /// After an object was created, adopted or deleted, its Lease may need one object more or less. Another Lease may need its name.
+    /// Call this after an object was created, adopted or deleted. Discovery may now have to create or delete an object for the
+    /// same Lease, or for another Lease that needs this object's name.
     fn enqueue_related(&self, object: &CachedObject) {
         let key = Key::of(object);
         let lease = object.lease();
@@ -239,7 +242,7 @@ impl Controller {
         }
     }
 
-    /// Leaders that have changed while nobody wrote the statuses come first.
+    /// Enqueues every object and Lease. Objects whose status shows an outdated leader go first.
     pub(crate) fn enqueue_all(&self) {
         for object in self.objects.state() {
             self.index(&object);
@@ -260,9 +263,9 @@ impl Controller {
         }
     }
 
-    /// Waits until both stores have a first list. Cancellation safe.
+    /// Waits until both caches have their initial list. Cancellation safe.
     pub(crate) async fn synced(&self) {
-        // It cannot fail while `self` has the sender.
+        // `wait_for` fails only if the sender is dropped, and `self` owns the sender.
         let _ = self
             .synced
             .subscribe()
@@ -287,7 +290,7 @@ impl Controller {
         self.objects.get(&key.to_ref())
     }
 
-    /// The objects that are about this Lease. They may expect another stream there.
+    /// The objects that refer to this Lease, including those whose `streamName` conflicts with the Lease's stream.
     pub(crate) fn objects_of(&self, lease: &Key) -> Vec<Arc<CachedObject>> {
         let by_lease = lock(&self.by_lease);
         let others = by_lease.range((lease.clone(), lease.sibling(""))..);
@@ -299,7 +302,8 @@ impl Controller {
         objects.filter(|object| object.lease() == *lease).collect()
     }
 
-    /// Lets the budget count the stored status of an object. This undoes a reservation for a status that was not written.
+    /// Charges the budget for the cached status of an object. After a failed write, this undoes the reservation for the new
+    /// status.
     pub(crate) fn update_budget(&self, key: &Key) {
         let object = self.object(key);
         lock(&self.context.limiter).record(key, object.as_ref().map(|object| &object.status));
@@ -328,7 +332,7 @@ impl Controller {
         )
     }
 
-    /// The API for all objects of type `K` in this scope.
+    /// The API for the watched namespace, or for the whole cluster.
     fn watched_api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
         let client = self.context.client.clone();
         match &self.namespace {

@@ -43,17 +43,17 @@ const PAGE_SIZE: u32 = 100;
 /// How soon the statuses show that the API server refuses a request.
 const REFUSAL_POLL: Duration = Duration::from_secs(2);
 
-/// The state of crash takeover in one namespace. Only one scope has that namespace.
+/// The state of crash takeover in one namespace. Only the controller that watches the namespace uses it.
 #[derive(Default)]
 pub(crate) struct Takeover {
     exits: Mutex<Exits>,
     /// Empty if there is no selector.
     selected: Mutex<SelectedPods>,
-    /// Why it does not work, as the statuses show it.
+    /// The refused request that prevents crash takeover, as the statuses show it.
     refusal: Mutex<Option<String>>,
 }
 
-/// Watches the Pods of this scope's namespaces with crash takeover, until dropped.
+/// Watches the Pods in those of the controller's namespaces that have crash takeover. Runs until dropped.
 pub(crate) async fn watch_pods(controller: &Controller) {
     let context = &controller.context;
     let is_own = |namespace| controller.namespace.as_ref().is_none_or(|own| own == namespace);
@@ -116,8 +116,8 @@ async fn show_refusals(controller: &Controller, namespace: &str, takeover: &Take
     }
 }
 
-/// Each caller that finds a new answer updates all statuses. If only the timer did, a status would keep a refusal that began and
-/// ended between two of its checks.
+/// Why the API server refuses requests for Pods or Leases, if it does. Any call that sees the answer change enqueues all objects.
+/// If only [`show_refusals`] did so, a status could keep a refusal that began and ended between two polls.
 fn refusal(controller: &Controller, namespace: &str, takeover: &Takeover) -> Option<String> {
     let mut shown = lock(&takeover.refusal);
     let resources = ["pods", "leases.coordination.k8s.io"];

@@ -1,7 +1,8 @@
 //! Knows whether the installed CRD has `status.expires`. An older CRD drops that field, and an administrator may replace it at any time.
 //!
-//! The operator has no permission to read the CRD, but the reply to each write of that field tells. So a dry run is needed only while
-//! nothing else is written, and never competes with refreshes for the budget. All namespaces share the answer.
+//! The operator has no permission to read the CRD, but the reply to a status write shows whether the field was pruned. So a dry
+//! run is needed only while nothing else is written, and never competes with refreshes for the budget. All namespaces share the
+//! answer.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -27,7 +28,7 @@ impl CrdProbe {
         self.has_expires.subscribe()
     }
 
-    /// Call this after each write of the field.
+    /// Records whether the API server kept `status.expires`. Call this after each write of that field.
     pub(crate) fn record(&self, is_kept: bool, now: Instant) {
         *lock(&self.last_checked) = Some(now);
         self.has_expires

@@ -1,6 +1,6 @@
 //! Creates a `ChangeStreamLeader` for each Lease that has none, and deletes Leases that nobody needs any more.
 //!
-//! An object that a person wrote for the same Lease and stream takes precedence. The created one is then deleted.
+//! A declared object for the same Lease and stream takes precedence. The discovered object is then deleted.
 
 use std::time::{Duration, Instant};
 
@@ -35,15 +35,15 @@ pub(crate) const NAME_MAX: usize = 253;
 /// The operator adds this to the name of an object if another object already has the Lease's name.
 pub(crate) const SUFFIX: &str = ".discovered";
 
-/// For how long the operator must itself have seen a Lease unused before it believes the clocks that say so. If it waited for all of a
-/// longer setting, an operator that restarts each day might never delete one.
+/// Timestamps can be wrong, so the operator deletes a Lease only after it has itself seen the Lease unused: for
+/// `--delete-unused-leases-after`, but at most this long. Without the cap, an operator that restarts daily might never delete a
+/// Lease.
 const LONGEST_OBSERVATION: Duration = Duration::from_secs(60 * 60);
 
 /// How soon to try again if the API server refuses an object for another tool's Lease. Some platforms allow none in their own namespaces.
 const RETRY_AFTER_REFUSAL: Duration = Duration::from_secs(10 * 60);
 
-/// Reconciles a Lease: creates an object for it if there is none, or deletes the Lease if nobody needs it.
-/// Returns when to look again.
+/// Creates an object for the Lease if there is none, completes pending adoptions, or deletes the Lease if it is unused.
 pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {
     let args = &controller.context.args;
     let namespace = lease.namespace().unwrap_or_default();
@@ -59,7 +59,7 @@ pub(crate) async fn reconcile(controller: &Controller, lease: &ObservedLease) ->
         Some(age) if !is_exempt() => lease.until_unused_for(age, now),
         _ => None,
     };
-    // If a person wrote an object for this Lease, it is needed.
+    // A Lease with a declared object is never deleted.
     let objects = controller.objects_of(&Key::of(lease));
     if delete_in == Some(Duration::ZERO) && objects.iter().all(|object| object.is_discovered) {
         delete(controller, lease).await?;
@@ -108,7 +108,7 @@ async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<
     } else if name.len() + SUFFIX.len() <= NAME_MAX {
         name + SUFFIX
     } else {
-        // The start of the name, and a hash of all of it.
+        // `lease_name` truncates the name and appends a hash, which leaves room for the suffix.
         crate::lease::lease_name(&name) + SUFFIX
     };
     if is_taken(&name) {
@@ -130,7 +130,7 @@ async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .into(),
         ),
-        // So the object is deleted with the Lease, even if the operator is down.
+        // The garbage collector deletes the object with its Lease, even if the operator is down.
         owner_references: Some(vec![OwnerReference {
             api_version: ObservedLease::api_version(&()).into_owned(),
             kind: ObservedLease::kind(&()).into_owned(),
@@ -156,14 +156,14 @@ async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<
     Ok(())
 }
 
-/// Deletes a discovered object if its Lease is gone or no longer to be shown, or if a person wrote one for the same Lease and stream.
-/// Returns whether it did.
+/// Deletes a discovered object if its Lease is gone or no longer to be shown, or if a declared object shows the same Lease and
+/// stream. Returns whether the object was deleted.
 pub(crate) async fn delete_if_obsolete(
     object: &CachedObject,
     lease: Option<&ObservedLease>,
     controller: &Controller,
 ) -> kube::Result<bool> {
-    // While a finalizer keeps the object, it needs a true status like any other.
+    // An object whose deletion waits for a finalizer still gets status updates.
     if !object.is_discovered || object.metadata.deletion_timestamp.is_some() {
         return Ok(false);
     }
@@ -186,15 +186,15 @@ pub(crate) async fn delete_if_obsolete(
     Ok(true)
 }
 
-/// Whether the object is from a time when `--all-leases` was on.
+/// Whether an earlier run with `--all-leases` created this object for a foreign Lease, and that option is now off.
 fn is_left_over(object: &CachedObject, lease: &ObservedLease, controller: &Controller) -> bool {
-    // A newer object may come from a second operator, which would create it again at once.
+    // An object that was created after our start may come from a second operator, which would create it again at once.
     let created = object.metadata.creation_timestamp.as_ref();
     let is_old = created.is_some_and(|created| created.0 <= controller.context.started);
     !controller.context.args.all_leases && lease.foreign.is_some() && is_old && !object.was_ours()
 }
 
-/// Deletes exactly this version of an object. A later one may be needed again.
+/// Deletes an object or a Lease only if it is unchanged, because a newer version may be in use again.
 async fn delete<K>(controller: &Controller, object: &K) -> kube::Result<()>
 where
     K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>
@@ -219,7 +219,8 @@ where
 impl ObservedLease {
     /// How long it takes until nobody has needed this Lease for `age`, unless it changes. `None` if it must be kept.
     fn until_unused_for(&self, age: Duration, now: jiff::Timestamp) -> Option<Duration> {
-        // The first token of a new Lease is higher than this resourceVersion. A higher stored token must survive.
+        // Fencing tokens must keep rising after a deletion. A recreated Lease starts above this resourceVersion, so keep a Lease
+        // whose token is higher than that.
         let token_may_go = match &self.token {
             Ok(None) => true,
             Ok(Some(token)) => u64::try_from(token.get()).is_ok_and(|token| token <= self.version),

@@ -65,14 +65,14 @@ pub(super) async fn elect<W: Future>(
         stream,
         ..
     } = candidate;
-    // A Lease that exists needs no `create`, so a refusal must not count as a request that fails.
+    // Bypass `Requests`: if the Lease exists, the operator needs no `create` permission, so a refusal must not affect readiness.
     let client = context.connection.client(Connection::send);
     tokio::select! {
         () = shutdown.clone() => return,
         () = create_hidden(client, namespace, stream.as_str()) => {}
     }
     while let Some(answer) = elector.lead_unless(stream, shutdown.clone()).await {
-        // The library has logged the problem. Somebody may solve it at any time.
+        // The elector has logged the error. Keep trying, because an administrator may fix the cause at any time.
         let Ok(leadership) = answer else { continue };
         tracing::info!(target: targets::OPERATOR_RUN, "this replica writes the statuses now");
         let stop = Arc::clone(leadership.stop());

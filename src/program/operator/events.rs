@@ -1,4 +1,4 @@
-//! Sends Kubernetes Events, counts repetitions in the first one, and limits how many an object and a namespace get.
+//! Sends Kubernetes Events, folds repetitions into an Event series, and rate-limits Events per object and per namespace.
 //!
 //! kube's `Recorder` has no limits, and its names for Events are too long if the object has a long name.
 
@@ -27,13 +27,14 @@ use crate::{
     support::mutex::lock,
 };
 
-/// How many bytes the API server accepts.
+/// The API server's limits for `note` and `reportingInstance`, in bytes.
 const NOTE_MAX: usize = 1024;
 const INSTANCE_MAX: usize = 128;
-/// The time limit for sending an Event. The next change of the object has to wait for it.
+/// The timeout is short, because the object's next reconcile waits until the Event is sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The limits are for this long, and for each type of Event, so that a busy job does not hide its failures.
+/// The window of the rate limits. Normal and Warning Events count separately, so that a busy job does not crowd out its own
+/// failures.
 const PERIOD: Duration = Duration::from_secs(600);
 const PER_OBJECT: usize = 20;
 const PER_NAMESPACE: u64 = 1000;
@@ -45,7 +46,7 @@ pub(crate) struct Events {
     periods: Mutex<HashMap<(String, &'static str), Period>>,
 }
 
-/// The Events of one type that a namespace has got lately.
+/// The Events of one type that were sent in one namespace during the current window.
 #[derive(Default)]
 struct Period {
     window: FixedWindow,
@@ -64,7 +65,8 @@ struct Sent {
 }
 
 impl Period {
-    /// The earlier Events of the object, if it may get one more.
+    /// Takes a permit for one Event, and returns the object's earlier Events. `None` if the object or its namespace is at its
+    /// limit.
     fn try_acquire(&mut self, uid: &str, now: Instant) -> Option<&[Sent]> {
         let sent = self.sent.get(uid).map_or(&[][..], Vec::as_slice);
         (sent.len() < PER_OBJECT && self.window.try_acquire(PER_NAMESPACE, PERIOD, now)).then_some(sent)
@@ -80,7 +82,7 @@ impl Events {
         }
     }
 
-    /// An Event is not worth a second attempt. If it is lost, the log says why.
+    /// Sends an Event on a best-effort basis, without a retry. The log says why Events are dropped.
     pub(crate) async fn publish(
         &self,
         regarding: &ObjectReference,
@@ -139,7 +141,7 @@ impl Events {
         }
     }
 
-    /// Counts the `earlier` Event up, or else creates `first`.
+    /// Increments the series count of the `earlier` Event, or else creates `first`.
     async fn send(
         &self,
         regarding: &ObjectReference,
@@ -159,7 +161,7 @@ impl Events {
                 .patch(&repeated.name, &PatchParams::apply(FIELD_MANAGER), &series)
                 .await
             {
-                // Somebody has deleted it.
+                // The earlier Event was deleted, so create a new one.
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 result => return result.map(|_| repeated),
             }

@@ -1,4 +1,5 @@
-//! Decides whether a Pod's status proves that a marked container has ended, and remembers those that have.
+//! Decides whether a Pod's status proves that a leader's container has ended, and remembers such exits. The proof is the
+//! [mark](crate::lease::mark): a random line that the leader writes to its termination log, and whose hash is in the Lease.
 //!
 //! Phase, conditions, `restartCount`, container ids and a deleted Pod prove nothing. Each can say "ended" while the process runs on.
 
@@ -35,7 +36,7 @@ pub(crate) struct Exit {
     pub(crate) pod: String,
     pub(crate) reason: &'static str,
     pub(crate) code: i32,
-    /// `None` while the Pod shows it.
+    /// `None` while the Pod's status still shows this exit.
     forget_at: Option<Instant>,
 }
 
@@ -83,7 +84,7 @@ impl Exits {
         self.0.get(container)
     }
 
-    /// Learns from the watch. Returns whether the Leases need to be compared again.
+    /// Applies a watch event. Returns whether there may be new exits to compare with the holders of the Leases.
     pub(crate) fn apply(&mut self, event: &Event<ObservedPod>, now: Instant) -> bool {
         let known = self.0.len();
         match event {
@@ -107,7 +108,7 @@ impl Exits {
         is_new
     }
 
-    /// For one Pod, or for all.
+    /// Starts the [`RETENTION`] period for the exits of one Pod, or of all Pods if `pod` is `None`.
     fn forget_later(&mut self, pod: Option<&str>, now: Instant) {
         for exit in self
             .0

@@ -1,12 +1,12 @@
-//! Decides which statuses may be written now. A change always may. The other writes are limited, each by its [`Priority`].
+//! Rate-limits status writes by their [`Priority`]. A change of leader or state is never limited.
 //!
-//! A budget limits how many statuses show an `expirationTime`, because each one has to be written again before that time passes. Writes
-//! that only bring a lag or a count of skips up to date get the rest of the budget.
+//! A status that shows an `expirationTime` must be refreshed before that time passes, so it has a steady cost in writes per
+//! second. The budget limits the sum of these costs. Writes that only update the lag or the count of skipped events get the rest.
 //!
-//! All namespaces share one budget. It follows the statuses that the watches report, so a replica that takes over knows it already.
+//! All namespaces share one budget. The costs are derived from the watched statuses, so a standby knows them when it takes over.
 //!
-//! A namespace always gets an equal share. If others have taken more, they give it back with their next refreshes. The elections of other tools
-//! get only what our streams leave, and give it back in the same way.
+//! Each namespace is guaranteed an equal share. A namespace above its share makes room by omitting `expirationTime` at its next
+//! refreshes. Foreign Leases get only the budget that our streams leave unused, and make room in the same way.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -18,32 +18,35 @@ use crate::{
     program::observe::{resource, state::Reason},
 };
 
-/// One write per second. Costs are integers, so that their sum does not drift.
+/// The cost of one write per second. Costs are fixed-point integers, so that their sum does not drift.
 const WRITE: u64 = 1_000_000;
 
-/// For this long after a lag had to be written, a tenth of the budget is kept free for more of them.
+/// For this long after an attempt to write a lag, a tenth of the budget is reserved for such writes.
 const LAG_RESERVATION: Duration = Duration::from_secs(60);
 
-/// How many statuses may begin to show an overdue leader. An overloaded API server makes thousands overdue at once. Each would cost a
-/// read, a write, and another write after its next renewal, and so keep the server overloaded.
+/// How many statuses may change to `Overdue` each second. An overloaded API server makes thousands of leaders overdue at once.
+/// Each would cost a read, a write, and another write after its next renewal, and so keep the server overloaded.
 pub(crate) const OVERDUE_PER_SECOND: u8 = 10;
 
 #[derive(Default)]
 pub(crate) struct Limiter {
+    /// The budget, scaled by [`WRITE`] like all costs.
     limit: u64,
     /// The sum of `costs`.
     used: u64,
     costs: HashMap<Key, u64>,
     /// The sum for each namespace that has costs.
     by_namespace: HashMap<Arc<str>, u64>,
-    /// The sum of `foreign_costs`, which are those of other tools' elections.
+    /// The sum of `foreign_costs`. Foreign Leases do not count towards `used` or `by_namespace`.
     foreign_used: u64,
     foreign_costs: HashMap<Key, u64>,
     overdue: FixedWindow,
     late_refreshes: FixedWindow,
     lags: FixedWindow,
+    /// When a lag write was last attempted.
     last_lag: Option<Instant>,
-    /// When lags last needed writes that other tools' elections had, or more.
+    /// When lag writes and foreign Leases last needed more than the spare budget together. Foreign Leases then give up their
+    /// part.
     last_shortage: Option<Instant>,
 }
 
@@ -55,7 +58,7 @@ impl Limiter {
         }
     }
 
-    /// Counts the status that an object has or is about to get, even beyond the limit.
+    /// Records the cost of the status that an object has or is about to get, even beyond the budget. `None` removes the cost.
     pub(crate) fn record(&mut self, object: &Key, status: Option<&ChangeStreamLeaderStatus>) {
         let refreshed = status.filter(|status| status.expiration_time.is_some());
         let ttl = refreshed.and_then(|status| status.lease_duration_seconds?.try_into().ok());
@@ -93,14 +96,14 @@ impl Limiter {
         with(self.used) > limit && with(*own.unwrap_or(&0)).saturating_mul(namespaces) > limit
     }
 
-    /// Whether our streams and their lags leave room for an `expirationTime` of another tool's election.
+    /// Whether our streams' refreshes and lag writes leave enough budget to show the `expirationTime` of a foreign Lease.
     pub(crate) fn has_room_for_foreign(&self, object: &Key, ttl: Duration, now: Instant) -> bool {
         let others = self.used + self.foreign_used - self.foreign_costs.get(object).unwrap_or(&0);
         self.last_shortage.is_none_or(|at| at + LAG_RESERVATION <= now)
             && others + cost(ttl.as_secs()).unwrap_or(0) <= self.limit
     }
 
-    /// Whether one more status may begin to show an overdue leader.
+    /// Whether one more status may change to `Overdue` now. If so, this counts the change.
     pub(crate) fn admit_overdue(&mut self, now: Instant) -> bool {
         self.overdue
             .try_acquire(OVERDUE_PER_SECOND.into(), Duration::from_secs(1), now)
@@ -116,6 +119,7 @@ impl Limiter {
             Priority::Lag => {
                 self.last_lag = Some(now);
                 let spare = self.limit.saturating_sub(self.used);
+                // The window lasts up to a second, or longer if less than one write per second is spare.
                 let permits = (spare / WRITE).max(1);
                 let interval = (1000 * permits * WRITE).checked_div(spare);
                 let is_admitted =
@@ -129,15 +133,16 @@ impl Limiter {
     }
 }
 
-/// Counts how often something has happened in the present interval.
+/// A fixed-window rate limiter. A window begins with the first attempt after the previous window has elapsed.
 #[derive(Default)]
 pub(crate) struct FixedWindow {
     since: Option<Instant>,
+    /// The attempts in this window, including the rejected ones.
     attempts: u64,
 }
 
 impl FixedWindow {
-    /// Whether there is one more turn, if each `interval` has `limit` of them.
+    /// Takes one of the `limit` permits of the current window, which lasts for `interval`. Returns false if none is left.
     pub(crate) fn try_acquire(&mut self, limit: u64, interval: Duration, now: Instant) -> bool {
         if self.has_elapsed(interval, now) {
             self.since = Some(now);
@@ -147,13 +152,13 @@ impl FixedWindow {
         self.attempts <= limit
     }
 
-    /// Whether the next turn would begin a new interval.
+    /// Whether the next attempt would begin a new window.
     pub(crate) fn has_elapsed(&self, interval: Duration, now: Instant) -> bool {
         self.since.is_none_or(|since| since + interval <= now)
     }
 }
 
-/// One write every two thirds of a TTL.
+/// The cost of refreshing a status: one write every two thirds of a TTL. `None` for a TTL of 0.
 fn cost(ttl_seconds: u64) -> Option<u64> {
     Some((WRITE * 3 / 2).checked_div(ttl_seconds)?.max(1))
 }

@@ -1,7 +1,8 @@
-//! Holds the pause that `spec.paused` asks for, and ends it when no object asks for it any more.
+//! Pauses a stream while an object has `spec.paused`, and resumes it afterwards. To pause, the operator asks the leader to stop,
+//! and acquires the lock under a special holder name.
 //!
-//! The name of the holder tells the operator's pauses from those of people. So the operator needs no finalizer and no memory.
-//! A leader may take minutes to stop. That must not delay a status, so each change runs beside the reconciliations.
+//! That name distinguishes the operator's pauses from manual ones, so the operator needs no finalizer and no state of its own. A
+//! leader may take minutes to stop, so pauses have their own work queue and never delay a status.
 
 use std::{
     collections::HashMap,
@@ -44,23 +45,25 @@ use crate::{
 
 /// After this time, the status says that the leader does not stop. The operator then asks again.
 const LEADER_STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many streams of a namespace change at the same time. Each needs a place for a note.
+/// How many streams of a namespace are being paused or resumed at once. A pause publishes its claim to the lock in a placement
+/// note, and a namespace has a limited number of slots for notes.
 const CONCURRENCY_PER_NAMESPACE: usize = 32;
-/// How often a change that is under way checks that it is still wanted, and how long the watch gets to bring its result.
+/// How often a running step checks that it is still needed. Also the time for the cache to show a step's result, and the first
+/// backoff.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const FOREIGN: &str =
     "The Lease belongs to another tool, so the operator does not pause it. Remove spec.paused.";
 
-/// The changes that are due in one scope.
+/// The work queue and the state of one controller's pauses.
 #[derive(Default)]
 pub(crate) struct Pauses {
     queue: WorkQueue,
-    /// For each namespace in which the operator follows `spec.paused`.
+    /// The concurrency limit of each namespace in which `spec.paused` is enabled.
     permits: HashMap<String, Semaphore>,
-    /// Why the last try has failed.
+    /// Why the last attempt failed, for each Lease.
     problems: Mutex<HashMap<Key, (Reason, String)>>,
-    /// By namespace and naming. Each watches its Leases, so it lives only while it is needed.
+    /// The lock services by namespace and naming scheme. Each runs a watch, so weak references let it end with its last step.
     services: Mutex<HashMap<(String, Naming), Weak<LeaseLockService>>>,
 }
 
@@ -76,6 +79,7 @@ impl Pauses {
     }
 }
 
+/// The operation that makes a Lease agree with `spec.paused`.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Pause { stream: String, reason: String },
@@ -86,7 +90,7 @@ fn is_enabled(controller: &Controller, key: &Key) -> bool {
     controller.pauses.permits.contains_key(&*key.namespace)
 }
 
-/// The holder of the Lease, if that is a pause.
+/// The holder's name, if the stream is paused.
 fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
     let lock = &lease.lock;
     if !matches!(lock.phase(now), Phase::Paused { .. }) {
@@ -95,7 +99,7 @@ fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
     Some(lock.term.as_ref()?.holder.as_str())
 }
 
-/// The change that this Lease needs. If several objects ask for a pause, the first by name gives the reason.
+/// The step that this Lease needs, if any. If several objects ask for a pause, the first by name gives the reason.
 fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
     let lease = controller.lease(key);
     let holder = lease
@@ -123,17 +127,17 @@ fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
     })
 }
 
-/// Starts the change that this Lease needs, if there is one.
+/// Enqueues the Lease if its stream has to be paused or resumed.
 pub(crate) fn reconcile(controller: &Controller, lease: &Key) {
     if is_enabled(controller, lease) && next_step(controller, lease).is_some() {
         controller.pauses.queue.add(lease.clone());
     }
 }
 
-/// Carries out the changes, until dropped. Whoever writes next finds those that are left.
+/// Runs the work queue of pauses until dropped. The next elected replica derives unfinished steps from the objects and Leases.
 pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     lock(&controller.pauses.problems).clear();
-    // A change keeps its slot during a backoff, so only the turns limit them.
+    // The queue has no limit, because `converge` would occupy a slot during its backoff. The permits limit concurrency instead.
     controller
         .pauses
         .queue
@@ -143,7 +147,7 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
         })
 }
 
-/// Tries until the Lease needs no change any more.
+/// Applies steps, with retries, until the Lease agrees with `spec.paused`.
 async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
     let mut failures = 0;
     let mut last = None;
@@ -157,13 +161,13 @@ async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
             () = until_outdated(controller, key, &step) => continue,
             permit = permits.acquire() => permit,
         };
-        // Boxed, so that thousands of streams that wait for their turn keep no room for it.
+        // Box the large future, so that thousands of streams that wait for a permit do not each reserve memory for it.
         let result = Box::pin(apply_step(controller, key, &step, permits)).await;
         drop(permit);
         let delay = match result {
             Ok(Some(why)) => {
                 report(controller, key, Some((Reason::LeaderDoesNotStop, why)));
-                // A standby would take the lock if the leader stopped now.
+                // Retry at once: the claim is withdrawn, so a standby would take the lock if the leader stopped now.
                 Duration::ZERO
             }
             Ok(None) => {
@@ -187,13 +191,14 @@ async fn converge(controller: &Controller, key: &Key, permits: &Semaphore) {
     report(controller, key, None);
 }
 
+/// Completes when the Lease no longer needs `step`.
 async fn until_outdated(controller: &Controller, key: &Key, step: &Step) {
     while next_step(controller, key).as_ref() == Some(step) {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns an explanation if the leader has not stopped in time.
+/// Makes one attempt to pause or resume. Returns an explanation if the leader has not stopped in time.
 async fn apply_step(
     controller: &Controller,
     key: &Key,
@@ -215,7 +220,8 @@ async fn apply_step(
                 lease.is_some_and(|lease| pause_of(&lease, controller.context.connection.now()).is_some())
             };
             let give_up = async {
-                // Behind the pause of a person, the claim stays unless others need the turn. Without it, a standby would be next.
+                // While another pause holds the lock, keep the claim beyond the timeout, unless the permits have run out. Without
+                // the claim, a standby would take the lock when that pause ends.
                 while timeout(LEADER_STOP_TIMEOUT, until_outdated(controller, key, step))
                     .await
                     .is_err()
@@ -240,7 +246,7 @@ async fn apply_step(
     }
 }
 
-/// Without `--all-leases`, the watch does not report the Leases of other tools.
+/// Whether the Lease belongs to another tool. Without `--all-leases`, such a Lease is not cached, so a cache miss needs a read.
 async fn is_foreign(controller: &Controller, key: &Key) -> Result<bool, LockError> {
     if let Some(lease) = controller.lease(key) {
         return Ok(lease.foreign.is_some());
@@ -250,7 +256,7 @@ async fn is_foreign(controller: &Controller, key: &Key) -> Result<bool, LockErro
     Ok(lease.is_some_and(|lease| lease.foreign.is_some()))
 }
 
-/// Asks the API server, because work must not start only because this replica's watch is late.
+/// Whether any object still asks for the pause. This bypasses the cache, because a stale cache must not resume a stream.
 async fn is_wanted(controller: &Controller, key: &Key, stream: &StreamName) -> Result<bool, LockError> {
     let objects = Api::<ChangeStreamLeader>::namespaced(controller.context.client.clone(), &key.namespace);
     match objects.list(&of_stream(stream.as_str())).await {
@@ -295,7 +301,8 @@ fn service(
     Ok(service)
 }
 
-/// Has the statuses show a new problem. Only the first of its kind in a namespace is logged, because a missing Role affects all streams.
+/// Records or clears the problem of a Lease, and enqueues its objects to show the change. Only the first problem with each reason
+/// in a namespace is logged, because a missing Role affects all streams.
 fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>) {
     let mut problems = lock(&controller.pauses.problems);
     if problems.get(key) == problem.as_ref() {
@@ -317,7 +324,8 @@ fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>)
     controller.enqueue_objects_of(key);
 }
 
-/// The condition `Ready` while the Lease differs from `spec.paused`. It is false, so that Helm and Flux wait. WHY shows its message too.
+/// The condition `Ready` while the Lease differs from `spec.paused`. It is false, so that Helm and Flux wait. The column WHY of
+/// `kubectl get` shows its message too.
 pub(crate) fn condition(
     controller: &Controller,
     object: &CachedObject,

@@ -2,7 +2,8 @@
 //! object and the time.
 //!
 //! A status is written on every change of leadership or state. In between, it is written only shortly before its
-//! `expirationTime`, or when its lag or its count of skips is off. Otherwise each status would be a second heartbeat of its Lease.
+//! `expirationTime`, or when its lag or its count of skipped events is outdated. A write for each renewal would double the load
+//! on the API server.
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -31,12 +32,13 @@ use crate::{
 const MISSING_LEASE_POLL: Duration = Duration::from_secs(60);
 /// How often to read a Lease that has no labels, because no watch reports it.
 const UNLABELLED_LEASE_POLL: Duration = Duration::from_secs(15);
-/// How soon to look again if a leader is late with a renewal.
+/// The requeue delay if a refresh or an expiry is already due, because the leader is late with a renewal.
 const LATE_RENEWAL_POLL: Duration = Duration::from_secs(1);
 
-/// How often to compare the lag and the skips, at least. A renewal causes no reconciliation.
+/// The longest requeue delay for a stream with a lag or skipped events. Renewals update those numbers, but trigger no reconcile.
 const LAG_POLL: Duration = Duration::from_secs(30);
-/// A shown lag may be off by this many seconds, or by a tenth.
+/// The lag in a status may differ from the Lease's by this many seconds or by a tenth, whichever is more, without causing a
+/// write.
 const LAG_TOLERANCE: u64 = 5;
 
 /// Why a status is written, the most urgent first. The [`limiter`](super::limiter) may hold back the last two.
@@ -44,9 +46,10 @@ const LAG_TOLERANCE: u64 = 5;
 pub(crate) enum Priority {
     /// Something other than the lag, the count of skips and the times of the last renewal has changed.
     Change,
-    /// The `expirationTime` has nearly passed, or promises too much.
+    /// The `expirationTime` has nearly passed, or is later than the lock's real expiry.
     Refresh,
-    /// It is missing or has passed. After a start, hundreds are due at once, and must not delay changes of leadership.
+    /// The `expirationTime` is missing or has passed, or `expires` is wrong. After a start, hundreds of these writes are due at
+    /// once, and must not delay changes of leadership.
     LateRefresh,
     /// The lag is far off, or more events were skipped.
     Lag,
@@ -65,7 +68,7 @@ pub(crate) struct Facts {
     pub(crate) crash_takeover: Option<Condition>,
     /// The condition `Ready`, if the Lease differs from `spec.paused`.
     pub(crate) unmet_pause: Option<Condition>,
-    /// Whether the status must not begin to show an overdue leader yet. It still shows all other changes.
+    /// Whether the limiter has deferred the change to `Overdue`. The status still shows all other changes.
     pub(crate) defers_overdue: bool,
 }
 
@@ -75,14 +78,16 @@ pub(crate) struct Plan {
     pub(crate) priority: Option<Priority>,
     /// To be reported once the status is written.
     pub(crate) events: Vec<Change>,
-    /// Whether to read the Lease first. If it seems to be overdue or expired, or if the status shows a newer version, the watch may be late.
+    /// Whether to read the Lease from the API server and plan again before writing. The cache may be stale if the lock looks
+    /// overdue or expired, or if the status already shows a newer resourceVersion of the Lease.
     pub(crate) needs_live_read: bool,
 }
 
-/// `lease` is `None` if there is no Lease.
+/// Plans the next status of an object. `lease` is `None` if the Lease does not exist.
 pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, facts: Facts) -> Plan {
     let shown = &object.status;
     let now = facts.now;
+    // To defer `Overdue`, evaluate the Lease as of the moment before its leader became overdue.
     let overdue_at = lease.and_then(|lease| lease.lock.overdue_at());
     let just_before = overdue_at.and_then(|at| at.checked_sub(Duration::from_nanos(1)).ok());
     let as_of = match just_before {
@@ -94,7 +99,7 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
     stream.observe_lease(lease.cloned(), as_of);
 
     let mut status = resource::status(&stream, object.metadata.generation, facts.policy);
-    // kubectl prints the holders as they are.
+    // Escape the holders, because kubectl prints them verbatim.
     let past = status.history.iter_mut().map(|past| &mut past.holder_identity);
     for holder in past.chain(&mut status.holder_identity) {
         *holder = escaped_holder(holder);
@@ -107,13 +112,14 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
         let ready = ready.after(resource::condition(shown, READY).as_ref());
         resource::replace_ready(&mut status, &ready);
     }
+    // The column EXPIRES shows the `expirationTime`, or else a text such as "within 15s".
     let fallback = status.expires.take();
     let column = |status: &ChangeStreamLeaderStatus| {
         let time = status.expiration_time.as_ref();
         time.map(|time| format!("{:.0}", time.0))
             .or_else(|| fallback.clone())
     };
-    // An older CRD drops the field, so writing it again would not help.
+    // An older CRD prunes `expires`, so a missing value is worth a write only if the CRD is known to have the field.
     let is_column_wrong =
         (facts.crd_has_expires || shown.expires.is_some()) && shown.expires != column(shown);
     let counts_skips = facts.policy == StatusPolicy::Full && stream.recent_skips(as_of).is_some();
@@ -149,7 +155,8 @@ pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
     lease.lock.overdue_at().is_some_and(|at| at <= now) && !lease.lock.has_expired(now)
 }
 
-/// Whether to write the status `wanted` over `before`, and why. If it `counts_skips`, its WHY may change with each renewal.
+/// Why `wanted` should replace the stored status `before`, or `None` if no write is needed. With `counts_skips`, the message of
+/// the condition `Working` has a count of skipped events, which may change with each renewal.
 fn priority(
     before: &ChangeStreamLeaderStatus,
     wanted: &ChangeStreamLeaderStatus,
@@ -157,7 +164,7 @@ fn priority(
     counts_skips: bool,
     now: Timestamp,
 ) -> Option<Priority> {
-    // These and the lag change with each renewal.
+    // Copy the fields that change with each renewal from `before`, so that the comparison below finds only real changes.
     let mut unchanged = ChangeStreamLeaderStatus {
         expiration_time: before.expiration_time.clone(),
         expires: before.expires.clone(),
@@ -165,8 +172,8 @@ fn priority(
         ..wanted.clone()
     };
     let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref().map(|work| work.lag_seconds));
-    // The API server drops these fields if the CRD is older than the operator. Writing them again would not help. With a newer CRD, they
-    // never appear without another change.
+    // An older CRD prunes `work`, `outcome` and `failure`. Ignore them where the stored status lacks them, or the operator would
+    // write forever. With a current CRD, they first appear together with another change, so nothing is lost.
     unchanged.work = unchanged
         .work
         .zip(shown_lag)
@@ -194,7 +201,8 @@ fn priority(
         (Some(shown), Some(wanted)) => {
             wanted.0.as_second() + 1 < shown.0.as_second() || (is_due && wanted != shown)
         }
-        // It stays while it is true. Otherwise, two operators with different settings would add and remove it without a pause.
+        // Keep an unwanted `expirationTime` until its refresh is due. Otherwise, two operators with different policies would add
+        // and remove it in a hot loop.
         (Some(_), None) => is_due || wanted.holder_identity.is_none(),
     };
     let is_lag_off = match (shown_lag, lag.flatten()) {
@@ -220,7 +228,8 @@ pub(crate) fn requeue_after(
     let Some(lease) = lease else {
         return Some(MISSING_LEASE_POLL);
     };
-    // The lock may have expired since `shown` was computed, and no event would tell of that.
+    // An expiry causes no watch event. So requeue while the status shows a holder, even if the lock has expired since it was
+    // planned.
     let held = resource::condition(shown, HELD);
     let is_wiped = held
         .as_ref()
@@ -237,12 +246,14 @@ pub(crate) fn requeue_after(
     let unblocked = lease.blocked_until.filter(|until| *until > now);
     let next = refresh_at(shown).into_iter().chain(expiry).chain(unblocked).min();
     let until = |at: Timestamp| Duration::try_from(at.duration_since(now)).unwrap_or_default();
-    // The server's time may have gone back a little since the timer was set. A refresh has no second to lose then.
+    // The estimate of the server's time can move back, so a timer may fire early. Then wait only for the rest, and not a whole
+    // second.
     let next = next.map(|at| if at > now { until(at) } else { LATE_RENEWAL_POLL });
     let work = lease.lock.work.as_deref();
     let has_numbers =
         expiry.is_some() && work.is_some_and(|work| work.lag_s.is_some() || work.skips.is_some());
-    // Skips become old without an event, perhaps since `shown` was computed.
+    // Skipped events age out of the status without a watch event. Look back one interval, in case they did so since `shown` was
+    // planned.
     let planned_at = now.checked_sub(LAG_POLL).unwrap_or(now);
     let shows_skips = work
         .and_then(|work| work.skips)
@@ -255,8 +266,8 @@ pub(crate) fn requeue_after(
 
 /// When the status has to be written again, so that its `expirationTime` does not pass while the leader renews the lock.
 ///
-/// That is when between a quarter and a sixth of the TTL is left, so after the leader's second renewal. Each Lease has its own moment.
-/// Otherwise all that expire in the same second would be written at once, and changes would wait behind them.
+/// The refresh is due when between a quarter and a sixth of the TTL is left, so after the leader's second renewal. Each Lease has
+/// a fixed jitter. Otherwise, all statuses that expire in the same second would be written at once, and delay changes.
 fn refresh_at(status: &ChangeStreamLeaderStatus) -> Option<Timestamp> {
     let least = Duration::from_secs(status.lease_duration_seconds?.try_into().ok()?) / 6;
     let expires = status.expiration_time.as_ref()?.0;

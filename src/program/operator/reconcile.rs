@@ -60,6 +60,7 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
         };
         plan(object, lease, facts)
     };
+    // Confirm with the API server if the cache lacks the Lease or may be stale.
     let plan = match lease.as_ref().map(|lease| plan_for(Some(lease))) {
         Some(plan) if !plan.needs_live_read => plan,
         _ => {
@@ -73,6 +74,7 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
 
     let shown = match plan.priority {
         Some(priority) if lock(&context.limiter).admit(priority, Instant::now()) => {
+            // Reserve the budget before the write, so that concurrent reconciles do not spend it twice.
             lock(&context.limiter).record(&key, Some(&plan.status));
             let written = write_status(controller, object, &plan.status, write_params()).await;
             written.inspect_err(|_| controller.update_budget(&key))?;
@@ -90,23 +92,24 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
 /// Pauses or resumes the stream, releases the lock of a crashed leader, and creates a missing object or deletes an unused Lease.
 pub(super) async fn reconcile_lease(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {
     pause::reconcile(controller, &Key::of(lease));
-    // If the release fails, the stream must still be shown.
+    // Run discovery even if the release fails, so that the stream still gets its object.
     let released = crash_takeover::reconcile(lease, controller).await;
     released.and(discovery::reconcile(controller, lease).await)
 }
 
+/// Whether the status must omit `expirationTime`, because the operator cannot afford to refresh it.
 fn is_over_budget(controller: &Controller, object: &Key, lease: &ObservedLease) -> bool {
     let limiter = &controller.context.limiter;
     let ttl = lease.duration.unwrap_or_default();
     if lease.foreign.is_none() {
         return lock(limiter).is_over_budget(object, ttl, Instant::now());
     }
-    // Without a watch, the operator would have to poll for the renewal.
+    // A foreign Lease that is not cached is not watched, so each refresh would need a read as well.
     controller.lease(&Key::of(lease)).is_none()
         || !lock(limiter).has_room_for_foreign(object, ttl, Instant::now())
 }
 
-/// The Lease as it is now. `known` is the version from the watch.
+/// Reads the Lease from the API server. A comparison with `cached` tells how the previous leadership ended.
 async fn read_live_lease(
     controller: &Controller,
     object: &CachedObject,
@@ -126,13 +129,14 @@ async fn read_live_lease(
     }))
 }
 
+/// Replaces the status subresource, and learns from the reply whether the CRD has `status.expires`.
 pub(super) async fn write_status(
     controller: &Controller,
     object: &CachedObject,
     status: &ChangeStreamLeaderStatus,
     params: PostParams,
 ) -> kube::Result<()> {
-    // It has the object's resourceVersion. So if another replica has written in the meantime, this fails.
+    // The request carries the cached resourceVersion, so it fails with a conflict if the object has changed since.
     let objects = controller.api::<ChangeStreamLeader>(object);
     let mut object = object.for_writing(&objects).await?;
     object.status = Some(status.clone());

@@ -1,5 +1,5 @@
-//! Counts the operator's requests, and remembers which kinds of them fail. The operator reports those in its log, its readiness probe and
-//! a metric. Each refusal is logged here, so callers do not log it again.
+//! Middleware for the operator's clients. It counts API requests, and tracks which kinds of them fail, for the log, the readiness
+//! probe and a metric. Error responses are logged here, so callers do not log them again.
 
 use std::{
     collections::BTreeMap,
@@ -26,10 +26,11 @@ use crate::{
     },
 };
 
-/// The longest pause between two attempts for an object.
+/// The longest backoff between two reconciles of a failing key.
 pub(crate) const MAX_BACKOFF: Duration = Duration::from_secs(16);
 
-/// How often to log a refusal that continues. It lasts until a person acts.
+/// How often the warning about a refused request is repeated. The interval is long, because a refusal lasts until an
+/// administrator acts.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// How many bytes of the API server's message are logged. It may quote a whole field.
 const MESSAGE_MAX: usize = 1024;
@@ -37,7 +38,7 @@ const MESSAGE_MAX: usize = 1024;
 /// Why requests of one kind fail.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Problem {
-    /// The API server refuses them until a person changes a permission or a setting.
+    /// The API server refuses the requests until an administrator changes a permission or a setting.
     #[error("{0}")]
     Refused(String),
     #[error(
@@ -49,11 +50,11 @@ pub(crate) enum Problem {
     Transient(String),
 }
 
-/// A kind of request, in the words of a Role.
+/// A kind of request, in RBAC terms.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RequestKind {
     pub(crate) verb: &'static str,
-    /// With its API group.
+    /// The resource with its API group, such as `leases.coordination.k8s.io`.
     pub(crate) resource: String,
     /// `None` for all namespaces.
     pub(crate) namespace: Option<String>,
@@ -63,12 +64,13 @@ pub(crate) struct RequestKind {
 #[derive(Clone)]
 struct Optional;
 
-/// See the module.
+/// The request counters and the current failures, shared by the operator's clients.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     pub(crate) sent: Family<[(&'static str, String); 3], Counter>,
     failing: Mutex<BTreeMap<RequestKind, Failure>>,
-    /// When a refusal of a single object was logged, by the request and the quota, policy or field that caused it.
+    /// When a denial of a single object was last logged. The key is the kind of request, and the quota, policy or field that
+    /// denied it.
     denials: Mutex<BTreeMap<(RequestKind, String), Instant>>,
 }
 
@@ -81,13 +83,13 @@ struct Failure {
 }
 
 impl Requests {
-    /// A client whose requests this counts.
+    /// A client that sends its requests through this middleware.
     pub(crate) fn client(self: &Arc<Self>, connection: &Arc<Connection>) -> Client {
         let requests = Arc::clone(self);
         connection.client(move |connection, request| Arc::clone(&requests).send(connection, request))
     }
 
-    /// The same, but its failures are only logged.
+    /// Like [`Self::client`], but failed requests never appear in [`Self::failing`].
     pub(crate) fn optional_client(self: &Arc<Self>, connection: &Arc<Connection>) -> Client {
         let requests = Arc::clone(self);
         connection.client(move |connection, mut request| {
@@ -100,7 +102,8 @@ impl Requests {
     pub(crate) fn failing(&self) -> Vec<(RequestKind, Problem)> {
         let mut failing = lock(&self.failing);
         failing.retain(|_, failure| failure.at.elapsed() < REFUSAL_LOG_INTERVAL);
-        // Some kinds are rare. If nobody has tried again, the request is no longer needed.
+        // A needed request is retried within `MAX_BACKOFF`. Ignore much older failures, because no success may ever come to clear
+        // them.
         let needed = failing
             .iter()
             .filter(|(_, failure)| failure.at.elapsed() < 2 * MAX_BACKOFF)
@@ -167,11 +170,11 @@ impl Requests {
 
     /// Whether a reply about a single object needs a line in the log. Thousands may be refused for the same reason, while others succeed.
     fn is_new_denial(&self, kind: &RequestKind, status: &Status) -> bool {
-        // The object or its namespace is gone, somebody else was faster, or a version is too old.
+        // These are routine: a deleted object, a write conflict, an expired resourceVersion, and a terminating namespace.
         if [404, 409, 410].contains(&status.code) || is_terminating(status) {
             return false;
         }
-        // The rest may name the object, or how much of a quota is used.
+        // Deduplicate by the text before the first colon. The rest varies with the object's name or the usage of a quota.
         let refuser = cause(status).split(": ").next().unwrap_or_default();
         let mut denials = lock(&self.denials);
         let key = (kind.clone(), refuser.to_owned());
@@ -197,7 +200,7 @@ impl Requests {
         self.sent.get_or_create(&labels).inc();
     }
 
-    /// Remembers whether this kind of request fails, and logs it if it is new or lasts.
+    /// Records the result of a request, where `None` clears a failure. Logs a new problem, a periodic reminder, and the recovery.
     fn report(&self, kind: &RequestKind, problem: Option<Problem>) {
         let mut failing = lock(&self.failing);
         let Some(problem) = problem else {
@@ -235,7 +238,7 @@ fn problem(kind: &RequestKind, status: &Status) -> Option<Problem> {
         403 => Some(Problem::Refused(format!(
             "missing permission (403): {kind}. Grant it to the operator's service account ({message})"
         ))),
-        // Such as a label selector with a mistake.
+        // For example, the user has configured an invalid label selector.
         400 if kind.verb == "list" => Some(Problem::Refused(format!(
             "invalid request (400): {kind}: {message}"
         ))),
@@ -248,7 +251,7 @@ fn problem(kind: &RequestKind, status: &Status) -> Option<Problem> {
     }
 }
 
-/// The message without its start, `KIND "NAME" is forbidden: `. So it is the same for all objects.
+/// The message without the prefix `KIND "NAME" is forbidden: `, so that it is the same for all objects.
 fn cause(status: &Status) -> &str {
     let starts = ["\" is forbidden: ", "\" is invalid: "];
     let parts = starts

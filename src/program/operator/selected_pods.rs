@@ -11,17 +11,17 @@ use super::exits::ObservedPod;
 pub(crate) struct SelectedPods {
     /// `None` before the first list, so that a restart of the operator changes no status.
     names: Option<HashSet<String>>,
-    /// The names of a list that is not complete yet.
+    /// Collects the names while a paginated list is in progress.
     listed: HashSet<String>,
 }
 
 impl SelectedPods {
-    /// Whether it is known that no such Pod is selected.
+    /// Whether no Pod of this name matches the selector. False before the first list.
     pub(crate) fn lacks(&self, pod: &str) -> bool {
         self.names.as_ref().is_some_and(|names| !names.contains(pod))
     }
 
-    /// Learns from the watch. Returns whether the names may have changed.
+    /// Applies a watch event. Returns whether the names may have changed.
     pub(crate) fn apply(&mut self, event: &Event<ObservedPod>) -> bool {
         match event {
             Event::Init => self.listed.clear(),

@@ -31,10 +31,10 @@ use crate::program::{
     usage::usage,
 };
 
-/// Runs the operator until SIGTERM or SIGINT, and a little longer to finish what it is doing.
+/// Runs the operator until SIGTERM or SIGINT, and then shuts down gracefully.
 ///
 /// # Errors
-/// If a setting cannot work. After the start, the operator tries again after each error.
+/// If a setting is invalid or unusable. Errors after the start are retried.
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let args = args.checked().map_err(usage)?;
     start_log(&args.log)?;
@@ -42,7 +42,7 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
 }
 
 async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
-    // Do this first, so that a signal also stops the program while it looks for the API server.
+    // Install the signal handlers first, so that a signal is not missed while the cluster's configuration is loaded.
     let stop = stop_signal()?;
     let config = args.cluster.clone().config().await?;
     // Outside a Pod, the log and the Events still need a name.
@@ -136,7 +136,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Says what this replica does, or why it is not ready.
+/// The answer of `/readyz`: the role of this replica, or why it is not ready.
 fn readiness(
     requests: &Requests,
     controllers: &[Arc<Controller>],

@@ -15,10 +15,10 @@ use super::{
 };
 use crate::{crd::ChangeStreamLeaderStatus, lock::random_below, program::observe::work::State};
 
-/// Queues the objects whose leaders have become overdue, until dropped. No event tells of that, because the Lease stays the same.
+/// Enqueues the objects whose leaders have become overdue. A missed renewal causes no watch event. Runs until dropped.
 ///
-/// One pass each second is much cheaper than a timer for each stream, which would reconcile all healthy ones too. A timer would also miss
-/// some, because a renewal may arrive late.
+/// One scan of the cache each second is much cheaper than a requeue for each stream, which would reconcile all healthy streams
+/// too. A requeue could also miss an overdue leader, because a renewal may arrive late.
 pub(super) async fn enqueue_overdue(controller: &Controller) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -37,7 +37,8 @@ pub(super) async fn enqueue_overdue(controller: &Controller) {
     }
 }
 
-/// Queues the objects whose column EXPIRES is empty as soon as the CRD has its field, until dropped. Their own timers may be hours away.
+/// Enqueues the objects that lack `status.expires` as soon as the CRD has that field, because their next requeue may be hours
+/// away. Until then, this probes the CRD with dry runs. Runs until dropped.
 pub(super) async fn backfill_expires(controller: &Controller) {
     let probe = &controller.context.crd_probe;
     let mut has_expires = probe.subscribe();

@@ -1,7 +1,8 @@
-//! Decides when each object or Lease is worked on: after a change, after a delay or after a backoff, and never twice at the same time.
+//! The work queue. As in client-go, it deduplicates keys, requeues them after a delay or a backoff, and never reconciles a key
+//! twice at the same time. Changes have priority over requeues and resyncs.
 //!
-//! A namespace never takes more slots than it leaves free. So if it has thousands of changes, or a webhook that hangs, the others do not
-//! wait for it. kube's `applier` cannot share out its slots like that.
+//! Each running reconcile occupies a slot. A namespace gets another slot only while it occupies fewer than are free. So a
+//! namespace with thousands of changes, or with an admission webhook that hangs, does not starve the others.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -20,9 +21,9 @@ use tokio::{
 use super::requests::MAX_BACKOFF;
 use crate::support::{backoff::backoff, mutex::lock};
 
-/// The pause after the first failure. After a conflict, the watch normally brings the newer version much earlier.
+/// The backoff after the first failure. After a conflict, the watch normally enqueues the newer version much earlier.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
-/// A TTL may be longer than a timer can be.
+/// Delays are derived from TTLs, which may be too long for a timer.
 const MAX_REQUEUE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Names an object or a Lease.
@@ -55,15 +56,16 @@ impl Key {
     }
 }
 
-/// When to work on a key again, unless it is added earlier.
+/// When to reconcile a key again, like kube-runtime's `Action`. A change always triggers a reconcile earlier.
 #[derive(Clone, Copy)]
 pub(crate) enum Action {
     AwaitChange,
     Requeue(Duration),
+    /// Retry with the key's exponential backoff, which any other action resets.
     RequeueWithBackoff,
 }
 
-/// It ignores all keys while it does not run.
+/// A queue of keys to reconcile. Keys are discarded unless [`Self::run`] is active, so a standby accumulates none.
 #[derive(Default)]
 pub(crate) struct WorkQueue(Mutex<Option<UnboundedSender<Trigger>>>);
 
@@ -73,11 +75,12 @@ enum Trigger {
 }
 
 impl WorkQueue {
+    /// Enqueues a key that has changed, ahead of requeues and resyncs.
     pub(crate) fn add(&self, key: Key) {
         self.send(Trigger::Change(key));
     }
 
-    /// Adds a key that has probably not changed. Like a timer, it lets all changes go first.
+    /// Enqueues a key that has probably not changed, with the low priority of a requeue.
     pub(crate) fn resync(&self, key: Key) {
         self.send(Trigger::Resync(key));
     }
@@ -92,7 +95,8 @@ impl WorkQueue {
         lock(&self.0).as_ref().is_some_and(|sender| !sender.is_closed())
     }
 
-    /// Accepts keys from this call on. The future works on them until `stop`, and then finishes the work that it has begun.
+    /// Accepts keys from this call on, even before the future is polled. The future runs `work` for up to `slots` keys at once.
+    /// After `stop`, it only finishes the running calls.
     pub(crate) fn run(
         &self,
         slots: usize,
@@ -106,11 +110,12 @@ impl WorkQueue {
             let mut stop = pin!(stop);
             let mut scheduler = Scheduler::default();
             let mut running = FuturesUnordered::new();
-            // Changes are due before all timers, and in their order. Otherwise they would wait for hundreds of refreshes.
+            // Keys start in the order of their due times. Changes are backdated to the start of the queue, 1 ns apart, so they
+            // keep their order and overtake hundreds of refreshes.
             let mut change_due = Instant::now();
             let mut received = None;
             loop {
-                // Take all of them. Otherwise a change would wait in the channel, behind thousands of other keys.
+                // Drain the channel first. Otherwise a change would wait in it behind thousands of resyncs.
                 while let Some(key) = received.take().or_else(|| added.try_recv().ok()) {
                     match key {
                         Trigger::Change(key) => {
@@ -130,7 +135,8 @@ impl WorkQueue {
                     () = &mut stop => break,
                     Some((action, key)) = running.next() => {
                         scheduler.finish(key, action);
-                        // After a start, thousands need no request. They must not keep the watches and the probes waiting.
+                        // After a start, thousands of reconciles finish without I/O. Yield, so that the watches and the probes
+                        // can run.
                         tokio::task::yield_now().await;
                     }
                     Some(key) = added.recv() => received = Some(key),
@@ -142,19 +148,21 @@ impl WorkQueue {
     }
 }
 
+/// The state of a running queue. It decides which key starts next.
 #[derive(Default)]
 struct Scheduler {
-    /// When each key is due. Unless it is running, it is also in `due` or in `waiting`.
+    /// When each queued key is due. Unless the key is running, it is also in `due` or in `throttled`.
     due_at: HashMap<Key, Instant>,
     due: BTreeSet<(Instant, Key)>,
-    /// Those that were due, but whose namespace had taken its share of the slots.
+    /// By namespace, the keys that came due while their namespace occupied its full share of the slots.
     throttled: HashMap<Arc<str>, BTreeSet<(Instant, Key)>>,
     running: HashSet<Key>,
-    /// How often the work has failed in a row.
+    /// The consecutive failures of each key, for its backoff.
     failures: HashMap<Key, u32>,
 }
 
 impl Scheduler {
+    /// Queues a key. If it is queued already, the earlier time wins.
     fn schedule(&mut self, key: Key, at: Instant) {
         match self.due_at.get(&key) {
             Some(other) if *other <= at => return,
@@ -193,7 +201,7 @@ impl Scheduler {
     fn finish(&mut self, key: Key, action: Action) {
         self.running.remove(&key);
         if let Some((namespace, mut throttled)) = self.throttled.remove_entry(&key.namespace) {
-            // Two for one, so that the share can grow again.
+            // Wake two keys for each finished one, so that a namespace can regain slots.
             self.due.extend((0..2).filter_map(|_| throttled.pop_first()));
             if !throttled.is_empty() {
                 self.throttled.insert(namespace, throttled);
@@ -208,6 +216,7 @@ impl Scheduler {
                 Some(backoff(INITIAL_BACKOFF, MAX_BACKOFF, failures))
             }
         };
+        // A key that was enqueued during its reconcile runs again without the delay.
         let added = self.due_at.remove(&key);
         if let Some(at) = added.or(delay.map(|delay| Instant::now() + delay)) {
             self.schedule(key, at);
@@ -225,7 +234,8 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Adds each `namespace/name` at its second, and stops after a minute. Returns when the work on which key began.
+    /// Enqueues each `namespace/name` at the given second, and stops after a minute. Returns the start time and the key of each
+    /// call.
     async fn starts(added: &[(u32, String)], work: impl AsyncFn(&Key) -> Action) -> Vec<(Duration, Key)> {
         let queue = WorkQueue::default();
         let starts = Mutex::new(Vec::new());
@@ -301,7 +311,7 @@ mod tests {
         tokio::join!(running, adding);
         let order = order.into_inner().unwrap();
         let place = order.iter().position(|name| name == "changed").unwrap();
-        // Only those that had a slot already come first.
+        // Only the keys that already had a slot run before the change.
         assert!(place <= 60 && order.len() == 1001, "{place}");
     }
 

@@ -1,4 +1,4 @@
-//! Tables: a Lease, a time, and the status, the priority and the Events that follow.
+//! Table tests of the status, the priority and the Events that `plan` returns for a Lease and a time.
 
 mod events;
 mod skips;
@@ -78,7 +78,7 @@ fn a_status_follows_from_the_lease_and_the_time() {
         (wiped(1, 100), 115, "- False LeaseFree -1 a Wiped 100"),
         (foreign("x", 1, 100), 101, "x True LeaseHeld 115"),
         (foreign("", 1, 100), 101, "- False LeaseFree -1"),
-        // Standbys assume the default TTL then.
+        // Without `leaseDurationSeconds`, standbys assume the default TTL.
         (without_ttl("x", 100), 114, "x True LeaseHeld -1"),
         (
             without_ttl("x", 100),
@@ -133,7 +133,7 @@ fn the_next_status_remembers_the_last_leader() {
     for (lease, expected) in table {
         let next = planned(&held, lease.as_ref(), 121).status;
         assert_eq!(brief(&next), expected);
-        // The answer is stable, so it is written once.
+        // Planning again needs no second write.
         assert_eq!(planned(&next, lease.as_ref(), 122).priority, None, "{expected}");
     }
 }
@@ -148,7 +148,7 @@ fn a_leader_that_renewed_late_still_leads() {
 #[test]
 fn an_expiry_that_another_replica_wrote_stays() {
     let expired = first(&lease("a", 1, 100), 116);
-    // By this replica's estimate, it is earlier.
+    // By this replica's estimate of the server's time, the lock has not expired yet.
     assert_eq!(planned(&expired, Some(&lease("a", 1, 100)), 114).priority, None);
 }
 
@@ -238,7 +238,7 @@ fn an_object_is_reconciled_again_when_its_lock_may_expire() {
     let due = refresh_at(&status).unwrap().as_second().abs_diff(100);
     assert_eq!(seconds(&status, Some(&held), 100), Some(due));
     assert_eq!(seconds(&without, Some(&held), 100), Some(15));
-    // It has expired a moment after the status was computed.
+    // The lock has expired a moment after the status was computed.
     assert_eq!(seconds(&without, Some(&held), 115), Some(1));
     assert_eq!(seconds(&first(&held, 115), Some(&held), 115), None);
     let emptied = wiped(1, 100);
