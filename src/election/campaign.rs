@@ -24,11 +24,11 @@ use tokio_util::{
 
 pub use self::controller::ControllerError;
 use super::{
-    contact::Contact,
     coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished},
     elector::LeaderElector,
-    leader::{self, Leader, Shown},
+    leader::{self, Leader, LeaderGuard},
     leadership::Leadership,
+    outage::OutageTracker,
     stream::DeploymentMode,
 };
 use crate::lock::StreamName;
@@ -61,7 +61,7 @@ pub struct Election(Arc<Campaign>);
 struct Campaign {
     stream: StreamName,
     elector: LeaderElector,
-    contact: Arc<Contact>,
+    outage_tracker: Arc<OutageTracker>,
     /// That of the first call of `resign`.
     resign_limit: OnceLock<Duration>,
     /// Set by `run_until_shutdown`, when only a restart of the process helps.
@@ -135,19 +135,19 @@ impl LeaderElector {
     pub fn campaign(&self, stream: impl AsRef<str>) -> Result<Election, CoordinatorError> {
         let stream = StreamName::new(stream)?;
         let runtime = self.locks.clock().runtime();
-        let (show, leader) = leader::channel(&runtime);
+        let (leader_sender, leader) = leader::channel(&runtime);
         let mut elector = self.clone();
-        elector.leader = Some(show.clone());
-        let contact = Arc::clone(elector.contact.insert(Arc::default()));
+        elector.leader = Some(leader_sender.clone());
+        let outage_tracker = Arc::clone(elector.outage_tracker.insert(Arc::default()));
         let coordinator = LeaderElectionCoordinator::new(elector);
         let state = watch::Sender::<State>::default();
         let publish = state.clone();
         coordinator.register(&stream, DeploymentMode::SingleLeader, move |leadership| {
-            lead(leadership, publish.clone(), show.clone())
+            lead(leadership, publish.clone(), leader_sender.clone())
         })?;
-        runtime.spawn(settle(
+        runtime.spawn(mark_role_known(
             state.subscribe(),
-            contact.settled.clone(),
+            outage_tracker.role_known.clone(),
             self.ttl.as_duration(),
         ));
         // On a runtime that nobody drives, the loop would win the lock and never lead, with both probes green.
@@ -155,7 +155,7 @@ impl LeaderElector {
         coordinator.start_all()?;
         Ok(Election(Arc::new(Campaign {
             elector: self.clone(),
-            contact,
+            outage_tracker,
             resign_limit: OnceLock::new(),
             has_failed: AtomicBool::new(false),
             heartbeat: Notify::new(),
@@ -168,9 +168,9 @@ impl LeaderElector {
 }
 
 /// Ends the wait of `if_leader` with the first term, with the election, or when the store has been silent for `limit`.
-async fn settle(mut state: watch::Receiver<State>, settled: CancellationToken, limit: Duration) {
+async fn mark_role_known(mut state: watch::Receiver<State>, role_known: CancellationToken, limit: Duration) {
     let _ = timeout(limit, state.changed()).await;
-    settled.cancel();
+    role_known.cancel();
 }
 
 /// The coordinator's work. The coordinator drops it on a loss, and after the drain timeout.
@@ -181,8 +181,8 @@ async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch
         reconciles: TaskTracker::new(),
         over: CancellationToken::new(),
     };
-    let _published = Published::new(state, term.clone());
-    let shown = Shown(&leader);
+    let _published = TermGuard::new(state, term.clone());
+    let shown = LeaderGuard(&leader);
     shown.set(Leader::ThisProcess);
     term.leadership.stop_requested().await;
     drop(shown);
@@ -191,16 +191,16 @@ async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch
 }
 
 /// Ends the term when it is dropped, so that no clone of the [`Election`] delays the release.
-struct Published(watch::Sender<State>);
+struct TermGuard(watch::Sender<State>);
 
-impl Published {
+impl TermGuard {
     fn new(state: watch::Sender<State>, term: Term) -> Self {
         state.send_modify(|state| state.term = Some(term));
         Self(state)
     }
 }
 
-impl Drop for Published {
+impl Drop for TermGuard {
     fn drop(&mut self) {
         self.0.send_modify(|state| {
             if let Some(term) = state.term.take() {
@@ -229,12 +229,12 @@ impl Election {
         W: FnOnce() -> F,
         F: Future,
     {
-        let (settled, run) = (
-            self.0.contact.settled.clone(),
+        let (role_known, run) = (
+            self.0.outage_tracker.role_known.clone(),
             self.run(async move { work().await }),
         );
         async move {
-            settled.cancelled().await;
+            role_known.cancelled().await;
             run.await
         }
     }
@@ -260,7 +260,7 @@ impl Election {
         let state = self.0.state.borrow();
         state
             .open_term()
-            .inspect(|term| term.leadership.vouch())
+            .inspect(|term| term.leadership.delay_release())
             .is_some()
     }
 
@@ -282,8 +282,8 @@ impl Election {
         state.mark_changed();
         let items = unfold(state, |mut state| async move {
             state.changed().await.ok()?;
-            let is_news = |state: &State| state.has_resigned || state.open_term().is_some();
-            let has_resigned = state.wait_for(is_news).await.ok()?.has_resigned;
+            let should_wake = |state: &State| state.has_resigned || state.open_term().is_some();
+            let has_resigned = state.wait_for(should_wake).await.ok()?.has_resigned;
             (!has_resigned).then_some(((), state))
         });
         Box::pin(items.fuse())

@@ -21,7 +21,7 @@ use super::{
     liveness::Liveness,
     permissions::Permissions,
     shutdown::Shutdown,
-    stream::{DeploymentMode, RegisteredStream, Role, StreamStatus, WORK_OF},
+    stream::{CURRENT_STREAM, DeploymentMode, RegisteredStream, Role, StreamStatus},
 };
 use crate::{
     lock::{InvalidInput, LockError, LockState, StreamName, pause_reason},
@@ -129,7 +129,7 @@ impl LeaderElectionCoordinator {
             .map(|watchdog| Arc::new(Liveness::new(watchdog, ttl)));
         Self {
             drain_timeout: elector.drain_timeout,
-            elector: Arc::new(elector.obeying_claims()),
+            elector: Arc::new(elector.with_placement()),
             streams: Mutex::default(),
             leaving: Arc::default(),
         }
@@ -388,10 +388,10 @@ impl LeaderElectionCoordinator {
     }
 
     fn is_called_by(&self, stream: &str) -> bool {
-        let is_it = |caller: &Arc<RegisteredStream>| {
+        let is_same_stream = |caller: &Arc<RegisteredStream>| {
             Arc::ptr_eq(&caller.elector, &self.elector) && caller.name.as_str() == stream
         };
-        WORK_OF.try_with(is_it).unwrap_or(false)
+        CURRENT_STREAM.try_with(is_same_stream).unwrap_or(false)
     }
 
     fn streams(&self) -> MutexGuard<'_, Registry> {

@@ -13,12 +13,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    contact::Contact,
     events::{ElectionEvent, Listener},
     instance::{Answer, Instance},
     leader::Leader,
     leadership::Leadership,
     liveness::Liveness,
+    outage::OutageTracker,
     queue::Queues,
     release::Releases,
     standby::Stall,
@@ -34,7 +34,7 @@ use crate::{
 const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 
 /// How long a call that gives up waits at least for the release of a lock that it may have acquired.
-const CLEAN_UP: Duration = Duration::from_secs(2);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Has the store and the settings for each kind of lock. Cheap to clone. [Choose an API](crate#choose-an-api) says how to go on.
 ///
@@ -57,7 +57,7 @@ pub struct LeaderElector {
     /// How long to wait while another instance holds the lock.
     pub(super) wait: Duration,
     /// How long the store may fail to answer, even if `wait` is over.
-    pub(super) patience: Duration,
+    pub(super) store_timeout: Duration,
     /// Whether the caller is `try_lead`, and so has a job.
     pub(super) tries_once: bool,
     /// Whether the work is known to end by itself, as a job or a plain lock does.
@@ -75,7 +75,7 @@ pub struct LeaderElector {
     /// Where a standby shows who leads.
     pub(super) leader: Option<watch::Sender<Leader>>,
     /// Only an `Election` has one.
-    pub(super) contact: Option<Arc<Contact>>,
+    pub(super) outage_tracker: Option<Arc<OutageTracker>>,
     pub(super) liveness: Option<Arc<Liveness>>,
     /// Only for callers that stop their work when a stream should move.
     pub(crate) replica: Option<Arc<Replica>>,
@@ -94,7 +94,7 @@ impl LeaderElector {
             min_hold: Duration::ZERO,
             grace_period: Duration::ZERO,
             wait: Duration::MAX,
-            patience: Duration::MAX,
+            store_timeout: Duration::MAX,
             tries_once: false,
             is_finite: false,
             crash_takeover: false,
@@ -106,7 +106,7 @@ impl LeaderElector {
             retry_warnings: Arc::default(),
             listener: Listener::default(),
             leader: None,
-            contact: None,
+            outage_tracker: None,
             liveness: None,
             replica: None,
             releases: Arc::default(),
@@ -271,7 +271,7 @@ impl LeaderElector {
     }
 
     /// From now on, leaderships are asked to stop if their stream is transferred or paused.
-    pub(crate) fn obeying_claims(mut self) -> Self {
+    pub(crate) fn with_placement(mut self) -> Self {
         let id = InstanceId::unique(&self.name).ok();
         let replica = |(notes, id)| Arc::new(Replica::new(notes, &id, &self.name));
         self.replica = self.locks.notes().zip(id).map(replica);
@@ -280,7 +280,7 @@ impl LeaderElector {
         self
     }
 
-    /// Call this after [`obeying_claims`](Self::obeying_claims). With `shares_load`, all such processes with this name count as one replica.
+    /// Call this after [`with_placement`](Self::with_placement). With `shares_load`, all such processes with this name count as one replica.
     pub(crate) fn spread(&self, shares_load: bool) {
         match &self.replica {
             Some(replica) => replica.spread(self.ttl, shares_load),
@@ -316,9 +316,9 @@ impl LeaderElector {
     }
 
     /// From now on, a call to lead fails with [`LockError::Held`] if another instance still leads after `wait`. A store that does not
-    /// answer gets `patience`, however short `wait` is, or more with a minimum hold. Then the call fails with the most useful error since the last answer.
-    pub(crate) fn wait_at_most(mut self, wait: Duration, patience: Duration) -> Self {
-        (self.wait, self.patience) = (wait, patience);
+    /// answer gets `store_timeout`, however short `wait` is, or more with a minimum hold. Then the call fails with the most useful error since the last answer.
+    pub(crate) fn wait_at_most(mut self, wait: Duration, store_timeout: Duration) -> Self {
+        (self.wait, self.store_timeout) = (wait, store_timeout);
         self
     }
 
@@ -342,10 +342,10 @@ impl LeaderElector {
         let (answer, limit) = tokio::select! {
             biased;
             answer = outcome(elected) => match answer {
-                Err(error) if !error.is_definite() => (Some(Err(error)), CLEAN_UP),
+                Err(error) if !error.is_definite() => (Some(Err(error)), CLEANUP_TIMEOUT),
                 answer => return Some(answer),
             },
-            () = stop => (None, CLEAN_UP.max(self.ttl.as_duration() / 8)),
+            () = stop => (None, CLEANUP_TIMEOUT.max(self.ttl.as_duration() / 8)),
         };
         let _ = timeout(limit, released.cancelled()).await;
         answer

@@ -44,11 +44,11 @@ pub enum ElectionEvent {
     },
 }
 
-type Function = dyn Fn(ElectionEvent) + Send + Sync;
+type Callback = dyn Fn(ElectionEvent) + Send + Sync;
 
 /// The program's function, if it has set one.
 #[derive(Clone, Default)]
-pub(super) struct Listener(Option<Arc<Function>>);
+pub(super) struct Listener(Option<Arc<Callback>>);
 
 impl Listener {
     /// The function may block, because it runs on the thread that also writes the log. It misses events if that falls behind.

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// An acquisition that was applied needs at least this time for its reply, whatever the TTL.
-const TRY_MIN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// A minimum hold, which lasts until `end`.
 pub(super) struct Hold {
@@ -38,13 +38,13 @@ impl Instance {
         let tries = async {
             let mut failures = 0;
             loop {
-                match self.ask_for(hold, Operation::Renew).await {
+                match self.request_hold(hold, Operation::Renew).await {
                     Ok(_) => return Extension::Done,
                     Err(LockError::NotHeld(NotHeld::Expired)) => return Extension::TooLate,
                     Err(error) if error.is_definite() => return Extension::Needless,
                     Err(_) => failures += 1,
                 }
-                sleep(self.pause(failures)).await;
+                sleep(self.retry_backoff(failures)).await;
             }
         };
         tokio::select! {
@@ -76,8 +76,8 @@ impl Instance {
             loop {
                 // The store's own limit follows from the long TTL. A request that is lost in the outage must not outlast it by that much.
                 match timeout(
-                    (self.ttl() / 2).max(TRY_MIN),
-                    self.ask_for(hold, Operation::Acquire),
+                    (self.ttl() / 2).max(REQUEST_TIMEOUT_MIN),
+                    self.request_hold(hold, Operation::Acquire),
                 )
                 .await
                 {
@@ -85,7 +85,7 @@ impl Instance {
                     Ok(Err(error)) if error.is_definite() => return Err(error),
                     _ => failures += 1,
                 }
-                sleep(self.pause(failures)).await;
+                sleep(self.retry_backoff(failures)).await;
             }
         };
         let answer = tokio::select! {
@@ -107,7 +107,7 @@ impl Instance {
         }
     }
 
-    async fn ask_for(&self, hold: &Hold, operation: Operation) -> Result<Option<Grant>, LockError> {
+    async fn request_hold(&self, hold: &Hold, operation: Operation) -> Result<Option<Grant>, LockError> {
         let report = WorkReport {
             is_minimum_hold: true,
             ..hold.report.clone()

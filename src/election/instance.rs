@@ -17,7 +17,7 @@ use super::{
     events::ElectionEvent,
     hold::{Extension, Hold},
     leadership::Leadership,
-    schedule::bounded,
+    schedule::clamp_backoff,
     stop::{Stop, StopReason},
     validity::LeadershipState,
     work::{Ending, Work},
@@ -109,10 +109,10 @@ impl Instance {
         let was_accepted = accepted.try_recv().is_ok();
         let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);
         let report = self.last_report(&work, valid_until.is_none(), was_stopped);
-        if let Some(vouched) = work.vouched() {
+        if let Some(last_leader_check) = work.last_leader_check() {
             // The program may still act on that answer, and gets the time that it has after a loss. The last grant covers it.
             let margin = self.ttl().saturating_sub(self.elector.ttl.holder_share());
-            self.clock().sleep_until(vouched + margin).await;
+            self.clock().sleep_until(last_leader_check + margin).await;
         }
         let hold = Hold {
             end: held_until,
@@ -163,7 +163,7 @@ impl Instance {
             biased;
             () = elected.closed() => {}
             // Boxed, so that other standbys keep no room for it.
-            () = async { Box::pin(join(self.show_leader(), self.follow_outages())).await; }, if self.elector.leader.is_some() => {}
+            () = async { Box::pin(join(self.publish_leader(), self.follow_outages())).await; }, if self.elector.leader.is_some() => {}
             answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);
@@ -229,8 +229,8 @@ impl Instance {
     }
 
     pub(super) fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
-        if let Some(contact) = &self.elector.contact {
-            contact.record(operation, began, error);
+        if let Some(outage_tracker) = &self.elector.outage_tracker {
+            outage_tracker.record(operation, began, error);
         }
         self.elector.listener.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),
@@ -241,9 +241,9 @@ impl Instance {
     }
 
     /// The pause before another try of a request other than a renewal.
-    pub(super) fn pause(&self, failures: u32) -> Duration {
+    pub(super) fn retry_backoff(&self, failures: u32) -> Duration {
         let ttl = self.ttl();
-        backoff(bounded(ttl / 24), bounded(ttl / 6), failures)
+        backoff(clamp_backoff(ttl / 24), clamp_backoff(ttl / 6), failures)
     }
 }
 

@@ -40,15 +40,15 @@ fn set(sender: &watch::Sender<Leader>, leader: Leader) {
 }
 
 /// Shows a leader until it is dropped.
-pub(super) struct Shown<'a>(pub(super) &'a watch::Sender<Leader>);
+pub(super) struct LeaderGuard<'a>(pub(super) &'a watch::Sender<Leader>);
 
-impl Shown<'_> {
+impl LeaderGuard<'_> {
     pub(super) fn set(&self, leader: Leader) {
         set(self.0, leader);
     }
 }
 
-impl Drop for Shown<'_> {
+impl Drop for LeaderGuard<'_> {
     fn drop(&mut self) {
         self.set(Leader::Unknown);
     }
@@ -56,11 +56,11 @@ impl Drop for Shown<'_> {
 
 impl Instance {
     /// Shows the holder of the lock while this instance stands by, if its elector wants that. Never completes.
-    pub(super) async fn show_leader(&self) {
+    pub(super) async fn publish_leader(&self) {
         let Some(leader) = &self.elector.leader else {
             return std::future::pending().await;
         };
-        let (shown, locks) = (Shown(leader), &self.elector.locks);
+        let (shown, locks) = (LeaderGuard(leader), &self.elector.locks);
         let show = |holder: Option<&str>| {
             let name = holder
                 .filter(|holder| pause_reason(holder).is_none())

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A release that waits longer than this for a clone logs a warning.
-const CLONE_PATIENCE: Duration = Duration::from_secs(5);
+const CLONE_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
     /// The leaderships inside whose [`Leadership::run`] the caller is.
@@ -209,13 +209,13 @@ impl Leadership {
     /// For a runner whose job was stopped. A service goes on elsewhere, but a run may stay half done.
     pub(crate) fn warn_of_stopped_job(&self) {
         let stream = self.0.stream.clone();
-        let sequel = if self.0.stop.has(StopReason::Moved) {
+        let suffix = if self.0.stop.has(StopReason::Moved) {
             ". A pause or a transfer leaves no minimum hold, so it may run again"
         } else {
             ""
         };
         emit(move || {
-            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete{sequel}");
+            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete{suffix}");
         });
     }
 
@@ -364,8 +364,8 @@ impl Leadership {
     }
 
     /// Records that the program was told that it leads, and may act on that without a clone. The release waits for it.
-    pub(super) fn vouch(&self) {
-        self.0.work.vouch(self.now());
+    pub(super) fn delay_release(&self) {
+        self.0.work.delay_release(self.now());
     }
 
     /// Whether the caller is inside [`run`](Self::run) of this leadership.
@@ -421,7 +421,7 @@ impl Leadership {
         // Not on the caller's runtime, because that may have no timers.
         let _warning = weak
             .clones_exist()
-            .then(|| AbortOnDropHandle::new(runtime.spawn(warn_of(weak, stream))));
+            .then(|| AbortOnDropHandle::new(runtime.spawn(warn_of_lingering_clone(weak, stream))));
         released.cancelled().await;
     }
 }
@@ -440,8 +440,8 @@ impl Drop for Shared {
     }
 }
 
-async fn warn_of(leadership: WeakLeadership, stream: StreamName) {
-    sleep(CLONE_PATIENCE).await;
+async fn warn_of_lingering_clone(leadership: WeakLeadership, stream: StreamName) {
+    sleep(CLONE_WARNING_DELAY).await;
     if leadership.clones_exist() {
         emit(move || {
             tracing::warn!(

@@ -10,7 +10,6 @@
 // Each call of `lead` is one task, in `instance`, `standby`, `renewal` and `release`: it acquires, renews and releases the lock.
 
 mod campaign;
-mod contact;
 mod control;
 mod coordinator;
 mod elector;
@@ -22,6 +21,7 @@ mod instance;
 mod leader;
 mod leadership;
 mod liveness;
+mod outage;
 mod permissions;
 mod queue;
 mod release;

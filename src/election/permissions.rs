@@ -24,7 +24,7 @@ use crate::{
 
 /// How long a process without an answer is unready. It outlasts a sidecar proxy that starts late. After that, an outage of the store
 /// must not take down what the process does as a standby.
-const PATIENCE: Duration = Duration::from_secs(15);
+const UNREADY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The first backoff is short, because an API server learns of a new Role only after a moment.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -57,7 +57,10 @@ impl Permissions {
         let state = Arc::new(Mutex::new(State::Waiting));
         let (shared, stream) = (Arc::clone(&state), stream.clone());
         let task = locks.clock().runtime().spawn(async move {
-            tokio::join!(ask(&*backend, &stream, &shared), stop_waiting(&shared));
+            tokio::join!(
+                check_until_granted(&*backend, &stream, &shared),
+                stop_waiting(&shared)
+            );
         });
         Self {
             state,
@@ -76,7 +79,7 @@ impl Permissions {
 }
 
 /// Asks until nothing is missing. A check without an answer changes nothing, so it lifts no denial either.
-async fn ask(backend: &dyn Backend, stream: &StreamName, state: &Mutex<State>) {
+async fn check_until_granted(backend: &dyn Backend, stream: &StreamName, state: &Mutex<State>) {
     let (mut failures, mut last_logged) = (0_u32, LastLogged::default());
     while let Err(error) = backend.check_permissions(stream).await {
         let stream = stream.clone();
@@ -103,7 +106,7 @@ async fn ask(backend: &dyn Backend, stream: &StreamName, state: &Mutex<State>) {
 }
 
 async fn stop_waiting(state: &Mutex<State>) {
-    sleep(PATIENCE).await;
+    sleep(UNREADY_TIMEOUT).await;
     let mut state = lock(state);
     if matches!(*state, State::Waiting) {
         *state = State::NotDenied;

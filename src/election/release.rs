@@ -20,11 +20,11 @@ use crate::{
 
 /// How long a shutdown tries while it gets only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and they would
 /// retry until they are killed. A binding that is only replaced is back within this time.
-const DENIAL_LIMIT: Duration = Duration::from_secs(5);
+const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shared by the releases of an elector and its clones.
 pub(super) struct Releases {
-    pub(super) under_way: TaskTracker,
+    pub(super) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
     /// Since when all tries are denied, and the latest status. A coordinator stops its streams in turn, so separate waits would add up.
     denied: Mutex<Option<(Instant, StatusCode)>>,
@@ -32,11 +32,11 @@ pub(super) struct Releases {
 
 impl Default for Releases {
     fn default() -> Self {
-        let under_way = TaskTracker::new();
+        let in_flight = TaskTracker::new();
         // `wait` completes whenever a closed tracker is empty.
-        under_way.close();
+        in_flight.close();
         Self {
-            under_way,
+            in_flight,
             is_shutting_down: AtomicBool::new(false),
             denied: Mutex::default(),
         }
@@ -48,7 +48,7 @@ impl Releases {
         self.is_shutting_down.store(true, Relaxed);
     }
 
-    /// Records the result of a try, and returns how much of [`DENIAL_LIMIT`] is left. `Duration::MAX` if that limit does not apply.
+    /// Records the result of a try, and returns how much of [`DENIAL_TIMEOUT`] is left. `Duration::MAX` if that limit does not apply.
     fn time_left_after(&self, error: Option<&LockError>) -> Duration {
         if !self.is_shutting_down.load(Relaxed) {
             return Duration::MAX;
@@ -64,16 +64,16 @@ impl Releases {
         let since = denied.map_or_else(Instant::now, |(since, _)| since);
         *denied = status.map(|status| (since, status));
         match status {
-            Some(_) => DENIAL_LIMIT.saturating_sub(since.elapsed()),
+            Some(_) => DENIAL_TIMEOUT.saturating_sub(since.elapsed()),
             None => Duration::MAX,
         }
     }
 }
 
 impl Instance {
-    /// Releases the lock. Tries again until the lock would have expired anyway, or until a shutdown has reached [`DENIAL_LIMIT`].
+    /// Releases the lock. Tries again until the lock would have expired anyway, or until a shutdown has reached [`DENIAL_TIMEOUT`].
     pub(super) async fn release(&self, report: &WorkReport, is_held: bool) {
-        let _under_way = self.elector.releases.under_way.token();
+        let _in_flight = self.elector.releases.in_flight.token();
         let clock = self.clock();
         let expired = clock.now() + self.ttl();
         let mut was_refused = None;
@@ -93,24 +93,24 @@ impl Instance {
             let stream = self.stream.clone();
             // A time-out must not hide a missing right.
             let is_refused = matches!(error, LockError::ActionRequired(_));
-            let is_news = was_refused.replace(is_refused) != Some(is_refused);
-            if is_held && is_news {
-                let what = "could not release the lock, so standbys may wait until it expires";
-                self.elector.retry_warnings.log(&stream, &error, what);
+            let is_new_error = was_refused.replace(is_refused) != Some(is_refused);
+            if is_held && is_new_error {
+                let message = "could not release the lock, so standbys may wait until it expires";
+                self.elector.retry_warnings.log(&stream, &error, message);
             } else {
-                let sequel = if time_left.is_zero() {
+                let suffix = if time_left.is_zero() {
                     "giving up"
                 } else {
                     "trying again"
                 };
                 emit(
-                    move || tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, {sequel}"),
+                    move || tracing::debug!(target: ELECTION, %stream, %error, "could not release the lock, {suffix}"),
                 );
             }
             if time_left.is_zero() {
                 return;
             }
-            sleep(self.pause(failures).min(time_left)).await;
+            sleep(self.retry_backoff(failures).min(time_left)).await;
         }
     }
 }

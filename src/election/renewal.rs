@@ -124,7 +124,7 @@ impl Instance {
     ) -> Option<Moment> {
         let clock = self.clock();
         work.stall(clock.now(), watchdog);
-        self.let_standbys_go_first();
+        self.record_stall();
         state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
         self.report_lost(state, stop);
         let last = state.borrow().grant.clone();
@@ -138,7 +138,7 @@ impl Instance {
                 Some(Err(error)) if error.is_definite() => valid_until = None,
                 // Without work, the release carries the report.
                 Some(Err(_)) if !state.is_closed() => {
-                    sleep(self.pause(failures)).await;
+                    sleep(self.retry_backoff(failures)).await;
                     continue;
                 }
                 _ => {}
@@ -176,7 +176,7 @@ impl Instance {
     }
 
     /// When a renewal, and the pause after it, must end: for the last try, or after that with the `last` grant.
-    fn end_of_try(&self, last: &Grant, is_last_try: bool) -> Moment {
+    fn try_deadline(&self, last: &Grant, is_last_try: bool) -> Moment {
         if is_last_try {
             last.valid_until
         } else {
@@ -191,7 +191,7 @@ impl Instance {
         if failures > 0 {
             let due = clock.now() + retry_after(self.elector.ttl, failures);
             return clock
-                .sleep_until(due.min(self.end_of_try(last, is_last_try)))
+                .sleep_until(due.min(self.try_deadline(last, is_last_try)))
                 .await;
         }
         let due = first_try(last, self.elector.ttl, self.elector.grace_period);
@@ -217,7 +217,7 @@ impl Instance {
         let began = Instant::now();
         let answer = tokio::select! {
             biased;
-            () = self.clock().sleep_until(self.end_of_try(last, is_last_try)) => {
+            () = self.clock().sleep_until(self.try_deadline(last, is_last_try)) => {
                 if self.clock().now() >= last.valid_until {
                     return None;
                 }

@@ -19,7 +19,7 @@ pub(super) fn first_try(last: &Grant, ttl: Ttl, grace_period: Duration) -> Momen
 /// How long to wait after this many failures in a row: a 30th of the TTL at first, then twice and four times as long. If all leaders
 /// repeated their requests quickly, a busy API server would not recover.
 pub(super) fn retry_after(ttl: Ttl, failures: u32) -> Duration {
-    bounded(ttl.as_duration() / 30 * (1 << (failures.clamp(1, 3) - 1)))
+    clamp_backoff(ttl.as_duration() / 30 * (1 << (failures.clamp(1, 3) - 1)))
 }
 
 /// When to try once more, whatever became of earlier tries.
@@ -30,8 +30,8 @@ pub(super) fn last_try(last: &Grant, ttl: Ttl, grace_period: Duration) -> Moment
 
 /// At most 5 s, because with a TTL of an hour, a free lock would otherwise stay free for minutes. At least 10 ms, so that a tiny TTL
 /// causes no flood of requests.
-pub(super) fn bounded(pause: Duration) -> Duration {
-    pause.clamp(Duration::from_millis(10), Duration::from_secs(5))
+pub(super) fn clamp_backoff(delay: Duration) -> Duration {
+    delay.clamp(Duration::from_millis(10), Duration::from_secs(5))
 }
 
 #[cfg(test)]

@@ -20,11 +20,11 @@ pub(super) struct Shutdown {
     /// When the latest call of `shutdown` was made, and its limit.
     call: watch::Sender<Option<(Instant, Duration)>>,
     /// Cancelled when work must be dropped, so that its lock is released within the limit.
-    pub(super) cut_off: CancellationToken,
+    pub(super) abort_work: CancellationToken,
 }
 
 /// A stream whose work runs. Dropping this asks it to stop.
-pub(super) struct Working {
+pub(super) struct RunningStream {
     pub(super) stop: DropGuard,
     pub(super) stopped: CancellationToken,
     /// `None` if the program has not chosen one.
@@ -49,47 +49,47 @@ impl Shutdown {
     }
 
     /// Asks the streams to stop, each when no more `releases` are under way. Hand-overs overlap only as far as `limit` requires.
-    pub(super) async fn stop_in_turn(
+    pub(super) async fn stop_staggered(
         &self,
-        streams: Vec<Working>,
+        streams: Vec<RunningStream>,
         releases: &TaskTracker,
         ttl: Duration,
         limit: Duration,
     ) {
         let drain_limit = limit / 10 * 9;
-        let cut_off = self.cut_off.clone();
+        let abort_work = self.abort_work.clone();
         // A task, because the caller may drop this future.
         tokio::spawn(async move {
             sleep(drain_limit).await;
-            cut_off.cancel();
+            abort_work.cancel();
         });
 
         let count = u32::try_from(streams.len()).unwrap_or(u32::MAX).max(1);
         // Work that ends slowly puts no load on the store, so all of it together delays the others by no more than this.
-        let all_turns = limit.min(ttl) / 10;
+        let wait_budget = limit.min(ttl) / 10;
         // If the limit cuts the default short anyway, the time is better spent on pacing.
         let default = Some(ttl).filter(|ttl| *ttl < drain_limit);
         let drain = streams
             .iter()
             .filter_map(|stream| stream.drain_timeout.or(default))
             .max();
-        let all_asked = drain_limit
+        let stop_window = drain_limit
             .saturating_sub(drain.unwrap_or_default().max(limit / 10))
-            .max(all_turns);
+            .max(wait_budget);
 
         let begin = Instant::now();
         let until = |end: Duration| end.saturating_sub(begin.elapsed());
-        let mut end_of_turn = Duration::ZERO;
+        let mut slot_end = Duration::ZERO;
         // Nothing is hurried in the first third, so that the store can catch up after a burst of renewals.
-        let mut latest = all_asked / 3;
+        let mut latest = stop_window / 3;
         for stream in streams {
             drop(stream.stop);
-            end_of_turn += all_turns / count;
-            latest += all_asked / 3 * 2 / count;
-            wait(until(end_of_turn.min(latest)), stream.stopped.cancelled()).await;
+            slot_end += wait_budget / count;
+            latest += stop_window / 3 * 2 / count;
+            wait(until(slot_end.min(latest)), stream.stopped.cancelled()).await;
             let waiting = Instant::now();
             wait(until(latest), releases.wait()).await;
-            end_of_turn += waiting.elapsed();
+            slot_end += waiting.elapsed();
         }
     }
 }

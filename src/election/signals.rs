@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 /// Suits a Pod's default grace period of 30 s.
-const SHUTDOWN: Duration = Duration::from_secs(25);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Listens from now on. The future completes on SIGTERM or Ctrl-C.
 pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
@@ -29,5 +29,5 @@ pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
 /// A shutdown gives the work nine tenths of its limit, and that must cover a drain timeout which the program has chosen.
 pub(super) fn shutdown_limit(drain_timeout: Option<Duration>) -> Duration {
     let drain = drain_timeout.unwrap_or_default();
-    drain.saturating_add(drain / 8).max(SHUTDOWN)
+    drain.saturating_add(drain / 8).max(SHUTDOWN_TIMEOUT)
 }

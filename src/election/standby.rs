@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     instance::Instance,
     queue::Waiter,
-    schedule::{bounded, last_try},
+    schedule::{clamp_backoff, last_try},
 };
 use crate::{
     lock::{Grant, LockError, LockRequest, Moment, Operation, WorkReport, granted, send},
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// A job outlasts an outage for half its minimum hold, and at most this long. Later, it could follow the hold of another replica.
-const JOB_PATIENCE_MAX: Duration = Duration::from_secs(60);
+const JOB_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ pub(super) struct Stall {
     expires: Moment,
     released: CancellationToken,
     /// Later takeovers must be as quick as ever.
-    forgotten: Moment,
+    forget_at: Moment,
 }
 
 /// The subject of a standby's last log line: the holder, or `None` for a problem, whose text may differ each time.
@@ -51,7 +51,7 @@ impl Instance {
     ) -> Result<Grant, LockError> {
         let clock = self.clock();
         let deadline = clock.now() + self.elector.wait;
-        let too_late = clock.now() + (self.elector.min_hold / 2).min(JOB_PATIENCE_MAX);
+        let job_deadline = clock.now() + (self.elector.min_hold / 2).min(JOB_RETRY_MAX);
         let (mut logged, mut has_asked) = (Logged::default(), false);
         let mut waiter = Waiter::new(&self.elector.queues, &self.stream);
         loop {
@@ -60,18 +60,35 @@ impl Instance {
                 // A standby sends nothing, so it could mistake an outage for another leader. Only a last try may say `Held`.
                 select! {
                     // Boxed, so that the task keeps no room for it while it leads.
-                    () = Box::pin(self.wait_for_turn(&mut waiter, seat, has_asked)) => {}
+                    () = Box::pin(self.wait_before_acquire(&mut waiter, seat, has_asked)) => {}
                     () = clock.sleep_until(deadline) => {}
                 }
             }
-            let mut answer = Box::pin(self.ask(&waiter, deadline, too_late, was_refused, &mut logged)).await;
-            if answer.as_ref().is_ok_and(|grant| self.is_half_over(grant)) {
+            let mut answer = Box::pin(self.acquire_with_retries(
+                &waiter,
+                deadline,
+                job_deadline,
+                was_refused,
+                &mut logged,
+            ))
+            .await;
+            if answer
+                .as_ref()
+                .is_ok_and(|grant| self.is_too_late_to_renew(grant))
+            {
                 log_wait(
                     &self.stream,
                     "the lock was granted late, and is acquired again before the work begins",
                 );
                 // Only once, because on a slow store each grant is like that.
-                answer = Box::pin(self.ask(&waiter, deadline, too_late, was_refused, &mut logged)).await;
+                answer = Box::pin(self.acquire_with_retries(
+                    &waiter,
+                    deadline,
+                    job_deadline,
+                    was_refused,
+                    &mut logged,
+                ))
+                .await;
             }
             match answer {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
@@ -84,12 +101,12 @@ impl Instance {
     }
 
     /// Whether a first renewal that is as slow as the acquisition would be too late. The work would then begin, and lose its lock.
-    fn is_half_over(&self, grant: &Grant) -> bool {
+    fn is_too_late_to_renew(&self, grant: &Grant) -> bool {
         let now = self.clock().now();
         last_try(grant, self.elector.ttl, self.elector.grace_period).since(now) < now.since(grant.sent)
     }
 
-    async fn wait_for_turn(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
+    async fn wait_before_acquire(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
         waiter
             .wait(
                 has_asked,
@@ -97,7 +114,7 @@ impl Instance {
             )
             .await;
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
-        if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forgotten) {
+        if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forget_at) {
             log_wait(
                 &self.stream,
                 "its work has stalled in this process, so other replicas get a head start",
@@ -105,7 +122,7 @@ impl Instance {
             // The head start must not be over before the lock is free.
             let expiry = self.clock().sleep_until(stall.expires);
             stall.released.run_until_cancelled(expiry).await;
-            sleep(bounded(self.ttl() / 3)).await;
+            sleep(clamp_backoff(self.ttl() / 3)).await;
         }
         if let Some(seat) = seat {
             seat.wait_for_turn(&self.stream, &self.id).await;
@@ -113,32 +130,32 @@ impl Instance {
     }
 
     /// Call this when the work has stalled.
-    pub(super) fn let_standbys_go_first(&self) {
+    pub(super) fn record_stall(&self) {
         let (mut stalls, now) = (lock(&self.elector.stalls), self.clock().now());
-        stalls.retain(|_, stall| now < stall.forgotten);
+        stalls.retain(|_, stall| now < stall.forget_at);
         let stall = Stall {
             expires: now + self.ttl(),
             released: self.released.clone(),
-            forgotten: now + self.ttl() * 2,
+            forget_at: now + self.ttl() * 2,
         };
         stalls.insert(self.stream.clone(), stall);
     }
 
     /// Sends requests until one has a definite answer. Gives up with the most useful error if a person must solve a problem, or if
-    /// the `deadline` has passed and the store has had its time. A store that is only silent has at least until `too_late`.
-    async fn ask(
+    /// the `deadline` has passed and the store has had its time. A store that is only silent has at least until `job_deadline`.
+    async fn acquire_with_retries(
         &self,
         waiter: &Waiter<'_>,
         deadline: Moment,
-        too_late: Moment,
+        job_deadline: Moment,
         was_refused: &mut bool,
         logged: &mut Logged,
     ) -> Result<Grant, LockError> {
         let began = Instant::now();
-        let limit = deadline.max(self.clock().now() + self.elector.patience);
+        let limit = deadline.max(self.clock().now() + self.elector.store_timeout);
         // It has a limit of its own, so that a closed connection does not keep a refusal out of the log.
         let mut logged_action = Logged::default();
-        let (mut standing, mut action_required_since, mut failures) = (None, None, 0);
+        let (mut best_error, mut action_required_since, mut failures) = (None, None, 0);
         let tries = async {
             loop {
                 let asked = Instant::now();
@@ -189,21 +206,21 @@ impl Instance {
                     self.log_standby(logged, &error);
                 }
                 failures += 1;
-                let pause = self.pause(failures);
+                let delay = self.retry_backoff(failures);
                 log_wait(
                     &self.stream,
-                    format_args!("the last try has failed. The next one is in {pause:.1?}: {error}"),
+                    format_args!("the last try has failed. The next one is in {delay:.1?}: {error}"),
                 );
-                standing = Some(error.after(standing.take()));
-                sleep(pause).await;
+                best_error = Some(error.after(best_error.take()));
+                sleep(delay).await;
             }
         };
         select! {
             biased;
             answer = tries => return answer,
-            () = self.clock().sleep_until(limit.max(too_late)) => {}
+            () = self.clock().sleep_until(limit.max(job_deadline)) => {}
         }
-        Err(standing.unwrap_or_else(|| {
+        Err(best_error.unwrap_or_else(|| {
             LockError::Unknown(format!(
                 "the store does not respond, or needs more than {:.0?} for a lock. `leasewarden doctor` looks for the reason",
                 began.elapsed()

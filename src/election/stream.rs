@@ -111,7 +111,7 @@ pub(super) struct RegisteredStream {
 
 tokio::task_local! {
     /// The stream inside whose work the caller is.
-    pub(super) static WORK_OF: Arc<RegisteredStream>;
+    pub(super) static CURRENT_STREAM: Arc<RegisteredStream>;
 }
 
 impl RegisteredStream {
@@ -229,13 +229,17 @@ impl RegisteredStream {
             let work = pin!(async { (stream.work)(guard.clone()).await });
             guard.run(work).await
         };
-        let mut work = AbortOnDropHandle::new(tokio::spawn(WORK_OF.scope(Arc::clone(self), work)));
+        let mut work = AbortOnDropHandle::new(tokio::spawn(CURRENT_STREAM.scope(Arc::clone(self), work)));
         let stopped = async {
             tokio::select! {
                 () = stop.cancelled() => leadership.stop().request(StopReason::Shutdown),
                 () = leadership.stop().requested() => {}
             }
-            let _ = Box::pin(timeout(self.drain_timeout(), self.shutdown.cut_off.cancelled())).await;
+            let _ = Box::pin(timeout(
+                self.drain_timeout(),
+                self.shutdown.abort_work.cancelled(),
+            ))
+            .await;
         };
         let ended = || {
             // Work may stop its own stream and return at once, or be stopped while it already drains.
@@ -266,7 +270,7 @@ impl RegisteredStream {
 
     fn warn_of_dropped_work(&self) {
         let (stream, drain) = (self.name.clone(), self.drain_timeout());
-        let advice = if self.shutdown.cut_off.is_cancelled() {
+        let advice = if self.shutdown.abort_work.is_cancelled() {
             "the limit of the shutdown. To give it more time, raise drain_timeout, and the limit if you pass one".to_owned()
         } else if drain.is_zero() {
             // The program wants its work dropped.

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// How many streams may warn within [`LOG_AGAIN`].
-const STREAMS: usize = 3;
+const MAX_STREAMS: usize = 3;
 
 /// Shared by an elector and its clones. Each message has its own streams, so that standbys do not hide a leader.
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl State {
         if self.warning.iter().any(|(known, _)| known == stream) {
             return true;
         }
-        let has_room = self.warning.len() < STREAMS;
+        let has_room = self.warning.len() < MAX_STREAMS;
         if has_room {
             self.warning.push((stream.clone(), Instant::now()));
         }

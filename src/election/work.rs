@@ -21,7 +21,7 @@ use crate::{
 /// healthy in between. With more, one lost node would look like a lasting fault.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(60);
 /// A problem is reported once it has lasted this long. A retry or a new primary is no reason to show a stream as failing.
-const LASTING: Duration = Duration::from_secs(10);
+const PROBLEM_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// How the work of a leadership has ended. Its runner says that once, with [`Leadership::end`](super::Leadership::end).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,15 +61,15 @@ impl Ending {
 #[derive(Debug)]
 pub(super) struct Work {
     began: Moment,
-    /// When it last showed progress, in nanoseconds since `began`. It is no part of `facts`, because it may change with each event.
+    /// When it last showed progress, in nanoseconds since `began`. It is no part of `state`, because it may change with each event.
     progress: AtomicU64,
-    facts: Mutex<Facts>,
+    state: Mutex<State>,
     /// Asks for a renewal now, because its report must not wait.
     pub(super) urgent: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Facts {
+struct State {
     has_ended: bool,
     outcome: Option<Outcome>,
     /// The first failure. The work may still run.
@@ -86,7 +86,7 @@ struct Facts {
     lag: Option<(Moment, Duration)>,
     skips: Option<Skips>,
     /// When `Election::is_leader` last returned true.
-    vouched: Option<Moment>,
+    last_leader_check: Option<Moment>,
     /// How long a clone may outlive the loss of the lock, before the instance ends without a release. `None` is without a limit.
     drain_timeout: Option<Duration>,
 }
@@ -96,7 +96,7 @@ impl Work {
         Self {
             began,
             progress: AtomicU64::new(0),
-            facts: Mutex::default(),
+            state: Mutex::default(),
             urgent: Notify::new(),
         }
     }
@@ -112,42 +112,42 @@ impl Work {
 
     /// When the work has stalled, or will without further progress. Never, once it has ended in another way.
     pub(super) fn stalls_at(&self, watchdog: Duration) -> Moment {
-        let facts = lock(&self.facts);
-        match facts.stalled {
+        let state = lock(&self.state);
+        match state.stalled {
             Some(stalled) => stalled,
-            None if facts.has_ended => Moment::NEVER,
+            None if state.has_ended => Moment::NEVER,
             None => self.last_progress() + watchdog,
         }
     }
 
     pub(super) fn stall(&self, now: Moment, watchdog: Duration) {
-        lock(&self.facts).stalled = Some(now);
+        lock(&self.state).stalled = Some(now);
         self.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
         self.end(Ending::Stalled);
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        lock(&self.facts).has_ended
+        lock(&self.state).has_ended
     }
 
     pub(super) fn fail(&self, why: Message) {
-        let mut facts = lock(&self.facts);
-        if facts.outcome.is_none() {
-            facts.failure.get_or_insert(why);
+        let mut state = lock(&self.state);
+        if state.outcome.is_none() {
+            state.failure.get_or_insert(why);
         }
     }
 
     /// The first outcome counts, and a failure stays one.
     pub(super) fn end(&self, ending: Ending) {
-        let mut facts = lock(&self.facts);
-        if facts.outcome.is_some() {
+        let mut state = lock(&self.state);
+        if state.outcome.is_some() {
             return;
         }
         let (outcome, why) = ending.into_parts();
-        facts.has_ended = true;
-        facts.failure = facts.failure.take().or(why);
-        let has_failed = facts.failure.is_some() && outcome != Some(Outcome::Stalled);
-        facts.outcome = if has_failed {
+        state.has_ended = true;
+        state.failure = state.failure.take().or(why);
+        let has_failed = state.failure.is_some() && outcome != Some(Outcome::Stalled);
+        state.outcome = if has_failed {
             Some(Outcome::Failed)
         } else {
             outcome
@@ -155,52 +155,52 @@ impl Work {
     }
 
     pub(super) fn suspect(&self, now: Moment, why: &'static str) {
-        lock(&self.facts).suspected = Some((now, why));
+        lock(&self.state).suspected = Some((now, why));
     }
 
     /// The suspected cause, if the work ends now.
     pub(super) fn suspected(&self, now: Moment) -> Option<&'static str> {
-        let (at, why) = lock(&self.facts).suspected?;
+        let (at, why) = lock(&self.state).suspected?;
         // A program may catch a panic or an error, and go on. Then it has shown progress since, or has led for a while longer.
         (at >= self.last_progress() && now.since(at) < RECOVERY).then_some(why)
     }
 
     pub(super) fn set_problem(&self, now: impl FnOnce() -> Moment, problem: Option<&'static str>) {
-        let mut facts = lock(&self.facts);
-        let since = facts.problem.map(|(since, _)| since);
-        facts.problem = problem.map(|problem| (since.unwrap_or_else(now), problem));
+        let mut state = lock(&self.state);
+        let since = state.problem.map(|(since, _)| since);
+        state.problem = problem.map(|problem| (since.unwrap_or_else(now), problem));
     }
 
     pub(super) fn moved(&self, now: Moment) {
-        lock(&self.facts).moved.get_or_insert(now);
+        lock(&self.state).moved.get_or_insert(now);
     }
 
     pub(super) fn set_lag(&self, now: Moment, lag: Duration) {
-        lock(&self.facts).lag = Some((now, lag));
+        lock(&self.state).lag = Some((now, lag));
     }
 
     pub(super) fn add_skips(&self, wall: SystemTime, count: u64) {
-        let mut facts = lock(&self.facts);
-        let skips = facts.skips.get_or_insert_default();
+        let mut state = lock(&self.state);
+        let skips = state.skips.get_or_insert_default();
         skips.count = skips.count.saturating_add(count);
         skips.last_at = Timestamp::try_from(wall).unwrap_or_default().as_second();
     }
 
-    pub(super) fn vouch(&self, now: Moment) {
-        let mut facts = lock(&self.facts);
-        facts.vouched = facts.vouched.max(Some(now));
+    pub(super) fn delay_release(&self, now: Moment) {
+        let mut state = lock(&self.state);
+        state.last_leader_check = state.last_leader_check.max(Some(now));
     }
 
-    pub(super) fn vouched(&self) -> Option<Moment> {
-        lock(&self.facts).vouched
+    pub(super) fn last_leader_check(&self) -> Option<Moment> {
+        lock(&self.state).last_leader_check
     }
 
     pub(super) fn set_drain_timeout(&self, timeout: Duration) {
-        lock(&self.facts).drain_timeout = Some(timeout);
+        lock(&self.state).drain_timeout = Some(timeout);
     }
 
     pub(super) fn drain_timeout(&self) -> Option<Duration> {
-        lock(&self.facts).drain_timeout
+        lock(&self.state).drain_timeout
     }
 
     /// The last clone of the leadership is gone. `otherwise` counts unless an outcome is known.
@@ -211,36 +211,38 @@ impl Work {
         });
     }
 
-    /// Whether a move has waited for `patience`, and the work neither ends nor shows progress. With a watchdog, work that has shown
+    /// Whether a move has waited for `timeout`, and the work neither ends nor shows progress. With a watchdog, work that has shown
     /// progress since is left to that.
-    pub(super) fn blocks_move(&self, now: Moment, patience: Duration, is_watched: bool) -> bool {
-        let (facts, progress) = (lock(&self.facts), self.last_progress());
+    pub(super) fn blocks_move(&self, now: Moment, timeout: Duration, is_watched: bool) -> bool {
+        let (state, progress) = (lock(&self.state), self.last_progress());
         let is_silent =
-            |moved: Moment| now.since(moved.max(progress)) >= patience && !(is_watched && progress > moved);
-        !facts.has_ended && facts.moved.is_some_and(is_silent)
+            |moved: Moment| now.since(moved.max(progress)) >= timeout && !(is_watched && progress > moved);
+        !state.has_ended && state.moved.is_some_and(is_silent)
     }
 
     pub(super) fn report(&self, now: Moment, watchdog: Option<Duration>) -> WorkReport {
         // Work that hangs at each start must not look healthy while a long watchdog waits.
-        let well_until = if watchdog.is_some() {
+        let healthy_until = if watchdog.is_some() {
             self.last_progress()
         } else {
             now
         };
-        let facts = lock(&self.facts);
-        let lasting = facts.problem.filter(|(since, _)| now.since(*since) >= LASTING);
-        let problem = facts
+        let state = lock(&self.state);
+        let lasting = state
+            .problem
+            .filter(|(since, _)| now.since(*since) >= PROBLEM_THRESHOLD);
+        let problem = state
             .failure
             .clone()
             .or(lasting.map(|(_, problem)| Message::new(problem)));
-        let is_well = facts.outcome.is_none() && problem.is_none();
+        let is_healthy = state.outcome.is_none() && problem.is_none();
         WorkReport {
-            outcome: facts.outcome,
+            outcome: state.outcome,
             problem,
-            has_recovered: is_well && well_until.since(self.began) >= RECOVERY,
+            has_recovered: is_healthy && healthy_until.since(self.began) >= RECOVERY,
             watchdog,
-            lag: facts.lag.map(|(at, lag)| lag.saturating_add(now.since(at))),
-            skips: facts.skips,
+            lag: state.lag.map(|(at, lag)| lag.saturating_add(now.since(at))),
+            skips: state.skips,
             ..WorkReport::default()
         }
     }

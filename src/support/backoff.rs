@@ -16,7 +16,7 @@ pub(crate) fn backoff(first: Duration, longest: Duration, failures: u32) -> Dura
         .with_max_times(failures.clamp(1, 32) as usize)
         .build()
         .last()
-        .map_or(longest, |pause| pause.min(longest))
+        .map_or(longest, |delay| delay.min(longest))
 }
 
 #[cfg(test)]
@@ -28,8 +28,8 @@ mod tests {
         fastrand::seed(1);
         for (failures, most) in [(0, 2), (1, 2), (2, 4), (3, 8), (4, 10), (u32::MAX, 10)] {
             let most = Duration::from_secs(most);
-            let pause = backoff(Duration::from_secs(2), Duration::from_secs(10), failures);
-            assert!((most / 2..=most).contains(&pause), "{failures}: {pause:?}");
+            let delay = backoff(Duration::from_secs(2), Duration::from_secs(10), failures);
+            assert!((most / 2..=most).contains(&delay), "{failures}: {delay:?}");
         }
     }
 }

@@ -217,7 +217,7 @@ impl Election {
         mut controller: impl FnMut() -> F,
     ) -> Result<(), ControllerError> {
         loop {
-            let recovery = self.0.contact.next_recovery();
+            let recovery = self.0.outage_tracker.next_recovery();
             let running = REPLACED.scope(recovery.clone(), async { controller().await });
             select! {
                 biased;

@@ -15,7 +15,7 @@ use crate::election::simulation::{Outage, Store, secs};
 
 const STREAMS: [&str; 3] = ["a", "b", "everywhere"];
 /// Longer than a drain, a release during an outage, and the longest pause together.
-const PATIENCE: Duration = Duration::from_secs(150);
+const CALL_TIMEOUT: Duration = Duration::from_secs(150);
 
 struct World {
     store: Arc<Store>,
@@ -118,10 +118,10 @@ impl World {
         let limit = if fastrand::u8(..4) == 0 {
             a_while()
         } else {
-            PATIENCE
+            CALL_TIMEOUT
         };
         let has_returned = timeout(limit, call).await.is_ok();
-        self.check(has_returned || limit < PATIENCE, format!("{name} hangs"));
+        self.check(has_returned || limit < CALL_TIMEOUT, format!("{name} hangs"));
     }
 
     async fn call(self: Arc<Self>) {
@@ -220,7 +220,7 @@ async fn after_any_calls_every_stream_is_worked_on_or_released() {
             sleep(a_while()).await;
         }
         world.is_calm.store(true, Relaxed);
-        sleep(PATIENCE + secs(1.0)).await;
+        sleep(CALL_TIMEOUT + secs(1.0)).await;
         world.check_settled().await;
         world.store.state().next_outage = None;
         for coordinator in &world.replicas {

@@ -11,7 +11,7 @@ use super::{CoordinatorError, Entry, LeaderElectionCoordinator, Run};
 use crate::{
     election::{
         Role,
-        shutdown::Working,
+        shutdown::RunningStream,
         signals::{shutdown_limit, stop_signal},
     },
     lock::StreamName,
@@ -110,7 +110,7 @@ impl LeaderElectionCoordinator {
 
     async fn cancel_work_on(&self, signal: impl Future<Output = io::Result<()>>) -> Infallible {
         if signal.await.is_ok() {
-            self.streams().shutdown.cut_off.cancel();
+            self.streams().shutdown.abort_work.cancel();
             for (_, run) in self.runs() {
                 run.stop.cancel();
             }
@@ -165,7 +165,7 @@ impl LeaderElectionCoordinator {
                 if self.is_called_by(name.as_str()) {
                     stop_of_caller = Some(stop);
                 } else if matches!(stream.status.borrow().role, Role::Leader | Role::AllInstances) {
-                    working.push(Working {
+                    working.push(RunningStream {
                         stop,
                         stopped: run.stopped.clone(),
                         drain_timeout: stream.drain_timeout,
@@ -180,7 +180,7 @@ impl LeaderElectionCoordinator {
             self.elector.leave(limit / 10).await;
             let ttl = self.elector.ttl.as_duration();
             shutdown
-                .stop_in_turn(working, &self.elector.releases.under_way, ttl, left())
+                .stop_staggered(working, &self.elector.releases.in_flight, ttl, left())
                 .await;
         };
         let _ = timeout(limit, ask_all).await;

@@ -250,7 +250,7 @@ async fn a_move_ends_a_minimum_hold_and_a_stream_left_without_a_leader_is_report
     let elector = world
         .elector("job", Kind::Plain)
         .min_hold(MINUTE * 60)
-        .obeying_claims();
+        .with_placement();
     let leadership = elector.lead("s0").await.unwrap();
     let admin = world.elector("kim", Kind::Plain);
     let ((moved, warnings), ()) = tokio::join!(transfer_with_warnings(&admin), async {

@@ -112,7 +112,7 @@ async fn lead(
         .grace_period(grace_period)
         .crash_takeover(args.crash_takeover)
         .min_hold(args.min_hold)
-        .obeying_claims();
+        .with_placement();
     if let Some(watchdog) = args.watchdog {
         elector = elector.watchdog(watchdog)?;
     }

@@ -13,7 +13,7 @@ use super::{expiring::Expiring, held::Held, shutdown::Shutdown, work::ClientWork
 use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
 
 /// How many callers may lead or wait at the same time.
-const CALLERS: usize = 1000;
+const MAX_CLIENTS: usize = 1000;
 
 /// The leader of a stream.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -29,31 +29,31 @@ pub(super) struct Leader {
 }
 
 /// The locks that `lead` holds, by stream and instance id. One whose client no longer leads has no work.
-type Led = HashMap<(StreamName, String), Option<ClientWork>>;
+type Sessions = HashMap<(StreamName, String), Option<ClientWork>>;
 
 pub(super) struct App {
     pub(super) locks: Arc<dyn LockService>,
     pub(super) elector: LeaderElector,
     pub(super) held: Held,
-    pub(super) led: Mutex<Led>,
+    pub(super) sessions: Mutex<Sessions>,
     /// Whether all callers run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream, and when it was seen.
     pub(super) leaders: Mutex<Expiring<(Leader, Moment)>>,
-    pub(super) callers: Arc<Semaphore>,
+    pub(super) client_permits: Arc<Semaphore>,
     pub(super) shutdown: Shutdown,
 }
 
 impl App {
     pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
         Self {
-            elector: LeaderElector::new(locks.clone()).obeying_claims(),
+            elector: LeaderElector::new(locks.clone()).with_placement(),
             held: Held::new(locks.clone()),
             locks,
-            led: Mutex::default(),
+            sessions: Mutex::default(),
             is_local,
             leaders: Mutex::default(),
-            callers: Arc::new(Semaphore::new(CALLERS)),
+            client_permits: Arc::new(Semaphore::new(MAX_CLIENTS)),
             shutdown: Shutdown::default(),
         }
     }
@@ -62,7 +62,7 @@ impl App {
         self.locks.clock().now()
     }
 
-    pub(super) fn led(&self) -> MutexGuard<'_, Led> {
-        lock(&self.led)
+    pub(super) fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        lock(&self.sessions)
     }
 }

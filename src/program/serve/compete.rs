@@ -21,18 +21,18 @@ use crate::{
 };
 
 /// Why the store has given no definite answer since its last one.
-type Trouble = Arc<Mutex<Option<LockError>>>;
+type LastError = Arc<Mutex<Option<LockError>>>;
 
 impl App {
     pub(super) async fn compete(
         &self,
         stream: &StreamName,
         options: Options,
-        tell: &watch::Sender<Line>,
+        sender: &watch::Sender<Line>,
     ) -> Result<Leadership, Problem> {
         let mut elector = self.elector.clone().ttl(options.ttl).min_hold(options.min_hold);
-        let trouble = Trouble::default();
-        elector = elector.on_event_immediately(remember(Arc::clone(&trouble)));
+        let last_error = LastError::default();
+        elector = elector.on_event_immediately(track_last_error(Arc::clone(&last_error)));
         if options.kind.is_finite() {
             elector = elector.for_finite_work();
         }
@@ -44,49 +44,49 @@ impl App {
         }
         if let Some(wait) = options.wait {
             // It is short, because a job that starts late may run after another replica's minimum hold.
-            let patience =
+            let store_timeout =
                 (options.ttl.as_duration() / 3).clamp(Duration::from_secs(5), Duration::from_secs(30));
             let began = Instant::now();
             select! {
                 biased;
-                () = self.farewell(options, tell, &trouble) => return Err(Problem::stopping()),
-                _ = timeout(patience / 2, self.own_releases(stream)) => {}
+                () = self.send_keepalives(options, sender, &last_error) => return Err(Problem::stopping()),
+                _ = timeout(store_timeout / 2, self.wait_for_own_releases(stream)) => {}
             }
             elector = elector.wait_at_most(
                 wait.saturating_sub(began.elapsed()),
-                patience.saturating_sub(began.elapsed()),
+                store_timeout.saturating_sub(began.elapsed()),
             );
         }
         let answer = elector
-            .lead_unless(stream, self.farewell(options, tell, &trouble))
+            .lead_unless(stream, self.send_keepalives(options, sender, &last_error))
             .await;
         if options.wait.is_some() {
             log_skip(stream, answer.as_ref());
         }
         answer
             .ok_or_else(Problem::stopping)?
-            .map_err(|error| gave_up(stream, options.wait, &error))
+            .map_err(|error| acquire_problem(stream, options.wait, &error))
     }
 
     /// Repeats the caller's line, until the caller has gone or the server stops.
-    async fn farewell(&self, options: Options, tell: &watch::Sender<Line>, trouble: &Trouble) {
+    async fn send_keepalives(&self, options: Options, sender: &watch::Sender<Line>, last_error: &LastError) {
         loop {
             select! {
-                () = tell.closed() => return,
-                () = self.shutdown.turns_away(options.kind) => return,
-                () = sleep(options.line_pause()) => {
-                    let detail = lock(trouble).as_ref().map(ToString::to_string);
-                    tell.send_replace(Line::Waiting { detail });
+                () = sender.closed() => return,
+                () = self.shutdown.admission_closed(options.kind) => return,
+                () = sleep(options.keepalive_interval()) => {
+                    let detail = lock(last_error).as_ref().map(ToString::to_string);
+                    sender.send_replace(Line::Waiting { detail });
                 }
             }
         }
     }
 
     /// A caller cannot wait for the release of its lock. Without this, its next job could be refused because of the one before.
-    async fn own_releases(&self, stream: &StreamName) {
+    async fn wait_for_own_releases(&self, stream: &StreamName) {
         let is_releasing = || {
-            let led = self.led();
-            let mut works = led.iter().filter(|((name, _), _)| name == stream);
+            let sessions = self.sessions();
+            let mut works = sessions.iter().filter(|((name, _), _)| name == stream);
             works.any(|(_, work)| work.as_ref().is_none_or(ClientWork::has_ended))
         };
         while is_releasing() {
@@ -96,7 +96,7 @@ impl App {
 }
 
 /// Clients raise the detail as it is, often far from the call that names the lock.
-fn gave_up(stream: &StreamName, wait: Option<Duration>, error: &LockError) -> Problem {
+fn acquire_problem(stream: &StreamName, wait: Option<Duration>, error: &LockError) -> Problem {
     let failure = format!("did not get the lock {:?}", stream.as_str());
     let detail = match (error, wait) {
         (LockError::ActionRequired(_), _) | (_, None) => error.to_string(),
@@ -128,7 +128,7 @@ fn log_skip(stream: &StreamName, answer: Option<&Result<Leadership, LockError>>)
     });
 }
 
-fn remember(trouble: Trouble) -> impl Fn(ElectionEvent) {
+fn track_last_error(last_error: LastError) -> impl Fn(ElectionEvent) {
     move |event| {
         if let ElectionEvent::Request {
             operation: Operation::Acquire,
@@ -136,9 +136,9 @@ fn remember(trouble: Trouble) -> impl Fn(ElectionEvent) {
             ..
         } = event
         {
-            let mut trouble = lock(&trouble);
-            let earlier = trouble.take();
-            *trouble = error
+            let mut last_error = lock(&last_error);
+            let earlier = last_error.take();
+            *last_error = error
                 .filter(|error| !error.is_definite())
                 .map(|error| error.after(earlier));
         }

@@ -28,13 +28,13 @@ use crate::program::{
 };
 
 /// How many requests may run at the same time. Those of `lead` count only until they begin to wait.
-const REQUESTS: usize = 256;
+const MAX_REQUESTS: usize = 256;
 /// These routes never wait for the store, so they are served beyond that limit. Without its reports, a holder would seem to stall or fail.
 const UNLIMITED: [&str; 3] = [PROGRESS, OUTCOME, IS_LEADER];
 
 pub(super) struct Guard {
     token_file: Option<PathBuf>,
-    places: Semaphore,
+    permits: Semaphore,
     replies: Family<[(&'static str, String); 2], Counter>,
 }
 
@@ -44,7 +44,7 @@ impl Guard {
     pub(super) fn new(token_file: Option<PathBuf>) -> Result<Self, String> {
         let guard = Self {
             token_file,
-            places: Semaphore::new(REQUESTS),
+            permits: Semaphore::new(MAX_REQUESTS),
             replies: Family::default(),
         };
         guard.token()?;
@@ -83,7 +83,7 @@ impl Guard {
         }
     }
 
-    fn refuse(&self, request: &Request) -> Result<(), Problem> {
+    fn authorize(&self, request: &Request) -> Result<(), Problem> {
         if request.headers().contains_key(ORIGIN) {
             // Otherwise any page that somebody opens on this machine could take locks.
             let text =
@@ -124,23 +124,23 @@ fn refuse_rebinding(request: &Request) -> Result<(), Problem> {
 /// A page can change `Accept-Language`, but cannot remove it. It cannot touch the headers `Sec-Fetch-*`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
-    let has_its_name =
+    let has_browser_agent =
         agent.is_some_and(|agent| agent.starts_with("Mozilla/") && !agent.contains("PowerShell"));
     // A browser sends both or neither.
     let is_node_js = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
-    has_its_name || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_js)
+    has_browser_agent || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_js)
 }
 
 pub(super) async fn check(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
     let path = request.extensions().get::<MatchedPath>();
     let path = path.map_or_else(String::new, |path| path.as_str().to_owned());
-    let reply = match (guard.refuse(&request), guard.places.try_acquire()) {
+    let reply = match (guard.authorize(&request), guard.permits.try_acquire()) {
         (Err(problem), _) => problem.into_response(),
         (Ok(()), Err(_)) if !UNLIMITED.contains(&path.as_str()) => {
             Problem::unavailable(Code::Busy, "too many requests at the same time. Try again later")
                 .into_response()
         }
-        (Ok(()), _place) => next.run(request).await,
+        (Ok(()), _permit) => next.run(request).await,
     };
     let labels = [("path", path), ("code", reply.status().as_u16().to_string())];
     guard.replies.get_or_create(&labels).inc();

@@ -40,7 +40,7 @@ pub(super) fn millis(duration: Duration) -> u64 {
 
 /// One leadership of a caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Tenure {
+pub(super) struct ClientTerm {
     pub(super) token: Option<FencingToken>,
     pub(super) began: Moment,
     pub(super) reports: Reports,
@@ -51,7 +51,7 @@ pub(super) struct Tenure {
 /// Whether a caller works, or only keeps its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
-    Works(Tenure),
+    Works(ClientTerm),
     /// It has ended its work, and may have left a minimum hold.
     Holds,
 }
@@ -72,12 +72,12 @@ pub(super) struct Held {
 }
 
 /// The latest holder that may still act, and for how long it may.
-fn current(holders: &[Holder], now: Moment) -> Option<(Tenure, Duration)> {
+fn current(holders: &[Holder], now: Moment) -> Option<(ClientTerm, Duration)> {
     let working = holders.iter().filter_map(|holder| match holder.activity {
-        Activity::Works(tenure) if now < holder.until => Some((tenure, holder.until.since(now))),
+        Activity::Works(client_term) if now < holder.until => Some((client_term, holder.until.since(now))),
         _ => None,
     });
-    working.max_by_key(|(tenure, _)| tenure.token)
+    working.max_by_key(|(client_term, _)| client_term.token)
 }
 
 impl Holder {
@@ -138,22 +138,22 @@ impl Held {
 
     /// The grant of the caller that leads `stream` now.
     pub(super) fn get(&self, stream: &StreamName) -> Option<Grant> {
-        let (tenure, left) = current(
+        let (client_term, left) = current(
             self.streams.borrow().entries.get(stream)?,
             self.locks.clock().now(),
         )?;
-        Some(Grant::new(tenure.token, left))
+        Some(Grant::new(client_term.token, left))
     }
 
     /// The leaderships of callers now. This scans all locks.
     pub(super) fn leads(&self) -> Vec<Lead> {
         let (held, now) = (self.streams.borrow(), self.locks.clock().now());
         let leads = held.entries.iter().filter_map(|(stream, holders)| {
-            let (tenure, _) = current(holders, now)?;
+            let (client_term, _) = current(holders, now)?;
             Some(Lead {
                 stream: stream.clone(),
-                token: tenure.token,
-                is_service: tenure.is_service,
+                token: client_term.token,
+                is_service: client_term.is_service,
                 is_ready: true,
             })
         });
@@ -203,13 +203,13 @@ mod tests {
     fn a_renewal_wakes_nobody_and_a_former_holder_changes_nothing() {
         let held = Held::new(Arc::new(crate::lock::NoopLockService));
         let stream = StreamName::new("orders").unwrap();
-        let tenure = Tenure {
+        let client_term = ClientTerm {
             token: None,
             began: Moment::ORIGIN,
             reports: Reports::Nothing,
             is_service: true,
         };
-        let insert = |instance, until| held.insert(&stream, instance, Activity::Works(tenure), until);
+        let insert = |instance, until| held.insert(&stream, instance, Activity::Works(client_term), until);
         insert("former", Moment::ORIGIN);
         assert!(held.get(&stream).is_none() && held.now().is_empty());
         insert("a", Moment::NEVER);

@@ -16,7 +16,7 @@ use crate::StreamName;
 
 const BODY_MAX: usize = 16 * 1024;
 /// How long a client may take to send the body.
-const BODY_LIMIT: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The body of a request or a reply.
 pub(super) struct Json<T>(pub(super) T);
@@ -26,10 +26,10 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let refuse = |status, detail| Problem::new(status, Code::BadRequest, detail);
-        let body = timeout(BODY_LIMIT, to_bytes(request.into_body(), BODY_MAX)).await;
+        let body = timeout(BODY_TIMEOUT, to_bytes(request.into_body(), BODY_MAX)).await;
         let body = body
             .map_err(|_| {
-                let text = format!("the body did not arrive within {BODY_LIMIT:?}");
+                let text = format!("the body did not arrive within {BODY_TIMEOUT:?}");
                 refuse(StatusCode::REQUEST_TIMEOUT, text)
             })?
             .map_err(|_| {

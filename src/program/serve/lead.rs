@@ -19,12 +19,12 @@ use tokio::{
 
 use super::{
     app::App,
-    held::{Activity, Grant, Tenure, millis},
+    held::{Activity, ClientTerm, Grant, millis},
     json::{Json, StreamPath},
     kind::Kind,
     options::{Lead, Options},
     problem::{Code, Problem},
-    shutdown::END_LIMIT,
+    shutdown::STEP_TIMEOUT,
     work::{ClientWork, Reports},
 };
 use crate::{
@@ -95,30 +95,30 @@ pub(super) async fn lead(
     let asked = app.now();
     let options = Options::new(&lead, reports, kind)?;
     app.shutdown.admit(options.kind)?;
-    let Ok(place) = Arc::clone(&app.callers).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&app.client_permits).try_acquire_owned() else {
         return Err(Problem::unavailable(
             Code::Busy,
             "too many clients lead or wait. Try again later",
         ));
     };
-    let (tell, mut lines) = watch::channel(Line::Waiting { detail: None });
+    let (sender, mut lines) = watch::channel(Line::Waiting { detail: None });
     lines.mark_changed(); // so that the first line is sent too
     tokio::spawn(async move {
-        app.lead(&stream, options, asked, tell).await;
-        drop(place);
+        app.lead(&stream, options, asked, sender).await;
+        drop(permit);
     });
     Ok(Lines(lines))
 }
 
 impl App {
-    /// Leads until the caller has closed its connection, which also closes `tell`, or until leadership is lost.
-    async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, tell: watch::Sender<Line>) {
+    /// Leads until the caller has closed its connection, which also closes `sender`, or until leadership is lost.
+    async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, sender: watch::Sender<Line>) {
         // A stopping server waits for this token, and for the next one.
         let mut limited_wait = Some(self.shutdown.leads.token());
-        let leadership = match self.compete(stream, options, &tell).await {
+        let leadership = match self.compete(stream, options, &sender).await {
             Ok(leadership) => leadership,
             Err(problem) => {
-                tell.send_replace(Line::Ended(problem));
+                sender.send_replace(Line::Ended(problem));
                 return;
             }
         };
@@ -128,10 +128,10 @@ impl App {
             .then(|| self.shutdown.finite_leads.token());
         let key = (stream.clone(), leadership.instance().to_owned());
         let work = ClientWork::new(leadership.clone(), options);
-        self.led().insert(key.clone(), Some(work));
-        let (seen, promised) = self.send_terms(&leadership, options, asked, tell).await;
+        self.sessions().insert(key.clone(), Some(work));
+        let (seen, promised) = self.send_terms(&leadership, options, asked, sender).await;
         self.held.end_work(stream, leadership.instance());
-        let work = self.led().get_mut(&key).and_then(Option::take);
+        let work = self.sessions().get_mut(&key).and_then(Option::take);
         // Otherwise, the next caller of a plain lock would wait for a TTL, and a frequent job would be skipped.
         let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
         let (has_stalled, is_overdue) = (
@@ -153,11 +153,11 @@ impl App {
             self.locks.clock().sleep_until(promised).await;
         }
         let mut release = pin!(leadership.release());
-        if timeout(END_LIMIT, &mut release).await.is_err() {
+        if timeout(STEP_TIMEOUT, &mut release).await.is_err() {
             drop(unlimited_wait);
             release.await;
         }
-        self.led().remove(&key);
+        self.sessions().remove(&key);
     }
 
     /// Tells the caller until when it leads. Returns how its work has ended, unless it has closed its connection unasked, and the
@@ -167,14 +167,14 @@ impl App {
         leadership: &Leadership,
         options: Options,
         asked: Moment,
-        tell: watch::Sender<Line>,
+        sender: watch::Sender<Line>,
     ) -> (Option<Ending>, Moment) {
         let (stream, stop) = (leadership.stream(), leadership.stop());
         let mut overdue = Box::pin(async {
             stop.requested_for(StopReason::Moved).await;
             sleep(options.ttl.as_duration()).await;
         });
-        let tenure = Tenure {
+        let client_term = ClientTerm {
             token: leadership.token(),
             began: self.now(),
             reports: options.reports,
@@ -190,8 +190,12 @@ impl App {
             let (now, left) = (self.now(), leadership.remaining());
             // A stall may just have ended the leadership. The caller may still rely on the line before.
             promised = promised.max(now + left);
-            self.held
-                .insert(stream, leadership.instance(), Activity::Works(tenure), now + left);
+            self.held.insert(
+                stream,
+                leadership.instance(),
+                Activity::Works(client_term),
+                now + left,
+            );
             if (&mut asked_to_stop).now_or_never().is_some() {
                 stop.request(StopReason::Shutdown);
             }
@@ -199,35 +203,35 @@ impl App {
                 sent_ms: millis(now.since(asked)),
                 grant: Grant::new(leadership.token(), left),
                 instance: options.has_reports().then(|| leadership.instance().to_owned()),
-                progress_ms: options.progress_pause().map(millis),
+                progress_ms: options.progress_interval().map(millis),
             };
             let stopping = stop.reason().is_some();
-            tell.send_replace(if stopping {
+            sender.send_replace(if stopping {
                 Line::Stopping(term)
             } else {
                 Line::Leading(term)
             });
             select! {
-                () = tell.closed() => break stopping.then_some(Ending::Stopped),
+                () = sender.closed() => break stopping.then_some(Ending::Stopped),
                 lost = leadership.lost() => {
-                    tell.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
+                    sender.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }
                 () = &mut overdue, if can_be_overdue => {
                     let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
-                    tell.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
+                    sender.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
                     break Some(Ending::failed("did not stop within a TTL, for a move or a pause"));
                 }
                 () = self.shutdown.abandoned(options.kind).cancelled() => {
                     let text = format!("the server is shutting down, and no longer waits for the work on {stream}");
-                    tell.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
+                    sender.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
                     break Some(Ending::failed("did not stop before its server"));
                 }
                 // After an outage, the time that the caller knows is almost over.
                 _ = leadership.renewed(Some(seen)) => {}
                 () = &mut asked_to_stop => stop.request(StopReason::Shutdown),
                 () = stop.requested(), if !stopping => {}
-                () = sleep(options.line_pause()) => {}
+                () = sleep(options.keepalive_interval()) => {}
             }
         };
         (ending, promised)

@@ -14,9 +14,9 @@ use super::{
 use crate::{LockService, lock::pause_reason, support::mutex::lock};
 
 /// How long an answer is used again without asking the API server.
-const FRESH: Duration = Duration::from_secs(1);
+const CACHE_TTL: Duration = Duration::from_secs(1);
 /// How long an answer is used if the API server does not respond.
-const TRUSTED: Duration = Duration::from_secs(15);
+const STALE_IF_ERROR: Duration = Duration::from_secs(15);
 /// How long to wait for the API server. Many probes fail after a second.
 const TIMEOUT: Duration = Duration::from_millis(800);
 
@@ -31,7 +31,7 @@ pub(super) async fn leader(
         let age_ms = millis(app.now().since(seen));
         Some(Leader { age_ms, ..leader })
     };
-    if let Some(leader) = known_for(FRESH) {
+    if let Some(leader) = known_for(CACHE_TTL) {
         return Ok(Json(leader));
     }
     let why = match timeout(TIMEOUT, app.locks.lock_state(&stream)).await {
@@ -43,14 +43,14 @@ pub(super) async fn leader(
                 age_ms: millis(app.now().since(asked)),
             };
             let mut leaders = lock(&app.leaders);
-            leaders.sweep(|(_, seen)| asked.since(*seen) < TRUSTED);
+            leaders.sweep(|(_, seen)| asked.since(*seen) < STALE_IF_ERROR);
             leaders.entries.insert(stream, (leader.clone(), asked));
             return Ok(Json(leader));
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the API server does not respond".to_owned(),
     };
-    known_for(TRUSTED).map(Json).ok_or_else(|| {
+    known_for(STALE_IF_ERROR).map(Json).ok_or_else(|| {
         let text = format!("cannot find out who leads {stream}: {why}");
         Problem::unavailable(Code::Unknown, text)
     })

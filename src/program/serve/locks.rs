@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     app::App,
-    held::{Activity, Grant, Tenure},
+    held::{Activity, ClientTerm, Grant},
     json::{Json, StreamPath},
     kind::Kind,
     problem::{Code, Problem},
@@ -79,7 +79,7 @@ impl App {
     /// Refuses the name of a client of `lead`. A release or a shorter TTL would free the lock while that client works.
     fn instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = InstanceId::new(&name)?;
-        if self.led().contains_key(&(stream.clone(), name)) {
+        if self.sessions().contains_key(&(stream.clone(), name)) {
             let text = format!(
                 "{instance} is a client of /lead, and may still work. To release the lock, stop that client"
             );
@@ -97,7 +97,7 @@ impl App {
         announced: Reports,
     ) -> Result<Json<Grant>, Problem> {
         let instance = self.instance(stream, claim.instance)?;
-        let so_far = match self.held.activity(stream, instance.as_str()) {
+        let previous = match self.held.activity(stream, instance.as_str()) {
             // The lock would go on saying that no work runs, and a pause would trust that.
             Some(Activity::Holds) => {
                 let text = format!(
@@ -105,14 +105,15 @@ impl App {
                 );
                 return Err(Problem::new(StatusCode::CONFLICT, Code::Held, text));
             }
-            Some(Activity::Works(tenure)) => Some(tenure),
+            Some(Activity::Works(client_term)) => Some(client_term),
             None => None,
         };
-        let reports = so_far
+        let reports = previous
             .filter(|_| announced == Reports::Nothing)
-            .map_or(announced, |tenure| tenure.reports);
+            .map_or(announced, |client_term| client_term.reports);
         let request = LockRequest {
-            report: reports.report(so_far.is_some_and(|tenure| self.now().since(tenure.began) >= RECOVERY)),
+            report: reports
+                .report(previous.is_some_and(|client_term| self.now().since(client_term.began) >= RECOVERY)),
             ..LockRequest::new(operation, stream, &instance, ttl(claim.ttl_ms)?)
         };
         let grant = granted(send(&*self.locks, request).await).inspect_err(|error| {
@@ -121,15 +122,15 @@ impl App {
             }
         })?;
         let (token, now) = (grant.token, self.now());
-        let began = so_far
-            .filter(|tenure| tenure.token == token)
-            .map_or(now, |tenure| tenure.began);
-        let works = Activity::Works(Tenure {
+        let began = previous
+            .filter(|client_term| client_term.token == token)
+            .map_or(now, |client_term| client_term.began);
+        let works = Activity::Works(ClientTerm {
             token,
             began,
             reports,
             // These callers name no kind. A job announces its outcome, and a short lock is never renewed.
-            is_service: so_far.is_some() && reports == Reports::Nothing,
+            is_service: previous.is_some() && reports == Reports::Nothing,
         });
         self.held
             .insert(stream, instance.as_str(), works, grant.valid_until);

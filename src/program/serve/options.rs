@@ -70,12 +70,12 @@ impl Options {
     }
 
     /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.
-    pub(super) fn progress_pause(self) -> Option<Duration> {
+    pub(super) fn progress_interval(self) -> Option<Duration> {
         Some((self.watchdog? / 4).min(self.ttl.as_duration() / 3))
     }
 
     /// The longest time between two lines. It is at most half of the 5 seconds that callers are promised, so that a line may be late.
-    pub(super) fn line_pause(self) -> Duration {
+    pub(super) fn keepalive_interval(self) -> Duration {
         (self.ttl.as_duration() / 6).clamp(Duration::from_millis(50), Duration::from_millis(2500))
     }
 }

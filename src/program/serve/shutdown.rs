@@ -16,16 +16,16 @@ use super::{app::App, kind::Kind, options::Options, problem::Problem};
 use crate::{program::targets, support::log::emit};
 
 /// How long a stop waits for services, and for callers that renew by themselves. Kubernetes kills a Pod after 30 s.
-const STOP_LIMIT: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long it waits for each other step, such as the release after a job, or the last replies.
-pub(super) const END_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 /// A stop that takes longer logs what it waits for.
 const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Shutdown {
     pub(super) requested: CancellationToken,
-    /// Has a token for each request to lead, until its lock is released. A stop waits for these for [`STOP_LIMIT`].
+    /// Has a token for each request to lead, until its lock is released. A stop waits for these for [`DRAIN_TIMEOUT`].
     pub(super) leads: TaskTracker,
     /// Has another token for each job and plain lock that has begun. A stop waits for these without a limit.
     pub(super) finite_leads: TaskTracker,
@@ -45,7 +45,7 @@ impl Shutdown {
     }
 
     /// Completes when the server grants no more locks of this kind.
-    pub(super) async fn turns_away(&self, kind: Kind) {
+    pub(super) async fn admission_closed(&self, kind: Kind) {
         match kind {
             Kind::Service => self.requested.cancelled().await,
             // It may be an inner lock too, which the client cannot know in another thread or process. If later work counted here as
@@ -56,7 +56,7 @@ impl Shutdown {
     }
 
     pub(super) fn admit(&self, kind: Kind) -> Result<(), Problem> {
-        match self.turns_away(kind).now_or_never() {
+        match self.admission_closed(kind).now_or_never() {
             Some(()) => Err(Problem::stopping()),
             None => Ok(()),
         }
@@ -74,7 +74,7 @@ impl Shutdown {
                 self.requested.cancelled().await;
             } else if options.min_hold.is_zero() {
                 // A client does not begin work that is already asked to stop.
-                sleep(STOP_LIMIT).await;
+                sleep(DRAIN_TIMEOUT).await;
             } else {
                 // The other replicas have skipped this run of the job, so nobody would complete it.
                 pending::<()>().await;
@@ -96,7 +96,7 @@ impl App {
                 sleep(FIRST_REMINDER).await;
                 loop {
                     self.log_finite_work();
-                    sleep(STOP_LIMIT).await;
+                    sleep(DRAIN_TIMEOUT).await;
                 }
             };
             select! {
@@ -112,12 +112,12 @@ impl App {
             () = abandon => {}
         }
         shutdown.finite_abandoned.cancel();
-        self.led().is_empty() && self.held.now().is_empty()
+        self.sessions().is_empty() && self.held.now().is_empty()
     }
 
     async fn drain(&self) {
         let shutdown = &self.shutdown;
-        self.elector.leave(END_LIMIT).await;
+        self.elector.leave(STEP_TIMEOUT).await;
         shutdown.requested.cancel();
         shutdown.early_work.close();
         shutdown.leads.close();
@@ -126,14 +126,14 @@ impl App {
             shutdown.leads.wait().await;
             self.held.all_released().await;
         };
-        let _ = timeout(STOP_LIMIT, released).await;
+        let _ = timeout(DRAIN_TIMEOUT, released).await;
         shutdown.services_abandoned.cancel();
         shutdown.finite_leads.wait().await;
     }
 
     fn log_finite_work(&self) {
-        let led = self.led();
-        let mut finite = led
+        let sessions = self.sessions();
+        let mut finite = sessions
             .iter()
             .filter(|(_, work)| work.as_ref().is_some_and(|work| work.kind().is_finite()));
         if let Some(((stream, _), _)) = finite.next() {

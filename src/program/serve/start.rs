@@ -6,7 +6,7 @@ use axum_server::Control;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::time::sleep;
 
-use super::{app::App, guard::Guard, routes::routes, shutdown::END_LIMIT};
+use super::{app::App, guard::Guard, routes::routes, shutdown::STEP_TIMEOUT};
 use crate::program::{
     cli::serve::Args,
     label::Labeler,
@@ -16,7 +16,7 @@ use crate::program::{
 };
 
 /// `timeout`, npm and other wrappers pass on a signal that the whole process group has already got. That is no second signal.
-const SAME_SIGNAL: Duration = Duration::from_millis(100);
+const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(100);
 /// Enough for each caller to have a second connection.
 const OPEN_FILES: u64 = 2048;
 
@@ -67,7 +67,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     if let Some(labels) = labels {
         labels.stop().await;
     }
-    control.graceful_shutdown(Some(END_LIMIT));
+    control.graceful_shutdown(Some(STEP_TIMEOUT));
     serving.await?;
     if !has_released {
         tracing::warn!(
@@ -81,7 +81,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
 }
 
 async fn second_signal() {
-    sleep(SAME_SIGNAL).await;
+    sleep(SIGNAL_DEBOUNCE).await;
     match stop_signal() {
         Ok(signal) => signal.await,
         // Only the first call registers handlers, and that has succeeded.

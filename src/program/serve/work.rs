@@ -204,8 +204,8 @@ impl App {
             ));
         }
         let key = (stream, instance);
-        let mut led = self.led();
-        let Some(Some(work)) = led.get_mut(&key) else {
+        let mut sessions = self.sessions();
+        let Some(Some(work)) = sessions.get_mut(&key) else {
             let text = format!(
                 "this instance does not lead {} through /lead of this server. Send the `instance` of your line `leading`, before you close that connection",
                 key.0

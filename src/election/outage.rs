@@ -16,15 +16,15 @@ use crate::{
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub(super) struct Contact {
+pub(super) struct OutageTracker {
     /// Cancelled once it is known whether this process begins as the leader.
-    pub(super) settled: CancellationToken,
+    pub(super) role_known: CancellationToken,
     failing_since: Mutex<Option<Instant>>,
     last_reached: Mutex<Option<Instant>>,
     recovery: Mutex<CancellationToken>,
 }
 
-impl Contact {
+impl OutageTracker {
     /// Is cancelled when this process next reaches the store after an outage, unless it has led throughout. That happens before it leads.
     pub(super) fn next_recovery(&self) -> CancellationToken {
         lock(&self.recovery).clone()
@@ -39,7 +39,7 @@ impl Contact {
         }
         // A grant settles it only when work can begin.
         if error.is_some() {
-            self.settled.cancel();
+            self.role_known.cancel();
         }
     }
 
@@ -61,14 +61,19 @@ impl Contact {
 impl Instance {
     /// A standby on Leases sends nothing until the lock expires, so only its watch notices a shorter outage. Never completes.
     pub(super) async fn follow_outages(&self) {
-        if let Some((contact, Notes(store))) = self.elector.contact.as_ref().zip(self.elector.locks.notes()) {
+        if let Some((outage_tracker, Notes(store))) = self
+            .elector
+            .outage_tracker
+            .as_ref()
+            .zip(self.elector.locks.notes())
+        {
             let mut down_since = store.watch_down_since();
             while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {
-                contact.failed(since);
+                outage_tracker.failed(since);
                 if down_since.wait_for(Option::is_none).await.is_err() {
                     break;
                 }
-                contact.reached();
+                outage_tracker.reached();
             }
         }
         pending::<()>().await;
