@@ -229,10 +229,8 @@ impl Election {
         W: FnOnce() -> F,
         F: Future,
     {
-        let (role_known, run) = (
-            self.0.outage_tracker.role_known.clone(),
-            self.run(async move { work().await }),
-        );
+        let role_known = self.0.outage_tracker.role_known.clone();
+        let run = self.run(async move { work().await });
         async move {
             role_known.cancelled().await;
             run.await
@@ -258,10 +256,11 @@ impl Election {
     pub fn is_leader(&self) -> bool {
         // The borrow keeps the lock from being released before the answer is recorded.
         let state = self.0.state.borrow();
-        state
-            .open_term()
-            .inspect(|term| term.leadership.delay_release())
-            .is_some()
+        let Some(term) = state.open_term() else {
+            return false;
+        };
+        term.leadership.delay_release();
+        true
     }
 
     /// The present leadership, for its [`token`](Leadership::token), [`progress`](Leadership::progress) and [`fail`](Leadership::fail).

@@ -73,7 +73,8 @@ impl LeaderElector {
         length: Option<Duration>,
         timeout: Duration,
     ) -> Result<(), LockError> {
-        let (length, stop) = (length.map_or(Ok(Ttl::MAX), Ttl::new)?, sleep(timeout));
+        let length = length.map_or(Ok(Ttl::MAX), Ttl::new)?;
+        let stop = sleep(timeout);
         self.command(stream.as_ref())
             .await?
             .pause(reason, length, stop)

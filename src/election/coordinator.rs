@@ -222,7 +222,8 @@ impl LeaderElectionCoordinator {
     pub async fn unregister(&self, stream: impl AsRef<str>) -> Result<(), CoordinatorError> {
         let name = StreamName::new(stream)?;
         let entry = {
-            let (mut streams, mut leaving) = (self.streams(), lock(&self.leaving));
+            let mut streams = self.streams();
+            let mut leaving = lock(&self.leaving);
             let entry = streams
                 .entries
                 .remove(&name)
@@ -231,7 +232,9 @@ impl LeaderElectionCoordinator {
             streams
                 .permissions
                 .take_if(|(checked, permissions)| *checked == name && permissions.problem().is_some());
-            if let Some(run) = entry.run.clone().filter(|run| !run.stopped.is_cancelled()) {
+            if let Some(run) = entry.run.clone()
+                && !run.stopped.is_cancelled()
+            {
                 run.stop.cancel();
                 leaving.insert(name.clone(), run);
             }
@@ -354,14 +357,16 @@ impl LeaderElectionCoordinator {
         if entry.run.as_ref().is_some_and(Run::is_active) {
             return;
         }
-        let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let stopped = CancellationToken::new();
         let run = Run {
             stop: stop.clone(),
             stopped: stopped.clone(),
         };
         let stopped = stopped.drop_guard();
         let before = entry.run.replace(run).map(|before| before.stopped);
-        let (stream, leaving) = (Arc::clone(&entry.stream), Arc::clone(&self.leaving));
+        let stream = Arc::clone(&entry.stream);
+        let leaving = Arc::clone(&self.leaving);
         runtime.spawn(async move {
             if let Some(before) = before {
                 before.cancelled().await;

@@ -273,8 +273,10 @@ impl LeaderElector {
     /// From now on, leaderships are asked to stop if their stream is transferred or paused.
     pub(crate) fn with_placement(mut self) -> Self {
         let id = InstanceId::unique(&self.name).ok();
-        let replica = |(notes, id)| Arc::new(Replica::new(notes, &id, &self.name));
-        self.replica = self.locks.notes().zip(id).map(replica);
+        self.replica = match (self.locks.notes(), id) {
+            (Some(notes), Some(id)) => Some(Arc::new(Replica::new(notes, &id, &self.name))),
+            _ => None,
+        };
         // A replica that is next in line for a stream must not wait behind another.
         self.queues = Arc::default();
         self
@@ -318,7 +320,8 @@ impl LeaderElector {
     /// From now on, a call to lead fails with [`LockError::Held`] if another instance still leads after `wait`. A store that does not
     /// answer gets `store_timeout`, however short `wait` is, or more with a minimum hold. Then the call fails with the most useful error since the last answer.
     pub(crate) fn wait_at_most(mut self, wait: Duration, store_timeout: Duration) -> Self {
-        (self.wait, self.store_timeout) = (wait, store_timeout);
+        self.wait = wait;
+        self.store_timeout = store_timeout;
         self
     }
 

@@ -33,7 +33,8 @@ impl LeaderElectionCoordinator {
             async move {
                 if let Err(error) = work.await {
                     // With `#`, anyhow and eyre add the causes.
-                    let (stream, error) = (leadership.stream().clone(), format!("{error:#}"));
+                    let stream = leadership.stream().clone();
+                    let error = format!("{error:#}");
                     emit(move || {
                         tracing::error!(target: ELECTION, %stream, error, "the work for {stream} returned an error");
                     });

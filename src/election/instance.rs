@@ -173,7 +173,9 @@ impl Instance {
                     let stop = Arc::clone(leadership.stop());
                     let work = Arc::clone(leadership.work());
                     if let Some(seat) = seat {
-                        let (stop, work, locks) = (Arc::clone(&stop), Arc::clone(&work), Arc::clone(&self.elector.locks));
+                        let stop = Arc::clone(&stop);
+                        let work = Arc::clone(&work);
+                        let locks = Arc::clone(&self.elector.locks);
                         seat.lead(leadership.token(), move || {
                             work.moved(locks.clock().now());
                             stop.request(StopReason::Moved);
@@ -199,7 +201,9 @@ impl Instance {
     }
 
     fn begin(&self, grant: Grant) -> (Leadership, watch::Sender<LeadershipState>) {
-        let (stream, instance, token) = (self.stream.clone(), self.id.clone(), grant.token);
+        let stream = self.stream.clone();
+        let instance = self.id.clone();
+        let token = grant.token;
         self.elector.listener.notify(|| ElectionEvent::Elected {
             stream: stream.clone(),
             token,

@@ -28,7 +28,8 @@ pub(super) fn channel(runtime: &Handle) -> (watch::Sender<Leader>, watch::Receiv
     let (relay, receiver) = watch::channel(Leader::Unknown);
     runtime.spawn(async move {
         while latest.changed().await.is_ok() {
-            let (relay, leader) = (relay.clone(), latest.borrow_and_update().clone());
+            let relay = relay.clone();
+            let leader = latest.borrow_and_update().clone();
             let _ = spawn_blocking(move || set(&relay, leader)).await;
         }
     });
@@ -36,7 +37,11 @@ pub(super) fn channel(runtime: &Handle) -> (watch::Sender<Leader>, watch::Receiv
 }
 
 fn set(sender: &watch::Sender<Leader>, leader: Leader) {
-    sender.send_if_modified(|shown| std::mem::replace(shown, leader) != *shown);
+    sender.send_if_modified(|shown| {
+        let has_changed = *shown != leader;
+        *shown = leader;
+        has_changed
+    });
 }
 
 /// Shows a leader until it is dropped.
@@ -60,7 +65,8 @@ impl Instance {
         let Some(leader) = &self.elector.leader else {
             return std::future::pending().await;
         };
-        let (shown, locks) = (LeaderGuard(leader), &self.elector.locks);
+        let shown = LeaderGuard(leader);
+        let locks = &self.elector.locks;
         let show = |holder: Option<&str>| {
             let name = holder
                 .filter(|holder| pause_reason(holder).is_none())

@@ -278,10 +278,8 @@ impl Leadership {
     /// If you drop the future, `work` is dropped too. This process still leads.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, LeadershipLost> {
         let work = pin!(work);
-        let (mut work, mut lost) = (
-            pin!(RUNNING.scope(self.with_outer_runs(), work)),
-            pin!(self.lost()),
-        );
+        let mut work = pin!(RUNNING.scope(self.with_outer_runs(), work));
+        let mut lost = pin!(self.lost());
         poll_fn(|context| {
             // Timers can be late, for example after SIGCONT. So check the clock before each step of the work.
             if !self.is_valid() {
@@ -415,8 +413,10 @@ impl Leadership {
         if self.runs_caller() {
             return;
         }
-        let (released, stream) = (self.0.released.clone(), self.0.stream.clone());
-        let (weak, runtime) = (self.downgrade(), self.0.locks.clock().runtime());
+        let released = self.0.released.clone();
+        let stream = self.0.stream.clone();
+        let weak = self.downgrade();
+        let runtime = self.0.locks.clock().runtime();
         drop(self);
         // Not on the caller's runtime, because that may have no timers.
         let _warning = weak

@@ -55,7 +55,8 @@ impl Permissions {
             };
         };
         let state = Arc::new(Mutex::new(State::Waiting));
-        let (shared, stream) = (Arc::clone(&state), stream.clone());
+        let shared = Arc::clone(&state);
+        let stream = stream.clone();
         let task = locks.clock().runtime().spawn(async move {
             tokio::join!(
                 check_until_granted(&*backend, &stream, &shared),
@@ -80,7 +81,8 @@ impl Permissions {
 
 /// Asks until nothing is missing. A check without an answer changes nothing, so it lifts no denial either.
 async fn check_until_granted(backend: &dyn Backend, stream: &StreamName, state: &Mutex<State>) {
-    let (mut failures, mut last_logged) = (0_u32, LastLogged::default());
+    let mut failures = 0_u32;
+    let mut last_logged = LastLogged::default();
     while let Err(error) = backend.check_permissions(stream).await {
         let stream = stream.clone();
         if let LockError::ActionRequired(error) = error {

@@ -155,7 +155,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn callers_lead_in_order_with_two_requests_each_and_leave_no_queue() {
-        let (store, order) = (Store::new(), Mutex::new(Vec::new()));
+        let store = Store::new();
+        let order = Mutex::new(Vec::new());
         store.state().latency = secs(0.001);
         let elector = store.elector(15);
         join_all((0..25).map(async |number| {
@@ -172,7 +173,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_try_and_a_limit_do_not_wait_for_the_queue_and_the_first_caller_may_give_up() {
         let elector = Store::new().elector(15);
-        let (held, began) = (elector.lead("orders").await.unwrap(), Instant::now());
+        let held = elector.lead("orders").await.unwrap();
+        let began = Instant::now();
         let limited = async {
             for wait in [0.0, 2.0] {
                 let answer = elector
@@ -198,10 +200,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn on_a_store_that_polls_the_next_caller_follows_at_once_except_after_a_streak() {
         for (work, took) in [(0.02, 0.1), (3.3, 16.5 + 1.1)] {
-            let (queues, stream, began) = (Queues::default(), StreamName::new("a").unwrap(), Instant::now());
+            let queues = Queues::default();
+            let stream = StreamName::new("a").unwrap();
+            let began = Instant::now();
             let store = AsyncMutex::new(());
             join_all((0..5).map(async |_| {
-                let (mut waiter, released) = (Waiter::new(&queues, &stream), CancellationToken::new());
+                let mut waiter = Waiter::new(&queues, &stream);
+                let released = CancellationToken::new();
                 let _held = loop {
                     waiter.wait(false, sleep(secs(1.0))).await;
                     sleep(secs(0.001)).await;

@@ -93,7 +93,8 @@ impl Instance {
             let stream = self.stream.clone();
             // A time-out must not hide a missing right.
             let is_refused = matches!(error, LockError::ActionRequired(_));
-            let is_new_error = was_refused.replace(is_refused) != Some(is_refused);
+            let is_new_error = was_refused != Some(is_refused);
+            was_refused = Some(is_refused);
             if is_held && is_new_error {
                 let message = "could not release the lock, so standbys may wait until it expires";
                 self.elector.retry_warnings.log(&stream, &error, message);

@@ -153,7 +153,8 @@ impl Instance {
 
     /// The report for the next renewal. `has_warned` says whether the log already has a move that waits.
     fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
-        let (now, ttl) = (self.clock().now(), self.elector.ttl);
+        let now = self.clock().now();
+        let ttl = self.elector.ttl;
         let mut report = work.report(now, self.elector.watchdog);
         let blocks_move = !self.elector.is_finite
             && work.blocks_move(now, ttl.as_duration(), self.elector.watchdog.is_some());
@@ -163,7 +164,9 @@ impl Instance {
                 Message::new("was asked to stop for a move or a pause, but neither ends nor shows progress")
             });
         }
-        if !std::mem::replace(has_warned, blocks_move) && blocks_move {
+        let should_warn = blocks_move && !*has_warned;
+        *has_warned = blocks_move;
+        if should_warn {
             let stream = self.stream.clone();
             emit(move || {
                 tracing::warn!(
@@ -234,7 +237,8 @@ impl Instance {
         stop.signal.cancel();
         let lost = state.borrow().why_lost(&self.stream);
         self.elector.listener.notify(|| ElectionEvent::Lost(lost.clone()));
-        let (stream, instance) = (self.stream.clone(), self.id.clone());
+        let stream = self.stream.clone();
+        let instance = self.id.clone();
         emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));
     }
 

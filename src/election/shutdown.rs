@@ -68,7 +68,7 @@ impl Shutdown {
         // Work that ends slowly puts no load on the store, so all of it together delays the others by no more than this.
         let wait_budget = limit.min(ttl) / 10;
         // If the limit cuts the default short anyway, the time is better spent on pacing.
-        let default = Some(ttl).filter(|ttl| *ttl < drain_limit);
+        let default = if ttl < drain_limit { Some(ttl) } else { None };
         let drain = streams
             .iter()
             .filter_map(|stream| stream.drain_timeout.or(default))

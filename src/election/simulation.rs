@@ -157,7 +157,9 @@ impl Store {
 #[async_trait]
 impl LockService for Store {
     async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
-        let (stream, id, ttl) = (request.stream, request.instance, request.ttl);
+        let stream = request.stream;
+        let id = request.instance;
+        let ttl = request.ttl;
         self.state()
             .hints
             .push((request.operation, request.grace_period, request.crash_takeover));
@@ -251,7 +253,8 @@ impl Fault {
         let mut state = store.state();
         match self {
             Self::Outage(kind, length) => {
-                (state.next_outage, state.latency) = (Some((kind, length)), secs(0.1));
+                state.next_outage = Some((kind, length));
+                state.latency = secs(0.1);
             }
             Self::SlowWrites(latency) => state.latency = latency,
         }

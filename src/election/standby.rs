@@ -52,7 +52,8 @@ impl Instance {
         let clock = self.clock();
         let deadline = clock.now() + self.elector.wait;
         let job_deadline = clock.now() + (self.elector.min_hold / 2).min(JOB_RETRY_MAX);
-        let (mut logged, mut has_asked) = (Logged::default(), false);
+        let mut logged = Logged::default();
+        let mut has_asked = false;
         let mut waiter = Waiter::new(&self.elector.queues, &self.stream);
         loop {
             if clock.now() < deadline {
@@ -94,7 +95,11 @@ impl Instance {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
                     self.log_standby(&mut logged, &error);
                 }
-                answer => return answer.inspect(|_| waiter.won(&self.released)),
+                Err(error) => return Err(error),
+                Ok(grant) => {
+                    waiter.won(&self.released);
+                    return Ok(grant);
+                }
             }
             has_asked = true;
         }
@@ -114,7 +119,9 @@ impl Instance {
             )
             .await;
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
-        if let Some(stall) = stall.filter(|stall| self.clock().now() < stall.forget_at) {
+        if let Some(stall) = stall
+            && self.clock().now() < stall.forget_at
+        {
             log_wait(
                 &self.stream,
                 "its work has stalled in this process, so other replicas get a head start",
@@ -131,7 +138,8 @@ impl Instance {
 
     /// Call this when the work has stalled.
     pub(super) fn record_stall(&self) {
-        let (mut stalls, now) = (lock(&self.elector.stalls), self.clock().now());
+        let mut stalls = lock(&self.elector.stalls);
+        let now = self.clock().now();
         stalls.retain(|_, stall| now < stall.forget_at);
         let stall = Stall {
             expires: now + self.ttl(),
@@ -155,7 +163,9 @@ impl Instance {
         let limit = deadline.max(self.clock().now() + self.elector.store_timeout);
         // It has a limit of its own, so that a closed connection does not keep a refusal out of the log.
         let mut logged_action = Logged::default();
-        let (mut best_error, mut action_required_since, mut failures) = (None, None, 0);
+        let mut best_error = None;
+        let mut action_required_since = None;
+        let mut failures = 0;
         let tries = async {
             loop {
                 let asked = Instant::now();
@@ -232,7 +242,8 @@ impl Instance {
     fn log_standby(&self, last: &mut Logged, error: &LockError) {
         if let LockError::Held { holder, .. } = error {
             if last.is_due(Some(holder.clone()), Duration::MAX) {
-                let (stream, error) = (self.stream.clone(), error.clone());
+                let stream = self.stream.clone();
+                let error = error.clone();
                 emit(move || tracing::info!(target: ELECTION, %stream, "standing by: {stream} is {error}"));
             }
         } else if last.is_due(None, LOG_AGAIN) {

@@ -221,7 +221,8 @@ impl RegisteredStream {
     /// Runs the work until it ends or leadership is lost. If the stream is stopped or the leadership is released, the work may finish
     /// within the drain timeout.
     async fn work(self: &Arc<Self>, leadership: &Leadership, stop: &CancellationToken) -> WorkEnd {
-        let (guard, stream) = (leadership.clone(), Arc::clone(self));
+        let guard = leadership.clone();
+        let stream = Arc::clone(self);
         // `run` checks before each step of the work that this process still leads. Call the closure inside the task, because it
         // may panic too.
         let work = async move {
@@ -269,7 +270,8 @@ impl RegisteredStream {
     }
 
     fn warn_of_dropped_work(&self) {
-        let (stream, drain) = (self.name.clone(), self.drain_timeout());
+        let stream = self.name.clone();
+        let drain = self.drain_timeout();
         let advice = if self.shutdown.abort_work.is_cancelled() {
             "the limit of the shutdown. To give it more time, raise drain_timeout, and the limit if you pass one".to_owned()
         } else if drain.is_zero() {
@@ -301,7 +303,8 @@ impl RegisteredStream {
             .try_into_panic()
             .unwrap_or_else(|error| Box::new(error.to_string()));
         let text = panic_message(payload);
-        let (stream, panic) = (self.name.clone(), text.clone());
+        let stream = self.name.clone();
+        let panic = text.clone();
         emit(
             move || tracing::error!(target: ELECTION, %stream, error = panic, "the work for {stream} panicked"),
         );
@@ -312,7 +315,9 @@ impl RegisteredStream {
         self.status.send_if_modified(|status| {
             let changed = status.role != role || status.token != token;
             if changed {
-                (status.role, status.token, status.since) = (role, token, SystemTime::now());
+                status.role = role;
+                status.token = token;
+                status.since = SystemTime::now();
                 status.problem = None;
             }
             changed

@@ -26,11 +26,14 @@ struct State {
 impl RetryWarnings {
     /// Logs that a request has failed and will be repeated. A warning counts the lines since the last one that got the level `debug`.
     pub(super) fn log(&self, stream: &StreamName, error: &LockError, what: &'static str) {
-        let (mut states, stream, error) = (lock(&self.0), stream.clone(), error.clone());
+        let mut states = lock(&self.0);
+        let stream = stream.clone();
+        let error = error.clone();
         let state = states.entry(what).or_default();
         // A refusal may concern only this stream.
         if matches!(error, LockError::ActionRequired(_)) || state.may_warn(&stream) {
-            let suppressed = Some(std::mem::take(&mut state.suppressed)).filter(|count| *count > 0);
+            let count = std::mem::take(&mut state.suppressed);
+            let suppressed = if count > 0 { Some(count) } else { None };
             emit(move || tracing::warn!(target: ELECTION, %stream, suppressed, %error, "{what}"));
         } else {
             state.suppressed += 1;

@@ -214,7 +214,8 @@ impl Work {
     /// Whether a move has waited for `timeout`, and the work neither ends nor shows progress. With a watchdog, work that has shown
     /// progress since is left to that.
     pub(super) fn blocks_move(&self, now: Moment, timeout: Duration, is_watched: bool) -> bool {
-        let (state, progress) = (lock(&self.state), self.last_progress());
+        let state = lock(&self.state);
+        let progress = self.last_progress();
         let is_silent =
             |moved: Moment| now.since(moved.max(progress)) >= timeout && !(is_watched && progress > moved);
         !state.has_ended && state.moved.is_some_and(is_silent)

@@ -81,12 +81,16 @@ impl Election {
         T: Clone + Send + 'static,
         E: Send + 'static,
     {
-        let (election, replaced) = (self.clone(), REPLACED.try_with(Clone::clone).unwrap_or_default());
+        let election = self.clone();
+        let replaced = REPLACED.try_with(Clone::clone).unwrap_or_default();
         move |object, context| {
             let skipped = skipped.clone();
             let entered = election.0.state.borrow().enter();
             // An outage may end, and a term begin, in the middle of one poll of the old controller. A spawned one is never dropped.
-            let Some((term, running)) = entered.filter(|_| !replaced.is_cancelled()) else {
+            if replaced.is_cancelled() {
+                return Box::pin(async { Ok(skipped) });
+            }
+            let Some((term, running)) = entered else {
                 return Box::pin(async { Ok(skipped) });
             };
             term.progress_if_idle();
@@ -279,7 +283,8 @@ impl Election {
                 _ => "the controller has ended",
             });
         }
-        let (stream, error) = (self.0.stream.clone(), error.to_string());
+        let stream = self.0.stream.clone();
+        let error = error.to_string();
         emit(
             move || tracing::error!(target: ELECTION, %stream, error, "resigning, because the controller does not run"),
         );

@@ -78,8 +78,10 @@ async fn a_leader_that_is_cut_off_stops_in_each_way_and_leads_again() {
         let election = store.elector(15).campaign("orders").unwrap();
         let mut elected = election.elected();
         elected.next().await.unwrap();
-        let (began, leadership) = (Instant::now(), election.leadership().unwrap());
-        let (token, first) = (leadership.stop_token(), leadership.token());
+        let began = Instant::now();
+        let leadership = election.leadership().unwrap();
+        let token = leadership.stop_token();
+        let first = leadership.token();
         let work = running(&election, async move { leadership.stop_requested().await }).await;
 
         store.fail(outage, 40.0);
@@ -102,7 +104,9 @@ async fn a_leader_that_is_cut_off_stops_in_each_way_and_leads_again() {
 #[tokio::test(start_paused = true)]
 async fn resign_starts_nothing_new_and_hands_over_when_the_running_work_is_done() {
     let (_locks, a, b) = pair(|elector| elector).await;
-    let (began, inner, mut elected) = (Instant::now(), a.clone(), a.elected());
+    let began = Instant::now();
+    let inner = a.clone();
+    let mut elected = a.elected();
     let work = running(&a, async move {
         sleep(secs(3.0)).await;
         inner.leadership().and_then(|leadership| leadership.token())
@@ -122,7 +126,8 @@ async fn resign_starts_nothing_new_and_hands_over_when_the_running_work_is_done(
 async fn work_that_does_not_end_is_dropped_after_the_drain_timeout_or_before_the_limit() {
     for (drain, limit, took) in [(5.0, 25.0, 5.0), (60.0, 20.0, 18.0)] {
         let (_locks, a, b) = pair(|elector| elector.drain_timeout(secs(drain))).await;
-        let (began, work) = (Instant::now(), running(&a, pending::<()>()).await);
+        let began = Instant::now();
+        let work = running(&a, pending::<()>()).await;
         assert_eq!(a.resign(secs(limit)).await, Ok(()));
         leads(&b).await;
         assert_took(began, took);
@@ -147,7 +152,8 @@ async fn nothing_but_running_work_and_leaderships_delays_a_release() {
 #[tokio::test(start_paused = true)]
 async fn the_election_ends_with_its_last_clone_and_also_from_inside_its_work() {
     let (locks, a, b) = pair(|elector| elector).await;
-    let (began, mut elected) = (Instant::now(), a.elected());
+    let began = Instant::now();
+    let mut elected = a.elected();
     drop(a);
     assert_eq!(elected.next().await, None);
     leads(&b).await;
@@ -169,10 +175,8 @@ async fn no_release_comes_within_the_margin_after_a_true_answer() {
             _ => elector.drain_timeout(secs(0.1)),
         })
         .await;
-        let (admin, holder) = (
-            elector(&locks, "admin"),
-            a.leadership().unwrap().instance().to_owned(),
-        );
+        let admin = elector(&locks, "admin");
+        let holder = a.leadership().unwrap().instance().to_owned();
         let mut last_true = Instant::now();
         assert!(a.is_leader());
         match end {
@@ -204,8 +208,10 @@ async fn no_release_comes_within_the_margin_after_a_true_answer() {
 #[tokio::test(start_paused = true)]
 async fn a_pause_lets_the_work_finish_and_shows_no_leader() {
     let (locks, a, b) = pair(|elector| elector).await;
-    let (admin, steps) = (elector(&locks, "admin"), Arc::new(AtomicU32::new(0)));
-    let (leadership, counted) = (a.leadership().unwrap(), Arc::clone(&steps));
+    let admin = elector(&locks, "admin");
+    let steps = Arc::new(AtomicU32::new(0));
+    let leadership = a.leadership().unwrap();
+    let counted = Arc::clone(&steps);
     running(&a, async move {
         leadership.stop_requested().await;
         sleep(secs(4.0)).await;
@@ -324,7 +330,8 @@ async fn if_leader_waits_no_longer_than_the_first_failure_or_a_ttl() {
         (Outage::Refuses, 0.0),
         (Outage::Vanishes, 15.0),
     ] {
-        let (store, began) = (Store::new(), Instant::now());
+        let store = Store::new();
+        let began = Instant::now();
         store.fail(outage, 600.0);
         let election = store.elector(15).campaign("orders").unwrap();
         for _ in 0..2 {

@@ -22,9 +22,11 @@ fn coordinator() -> LeaderElectionCoordinator {
 async fn work_that_ends_its_own_leadership_does_not_wait_for_itself() {
     for call in ["release", "stop", "restart", "unregister", "shutdown"] {
         let coordinator = Arc::new(coordinator().drain_timeout(Duration::MAX));
-        let (shared, (returned, mut returns)) = (Arc::downgrade(&coordinator), unbounded_channel());
+        let shared = Arc::downgrade(&coordinator);
+        let (returned, mut returns) = unbounded_channel();
         let work = move |leadership: Leadership| {
-            let (coordinator, returned) = (shared.upgrade().unwrap(), returned.clone());
+            let coordinator = shared.upgrade().unwrap();
+            let returned = returned.clone();
             async move {
                 let token = leadership.token();
                 sleep(secs(1.0)).await;
@@ -53,7 +55,8 @@ async fn work_that_ends_its_own_leadership_does_not_wait_for_itself() {
 #[tokio::test(start_paused = true)]
 async fn a_release_inside_run_returns_and_the_lock_stays_held_until_the_work_has_ended() {
     let elector = Store::new().elector(15);
-    let (outer, inner) = (elector.lead("a").await.unwrap(), elector.lead("b").await.unwrap());
+    let outer = elector.lead("a").await.unwrap();
+    let inner = elector.lead("b").await.unwrap();
     let work = outer.run(inner.run(outer.clone().release()));
     assert_eq!(work.now_or_never(), Some(Ok(Ok(()))));
     assert!(outer.is_stop_requested() && elector.try_lead("a").await.is_err());
@@ -80,7 +83,8 @@ async fn the_pause_grows_only_while_the_work_ends_soon() {
         (secs(1.0), secs(30.0)..secs(60.1)),
         (secs(15.0), secs(0.5)..secs(1.1)),
     ] {
-        let (coordinator, (began, mut begins)) = (coordinator(), unbounded_channel());
+        let coordinator = coordinator();
+        let (began, mut begins) = unbounded_channel();
         let work = move |_| {
             let _ = began.send(Instant::now());
             sleep(runs_for)

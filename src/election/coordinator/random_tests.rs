@@ -125,7 +125,8 @@ impl World {
     }
 
     async fn call(self: Arc<Self>) {
-        let (replica, stream) = (fastrand::usize(..2), fastrand::choice(STREAMS).unwrap());
+        let replica = fastrand::usize(..2);
+        let stream = fastrand::choice(STREAMS).unwrap();
         let coordinator = &self.replicas[replica];
         let starts = |stream| {
             if coordinator.watch(stream).is_some() {

@@ -141,7 +141,8 @@ where
 {
     let coordinator = Arc::new(coordinator(600_000));
     for stream in ["first", "second"] {
-        let (work, shared) = (work.clone(), Arc::downgrade(&coordinator));
+        let work = work.clone();
+        let shared = Arc::downgrade(&coordinator);
         let work = move |leadership| work(shared.upgrade().unwrap(), leadership);
         coordinator
             .register(stream, DeploymentMode::SingleLeader, work)
@@ -174,7 +175,8 @@ async fn a_stream_keeps_its_leader_until_the_one_before_it_is_released() {
 async fn work_that_ends_slowly_does_not_keep_other_streams_from_stopping() {
     let (sender, seen) = watch::channel(false);
     let coordinator = leading(move |_, leadership| {
-        let (sender, mut seen) = (sender.clone(), seen.clone());
+        let sender = sender.clone();
+        let mut seen = seen.clone();
         async move {
             leadership.stop_requested().await;
             if leadership.stream().as_str() == "second" {
@@ -200,7 +202,9 @@ async fn a_stream_that_restarts_during_a_shutdown_does_not_work_again() {
     let starts = Arc::<AtomicUsize>::default();
     let counter = Arc::clone(&starts);
     let coordinator = leading(move |_, leadership| {
-        let (end, mut ended, counter) = (end.clone(), ended.clone(), Arc::clone(&counter));
+        let end = end.clone();
+        let mut ended = ended.clone();
+        let counter = Arc::clone(&counter);
         async move {
             counter.fetch_add(1, Relaxed);
             leadership.stop_requested().await;

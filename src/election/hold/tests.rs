@@ -27,7 +27,8 @@ async fn a_job_that_is_due_in_an_outage_runs_on_one_replica() {
         .flat_map(|kind| [8.0, 13.3, 55.0].map(|length| (kind, length)))
     {
         let store = Store::new();
-        let (a, b) = (job(&store, 1800.0), job(&store, 1800.0));
+        let a = job(&store, 1800.0);
+        let b = job(&store, 1800.0);
         store.fail(outage, length);
         let (leadership, error) = match join!(a.lead("report"), b.lead("report")) {
             (Ok(leadership), Err(error)) | (Err(error), Ok(leadership)) => (leadership, error),
@@ -42,13 +43,15 @@ async fn a_job_that_is_due_in_an_outage_runs_on_one_replica() {
 async fn a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minute() {
     for (hold, took) in [(0.0, 5.0), (4.0, 5.0), (40.0, 20.0), (1800.0, 60.0)] {
         for outage in Outage::ALL {
-            let (store, began) = (Store::new(), Instant::now());
+            let store = Store::new();
+            let began = Instant::now();
             store.fail(outage, 600.0);
             assert!(!job(&store, hold).lead("report").await.unwrap_err().is_definite());
             assert_took(began, took);
         }
     }
-    let (store, began) = (Store::new(), Instant::now());
+    let store = Store::new();
+    let began = Instant::now();
     store.fail(Outage::Refuses, 600.0);
     let error = job(&store, 1800.0).lead("report").await.unwrap_err();
     assert!(matches!(error, LockError::ActionRequired(_)) && began.elapsed() < secs(8.0));
@@ -58,7 +61,8 @@ async fn a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minute()
 async fn a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_hold() {
     for outage in Outage::ALL {
         for (works, outcome) in [(1.0, Outcome::Finished), (16.0, Outcome::Failed)] {
-            let (store, began) = (Store::new(), Instant::now());
+            let store = Store::new();
+            let began = Instant::now();
             let leadership = job(&store, 1800.0).lead("report").await.unwrap();
             store.fail(outage, 20.0);
             sleep(secs(works)).await;
@@ -110,7 +114,8 @@ async fn the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_somebody_has_released_is_not_taken_again() {
-    let (store, stream) = (Store::new(), StreamName::new("report").unwrap());
+    let store = Store::new();
+    let stream = StreamName::new("report").unwrap();
     let leadership = job(&store, 1800.0).lead("report").await.unwrap();
     let id = crate::InstanceId::new(leadership.instance()).unwrap();
     store.locks(&stream).peer().release(&stream, &id).await.unwrap();

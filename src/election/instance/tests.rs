@@ -68,7 +68,8 @@ fn a_leader_sends_at_most_ten_requests_per_ttl_while_all_fail() {
 #[tokio::test(start_paused = true)]
 async fn a_release_without_a_reply_ends_when_the_lock_has_expired() {
     for outage in Outage::ALL {
-        let (store, began) = (Store::new(), Instant::now());
+        let store = Store::new();
+        let began = Instant::now();
         let leadership = store.elector(15).lead("orders").await.unwrap();
         store.fail(outage, 600.0);
         leadership.release().await;
@@ -78,7 +79,8 @@ async fn a_release_without_a_reply_ends_when_the_lock_has_expired() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minimum_hold_without_a_reply_is_neither_waited_for_nor_undone() {
-    let (store, began) = (Store::new(), Instant::now());
+    let store = Store::new();
+    let began = Instant::now();
     let leadership = store
         .elector(15)
         .min_hold(Duration::MAX)

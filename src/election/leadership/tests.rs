@@ -22,7 +22,8 @@ async fn a_loss_during_the_check_of_a_waiter_is_noticed() {
             Arc::clone(&locks),
             released,
         );
-        let (ready, go) = (AtomicBool::new(false), AtomicBool::new(false));
+        let ready = AtomicBool::new(false);
+        let go = AtomicBool::new(false);
         let mut lost = pin!(leadership.lost());
         let heard = std::thread::scope(|threads| {
             threads.spawn(|| {

@@ -68,7 +68,8 @@ async fn hand_over(streams: usize, ttl: u64, write: Duration) -> (Duration, Dura
     leader.coordinator.shutdown(secs(60.0)).await.unwrap();
     let took = asked.elapsed();
     sleep(secs(5.0)).await;
-    let (returned, began) = (lock(&leader.returned), lock(&standby.began));
+    let returned = lock(&leader.returned);
+    let began = lock(&standby.began);
     let mut gaps: Vec<_> = returned.iter().map(|(stream, at)| began[stream] - *at).collect();
     assert_eq!(gaps.len(), streams);
     gaps.sort();
@@ -143,7 +144,8 @@ async fn a_standby_stops_at_once_unless_it_has_an_acquisition_to_undo() {
             .coordinator;
         store.state().next_outage = Some((Outage::Waits, secs(600.0)));
         sleep(secs(outage)).await;
-        let (asked, before) = (Instant::now(), store.state().requests);
+        let asked = Instant::now();
+        let before = store.state().requests;
         standby.shutdown(secs(25.0)).await.unwrap();
         assert_eq!(
             (asked.elapsed(), store.state().requests - before),

@@ -26,10 +26,8 @@ async fn a_limited_wait_says_held_only_after_a_last_try_and_gives_the_store_its_
     ] {
         let store = Store::new();
         let _leader = store.elector(3600).lead("orders").await.unwrap();
-        let (elector, began) = (
-            store.elector(15).wait_at_most(secs(wait), secs(5.0)),
-            Instant::now(),
-        );
+        let elector = store.elector(15).wait_at_most(secs(wait), secs(5.0));
+        let began = Instant::now();
         let fault = async {
             let Some((after, outage)) = outage else { return };
             if after > 0.0 {
@@ -57,7 +55,8 @@ async fn refuse_once(store: &Store) {
 
 #[tokio::test(start_paused = true)]
 async fn a_limited_wait_and_a_leader_name_a_refusal_among_closed_connections() {
-    let (store, refusal) = (Store::new(), LockError::ActionRequired("refused".to_owned()));
+    let store = Store::new();
+    let refusal = LockError::ActionRequired("refused".to_owned());
     let leader = store.elector(15).lead("orders").await.unwrap();
     assert_eq!(
         join!(refuse_once(&store), leader.lost()).1.last_error,

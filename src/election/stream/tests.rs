@@ -15,7 +15,8 @@ use crate::{
 type Kept = Arc<Mutex<Vec<Leadership>>>;
 
 async fn leaks(elector: LeaderElector) -> (LeaderElectionCoordinator, Kept) {
-    let (coordinator, kept) = (LeaderElectionCoordinator::new(elector), Kept::default());
+    let coordinator = LeaderElectionCoordinator::new(elector);
+    let kept = Kept::default();
     let keep = Arc::clone(&kept);
     let work = move |leadership: Leadership| {
         lock(&keep).push(leadership.clone());

@@ -223,7 +223,8 @@ async fn a_minimum_hold_carries_the_outcome_and_outlasts_a_stall() {
     elector.lead("finishes").await.unwrap().release().await;
     assert_eq!(locks.last(Operation::Renew).outcome, Some(Outcome::Finished));
 
-    let (job, began) = (elector.lead("hangs").await.unwrap(), Instant::now());
+    let job = elector.lead("hangs").await.unwrap();
+    let began = Instant::now();
     job.lost().await;
     job.release().await;
     assert_eq!(locks.last(Operation::Renew).outcome, Some(Outcome::Stalled));

@@ -43,7 +43,8 @@ mod tests {
     #[test]
     fn insertions_check_few_values_and_expired_ones_do_not_pile_up() {
         for lifetime in [1, 100, 16_000] {
-            let (mut map, mut checks) = (Expiring::default(), 0);
+            let mut map = Expiring::default();
+            let mut checks = 0;
             for now in 0..40_000 {
                 map.sweep(|&expiry| {
                     checks += 1;

@@ -93,7 +93,8 @@ impl Held {
     }
 
     pub(super) fn insert(&self, stream: &StreamName, instance: &str, activity: Activity, until: Moment) {
-        let (now, is_hold) = (self.locks.clock().now(), activity == Activity::Holds);
+        let now = self.locks.clock().now();
+        let is_hold = activity == Activity::Holds;
         self.streams.send_if_modified(|held| {
             held.sweep(|holders| holders.iter().any(|holder| now < holder.until));
             let holders = held.entries.entry(stream.clone()).or_default();
@@ -126,7 +127,8 @@ impl Held {
 
     /// What `instance` does with the lock now.
     pub(super) fn activity(&self, stream: &StreamName, instance: &str) -> Option<Activity> {
-        let (held, now) = (self.streams.borrow(), self.locks.clock().now());
+        let held = self.streams.borrow();
+        let now = self.locks.clock().now();
         let own = held
             .entries
             .get(stream)?
@@ -147,7 +149,8 @@ impl Held {
 
     /// The leaderships of callers now. This scans all locks.
     pub(super) fn leads(&self) -> Vec<Lead> {
-        let (held, now) = (self.streams.borrow(), self.locks.clock().now());
+        let held = self.streams.borrow();
+        let now = self.locks.clock().now();
         let leads = held.entries.iter().filter_map(|(stream, holders)| {
             let (client_term, _) = current(holders, now)?;
             Some(Lead {

@@ -134,10 +134,8 @@ impl App {
         let work = self.sessions().get_mut(&key).and_then(Option::take);
         // Otherwise, the next caller of a plain lock would wait for a TTL, and a frequent job would be skipped.
         let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
-        let (has_stalled, is_overdue) = (
-            seen == Some(Ending::Stalled),
-            matches!(seen, Some(Ending::Failed(_))),
-        );
+        let has_stalled = seen == Some(Ending::Stalled);
+        let is_overdue = matches!(seen, Some(Ending::Failed(_)));
         if let Some(work) = work {
             work.end(seen);
         }
@@ -169,7 +167,8 @@ impl App {
         asked: Moment,
         sender: watch::Sender<Line>,
     ) -> (Option<Ending>, Moment) {
-        let (stream, stop) = (leadership.stream(), leadership.stop());
+        let stream = leadership.stream();
+        let stop = leadership.stop();
         let mut overdue = Box::pin(async {
             stop.requested_for(StopReason::Moved).await;
             sleep(options.ttl.as_duration()).await;
@@ -187,7 +186,8 @@ impl App {
         let mut promised = Moment::ORIGIN;
         let ending = loop {
             let seen = leadership.renewed(None).await;
-            let (now, left) = (self.now(), leadership.remaining());
+            let now = self.now();
+            let left = leadership.remaining();
             // A stall may just have ended the leadership. The caller may still rely on the line before.
             promised = promised.max(now + left);
             self.held.insert(

@@ -16,7 +16,7 @@ use super::{
     work::{Reports, WorkOutcome},
 };
 use crate::{
-    FencingToken, InstanceId, LockError, LockService, StreamName, Ttl,
+    FencingToken, InstanceId, LockService, StreamName, Ttl,
     election::RECOVERY,
     lock::{LockRequest, Operation, Outcome, WorkReport, granted, send},
 };
@@ -108,9 +108,10 @@ impl App {
             Some(Activity::Works(client_term)) => Some(client_term),
             None => None,
         };
-        let reports = previous
-            .filter(|_| announced == Reports::Nothing)
-            .map_or(announced, |client_term| client_term.reports);
+        let reports = match previous {
+            Some(previous) if announced == Reports::Nothing => previous.reports,
+            _ => announced,
+        };
         let request = LockRequest {
             report: reports
                 .report(previous.is_some_and(|client_term| self.now().since(client_term.began) >= RECOVERY)),
@@ -121,10 +122,12 @@ impl App {
                 self.held.end_work(stream, instance.as_str());
             }
         })?;
-        let (token, now) = (grant.token, self.now());
-        let began = previous
-            .filter(|client_term| client_term.token == token)
-            .map_or(now, |client_term| client_term.began);
+        let token = grant.token;
+        let now = self.now();
+        let began = match previous {
+            Some(previous) if previous.token == token => previous.began,
+            _ => now,
+        };
         let works = Activity::Works(ClientTerm {
             token,
             began,
@@ -179,7 +182,11 @@ pub(super) async fn end(
     let instance = app.instance(&stream, end.instance)?;
     let (outcome, problem) = end.outcome.with(end.message.as_deref())?.into_parts();
     let hold = end.hold_ms.filter(|hold| *hold > 0);
-    let operation = hold.map_or(Operation::Release, |_| Operation::Renew);
+    let operation = if hold.is_some() {
+        Operation::Renew
+    } else {
+        Operation::Release
+    };
     let request = LockRequest {
         report: Some(WorkReport {
             outcome: outcome.or(Some(Outcome::Stopped)),
@@ -200,10 +207,11 @@ pub(super) async fn end(
         );
     }
     let answer = send(&*app.locks, request).await;
-    if answer
-        .as_ref()
-        .map_or_else(LockError::is_definite, Option::is_none)
-    {
+    let is_lock_gone = match &answer {
+        Ok(grant) => grant.is_none(),
+        Err(error) => error.is_definite(),
+    };
+    if is_lock_gone {
         app.held.end_hold(&stream, instance.as_str());
     }
     answer?;

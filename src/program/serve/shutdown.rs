@@ -80,10 +80,12 @@ impl Shutdown {
                 pending::<()>().await;
             }
         };
-        (
-            (is_finite && !is_late).then(|| self.early_work.token()),
-            asked_to_stop,
-        )
+        let token = if is_finite && !is_late {
+            Some(self.early_work.token())
+        } else {
+            None
+        };
+        (token, asked_to_stop)
     }
 }
 

@@ -66,7 +66,8 @@ impl Reply {
 
     /// Skips lines until this event. Returns its line, and until when the lines before it have promised the lock.
     async fn hears(&mut self, event: &str) -> (Value, Instant) {
-        let (mut promised, limit) = (Instant::now(), Instant::now() + secs(3600.0));
+        let mut promised = Instant::now();
+        let limit = Instant::now() + secs(3600.0);
         loop {
             let line = self.next().await;
             if line["event"] == event {
@@ -108,7 +109,8 @@ async fn a_client_survives_what_the_docs_say() {
 #[tokio::test(start_paused = true)]
 async fn each_line_comes_well_within_five_seconds_whatever_the_ttl() {
     for ttl in [15_000, 600_000, 86_400_000] {
-        let (server, mut clients) = (Server::new(Store::new()), Vec::new());
+        let server = Server::new(Store::new());
+        let mut clients = Vec::new();
         for event in ["leading", "waiting"] {
             let mut client = server.post("lead", json!({"ttl_ms": ttl})).await;
             client.hears(event).await;
@@ -173,7 +175,8 @@ async fn after_a_stall_the_lock_stays_for_the_promised_time_and_other_replicas_g
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_renews_by_itself_recovers_after_a_minute() {
     for action in ["renew", "acquire"] {
-        let (store, claim) = (Store::new(), json!({"instance": "a"}));
+        let store = Store::new();
+        let claim = json!({"instance": "a"});
         let server = Server::new(store.clone());
         server.post("acquire", claim.clone()).await;
         for seconds in (5..=70).step_by(5) {

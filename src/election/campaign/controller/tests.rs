@@ -26,7 +26,9 @@ struct Replica {
 impl Replica {
     async fn start(elector: LeaderElector, reconcile_takes: f64) -> Self {
         let election = elector.campaign("orders").unwrap();
-        let (signal, starts, done) = <(CancellationToken, Arc<AtomicU32>, Arc<AtomicU32>)>::default();
+        let signal = CancellationToken::new();
+        let starts = Arc::<AtomicU32>::default();
+        let done = Arc::<AtomicU32>::default();
         let reconcile = move |number, done: Arc<AtomicU32>| async move {
             sleep(secs(reconcile_takes)).await;
             done.store(done.load(Relaxed) * 10 + number, Relaxed);
@@ -35,7 +37,8 @@ impl Replica {
         let shared = (election.clone(), starts.clone(), done.clone());
         let controller = move || {
             let (election, starts, done) = shared.clone();
-            let (number, mut gate) = (starts.fetch_add(1, Relaxed) + 1, election.gate(reconcile, ()));
+            let number = starts.fetch_add(1, Relaxed) + 1;
+            let mut gate = election.gate(reconcile, ());
             election
                 .elected()
                 .for_each(move |()| gate(number, done.clone()).map(drop))
@@ -82,7 +85,8 @@ async fn only_the_leader_calls_the_reconciler_and_its_errors_are_no_failures() {
 #[tokio::test(start_paused = true)]
 async fn a_signal_or_a_resignation_lets_the_reconcile_finish_and_the_standby_stays_warm() {
     for by_signal in [true, false] {
-        let (store, began) = (Store::new(), Instant::now());
+        let store = Store::new();
+        let began = Instant::now();
         let elector = if by_signal {
             store.elector(15).drain_timeout(secs(40.0))
         } else {
@@ -180,7 +184,8 @@ async fn a_controller_that_ends_or_panics_is_an_error_and_frees_the_lock() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_ctrl_c_cancels_the_reconciles() {
-    let (store, began) = (Store::new(), Instant::now());
+    let store = Store::new();
+    let began = Instant::now();
     let election = store.elector(15).campaign("orders").unwrap();
     let [first, second] = [1.0, 3.0].map(|at| sleep(secs(at)).map(Ok));
     let controller = || election.if_leader(pending::<()>).map(drop);

@@ -29,7 +29,8 @@ async fn after_a_signal_the_work_may_finish_and_the_lock_is_released() {
         (120, None, 99.0, 22.5),
         (15, Some(60.0), 99.0, 60.0),
     ] {
-        let (store, began) = (Store::new(), Instant::now());
+        let store = Store::new();
+        let began = Instant::now();
         let mut elector = store.elector(ttl);
         elector.drain_timeout = drain.map(secs);
         service(elector, needs)
@@ -43,7 +44,8 @@ async fn after_a_signal_the_work_may_finish_and_the_lock_is_released() {
 
 #[tokio::test(start_paused = true)]
 async fn a_second_ctrl_c_cancels_the_work() {
-    let (store, began) = (Store::new(), Instant::now());
+    let store = Store::new();
+    let began = Instant::now();
     let [first, second] = [1.0, 3.0].map(|at| sleep(secs(at)));
     service(store.elector(15), 99.0)
         .run_until(first, second.map(Ok))
@@ -56,7 +58,8 @@ async fn a_second_ctrl_c_cancels_the_work() {
 #[tokio::test(start_paused = true)]
 async fn the_shutdown_of_another_task_ends_it_with_that_limit() {
     for (limit, is_answered, takes) in [(60.0, true, 40.0), (5.0, false, 5.0)] {
-        let (store, began) = (Store::new(), Instant::now());
+        let store = Store::new();
+        let began = Instant::now();
         let coordinator = service(store.elector(120), 40.0);
         let other = async {
             sleep(secs(1.0)).await;
