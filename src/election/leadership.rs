@@ -1,5 +1,7 @@
 //! [`Leadership`]: tells a leader whether it still leads.
 
+mod reporting;
+
 use std::{
     future::{Future, pending, poll_fn},
     pin::pin,
@@ -14,12 +16,10 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::{
     stop::{Stop, StopReason},
     validity::{LeadershipLost, LeadershipState},
-    work::{Ending, Work},
+    work::Work,
 };
 use crate::{
-    lock::{
-        Clock, FencingToken, Grant, LockService, Message, Moment, NoopLockService, StreamName, WorkProblem,
-    },
+    lock::{Clock, FencingToken, Grant, LockService, Moment, NoopLockService, StreamName},
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
@@ -163,98 +163,6 @@ impl Leadership {
     /// The id under which this process holds the lock: the elector's name and a random part, as `kubectl get lease` shows it.
     pub fn instance(&self) -> &str {
         &self.0.instance
-    }
-
-    /// Tells the [watchdog](super::LeaderElector::watchdog) that the work is alive. This only reads the clock, so you can call it for each
-    /// event. Call it also when the work has found nothing to do.
-    pub fn progress(&self) {
-        self.0.work.progress(self.now());
-    }
-
-    /// For a runner that learns of progress later than it happened.
-    pub(crate) fn progress_at(&self, at: Moment) {
-        self.0.work.progress(at);
-    }
-
-    /// Says that the work has failed, and asks all clones to [stop](Self::stop_requested). Then [`release`](Self::release) the lock, or
-    /// return from the work of a coordinator. The stream shows as `Failing` until the work runs again, and longer if it keeps failing.
-    /// A panic counts as a failure without this call.
-    ///
-    /// **Everybody who may read the lock can read `message`**, so keep secrets and your users' data out of it. It is cut after 256 bytes.
-    /// Only the first call counts.
-    ///
-    /// ```
-    /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
-    /// # async fn export() -> std::io::Result<()> { Ok(()) }
-    /// # #[tokio::main]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let elector = LeaderElector::new(InMemoryLockService::new());
-    /// let leadership = elector.lead("export").await?;
-    /// if let Err(error) = leadership.run(export()).await? {
-    ///     leadership.fail(format!("could not export: {}", error.kind()));
-    /// }
-    /// leadership.release().await;
-    /// # Ok(()) }
-    /// ```
-    pub fn fail(&self, message: impl std::fmt::Display) {
-        self.0.work.fail(Message::new(&message.to_string()));
-        self.stop().request(StopReason::Released);
-    }
-
-    /// For a runner that knows how the work has ended. The watchdog no longer watches it. After [`fail`](Self::fail), it has failed.
-    pub(crate) fn end(&self, ending: Ending) {
-        self.0.work.end(ending);
-    }
-
-    /// For a runner whose job was stopped. A service goes on elsewhere, but a run may stay half done.
-    pub(crate) fn warn_of_stopped_job(&self) {
-        let stream = self.0.stream.clone();
-        let suffix = if self.0.stop.has(StopReason::Moved) {
-            ". A pause or a transfer leaves no minimum hold, so it may run again"
-        } else {
-            ""
-        };
-        emit(move || {
-            tracing::warn!(target: ELECTION, %stream, "the job {stream} was stopped, so this run may be incomplete{suffix}");
-        });
-    }
-
-    /// Reports how far the work is behind its input, such as the age of the message that it handles. `leasewarden status`, the
-    /// dashboard and the alert `LeasewardenLagging` show that.
-    ///
-    /// **The lag grows until your next call**, so that work which hangs falls behind. So keep reporting [`Duration::ZERO`] while there is
-    /// nothing to do. The next renewal carries the lag, so you can call this for each message. It is no [progress](Self::progress).
-    ///
-    /// ```
-    /// # use std::time::{Duration, SystemTime};
-    /// # fn example(leadership: &leasewarden::Leadership, oldest_message: Option<SystemTime>) {
-    /// let lag = oldest_message.and_then(|sent_at| sent_at.elapsed().ok());
-    /// leadership.set_lag(lag.unwrap_or(Duration::ZERO));
-    /// # }
-    /// ```
-    pub fn set_lag(&self, lag: Duration) {
-        self.0.work.set_lag(self.now(), lag);
-    }
-
-    /// Counts events that the work has just skipped. The next renewal carries the sum.
-    pub(crate) fn add_skips(&self, count: u64) {
-        self.0.work.add_skips(self.0.locks.clock().wall(), count);
-    }
-
-    /// Says what keeps work that still runs from getting on, or that nothing does. A problem that lasts shows the stream as `Failing`.
-    pub(crate) fn set_problem(&self, problem: Option<WorkProblem>) {
-        let problem = problem.map(WorkProblem::text);
-        self.0.work.set_problem(|| self.now(), problem);
-    }
-
-    /// Like [`fail`](Self::fail), but the work may go on. It has failed only if the leadership ends soon, without further progress.
-    pub(crate) fn suspect_failure(&self, why: &'static str) {
-        self.0.work.suspect(self.now(), why);
-    }
-
-    /// Renews the lock now, for an outcome that must reach the store although the release has to wait.
-    pub(crate) fn report_now(&self) {
-        self.0.work.urgent.notify_one();
     }
 
     pub(super) fn now(&self) -> Moment {

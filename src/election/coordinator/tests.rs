@@ -11,7 +11,7 @@ use super::*;
 use crate::{
     InstanceId, LockService, Ttl,
     election::WorkEnd,
-    lock::{Grant, InMemoryLockService},
+    lock::{Grant, InMemoryLockService, LockError, LockState},
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
