@@ -2,11 +2,18 @@
 
 use std::{io, time::Duration};
 
+use futures_util::FutureExt;
+
 /// Suits a Pod's default grace period of 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Listens from now on. The future completes on SIGTERM or Ctrl-C.
 pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
+    Ok(named_stop_signal()?.map(drop))
+}
+
+/// Like [`stop_signal`], but the future returns the Unix name of the signal, for the log.
+pub(crate) fn named_stop_signal() -> io::Result<impl Future<Output = &'static str>> {
     #[cfg(unix)]
     let (mut terminate, mut interrupt) = {
         use tokio::signal::unix::{SignalKind, signal};
@@ -20,8 +27,8 @@ pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     };
     Ok(async move {
         tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
         }
     })
 }

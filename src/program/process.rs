@@ -45,18 +45,14 @@ pub(crate) fn block_on_threads<T>(
 /// Completes after SIGTERM or SIGINT. From this call on, they no longer end the process.
 #[cfg(unix)]
 pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let signal = crate::election::named_stop_signal()?;
     Ok(async move {
-        let name = tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
-        };
+        let name = signal.await;
         tracing::info!(target: targets::CLI_OPERATOR, signal = name, "stopping");
     })
 }
 
+/// Completes after Ctrl-C. Unlike the library's listener, this does not handle the shutdown event of Windows.
 #[cfg(not(unix))]
 pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
     Ok(async {
