@@ -62,11 +62,11 @@ struct Campaign {
     stream: StreamName,
     elector: LeaderElector,
     outage_tracker: Arc<OutageTracker>,
-    /// That of the first call of `resign`.
+    /// The `limit` that was passed to the first call of `resign`.
     resign_limit: OnceLock<Duration>,
     /// Set by `run_until_shutdown`, when only a restart of the process helps.
     has_failed: AtomicBool,
-    /// Notified from the controller's task, if there is a watchdog.
+    /// With a watchdog, the controller's task notifies this regularly, to show that it is not blocked.
     heartbeat: Notify,
     coordinator: LeaderElectionCoordinator,
     state: watch::Sender<State>,
@@ -83,9 +83,11 @@ struct State {
 #[derive(Clone)]
 struct Term {
     leadership: Leadership,
+    /// The futures that run in this term. A drain waits for them.
     running: TaskTracker,
-    /// Those of `running` that have passed a gate.
+    /// The subset of `running` that was started through [`Election::gate`].
     reconciles: TaskTracker,
+    /// Cancelled when the term ends, which drops its futures.
     over: CancellationToken,
 }
 
@@ -98,6 +100,7 @@ impl Term {
         }
     }
 
+    /// Feeds the watchdog if no reconcile is running: an idle controller has not stalled.
     fn progress_if_idle(&self) {
         if self.reconciles.is_empty() {
             self.leadership.progress();
@@ -108,7 +111,7 @@ impl Term {
 impl State {
     /// Begins a piece of work, if that is allowed. A drain waits until the token is dropped.
     fn enter(&self) -> Option<(Term, TaskTrackerToken)> {
-        // Counted before the check, so that a drain which begins after the check waits for it.
+        // Take the token before checking the term, so that a drain which begins right after the check waits for this work.
         let running = self.term.as_ref()?.running.token();
         Some((self.open_term()?.clone(), running))
     }
@@ -119,7 +122,7 @@ impl State {
         self.term.as_ref().filter(is_open)
     }
 
-    /// The term inside whose work the caller is.
+    /// The current term, if the calling code runs as part of its work.
     fn term_of_caller(&self) -> Option<&Term> {
         self.term.as_ref().filter(|term| term.leadership.runs_caller())
     }
@@ -150,7 +153,8 @@ impl LeaderElector {
             outage_tracker.role_known.clone(),
             self.ttl.as_duration(),
         ));
-        // On a runtime that nobody drives, the loop would win the lock and never lead, with both probes green.
+        // Start the loop on the store's runtime. The caller's runtime may never be polled again: the process would then hold the
+        // lock without leading, while both probes pass.
         let _entered = runtime.enter();
         coordinator.start_all()?;
         Ok(Election(Arc::new(Campaign {
@@ -167,13 +171,14 @@ impl LeaderElector {
     }
 }
 
-/// Ends the wait of `if_leader` with the first term, with the election, or when the store has been silent for `limit`.
+/// Unblocks `if_leader` when the first term begins, when the election ends, or after `limit` at the latest.
 async fn mark_role_known(mut state: watch::Receiver<State>, role_known: CancellationToken, limit: Duration) {
     let _ = timeout(limit, state.changed()).await;
     role_known.cancel();
 }
 
-/// The coordinator's work. The coordinator drops it on a loss, and after the drain timeout.
+/// The work that an election registers with its coordinator: publishes the term, waits for a stop request, and drains the term's
+/// futures. The coordinator drops this future if leadership is lost, and after the drain timeout.
 async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch::Sender<Leader>) {
     let term = Term {
         leadership,
@@ -254,7 +259,7 @@ impl Election {
     /// After a true answer, no other replica starts for about a tenth of the TTL: 1.4 s by default. A release waits until then. Put longer
     /// work into [`if_leader`](Self::if_leader), which also hands over sooner.
     pub fn is_leader(&self) -> bool {
-        // The borrow keeps the lock from being released before the answer is recorded.
+        // Keep the borrow until `delay_release` has returned, so that the term cannot end and release the lock in between.
         let state = self.0.state.borrow();
         let Some(term) = state.open_term() else {
             return false;

@@ -69,7 +69,8 @@ pub struct LeaderElectionCoordinator {
 struct Registry {
     entries: BTreeMap<StreamName, Entry>,
     shutdown: Arc<Shutdown>,
-    /// The first stream that needs a lock, and its check. A check for each of thousands of streams would slow down the start.
+    /// The permission check, and the stream that it checks: the first one that needs a lock. A check for each of thousands of
+    /// streams would slow down the start.
     permissions: Option<(StreamName, Permissions)>,
 }
 
@@ -122,7 +123,7 @@ pub enum CoordinatorError {
 impl LeaderElectionCoordinator {
     /// Creates a coordinator without streams. All its streams use the locks, the TTL and the name of `elector`.
     pub fn new(mut elector: LeaderElector) -> Self {
-        // A shutdown concerns only the releases of these streams.
+        // Do not share this state with other clones of the elector: a shutdown must affect only this coordinator's releases.
         elector.releases = Arc::default();
         let ttl = elector.ttl.as_duration();
         elector.liveness = elector
@@ -146,7 +147,7 @@ impl LeaderElectionCoordinator {
         self
     }
 
-    /// Spreads as `leasewarden run` does.
+    /// Spreads as `leasewarden run` does: processes with the same name count as one replica.
     #[cfg(test)]
     pub(crate) fn spread_with_namesakes(self) -> Self {
         self.elector.spread(true);
@@ -165,11 +166,11 @@ impl LeaderElectionCoordinator {
 
     /// Adds a stream, but does not [start](Self::start) it yet.
     ///
-    /// `work` runs each time this process becomes the leader. If it returns or panics, the lock is released, and this process competes
-    /// again after a pause. The pause is at most a 15th of the TTL at first, and doubles each time, up to four TTLs. It is short
-    /// again once the work has run for a TTL.
+    /// `work` runs each time this process becomes the leader. If it returns or panics, the lock is released, and this process
+    /// competes again after a backoff. The backoff is at most a 15th of the TTL at first, and doubles each time, up to four TTLs.
+    /// It is reset once the work has run for a TTL.
     ///
-    /// Work that returns has not failed. If it can, use [`register_fallible`](Self::register_fallible).
+    /// A return does not count as a failure. For work that can fail, use [`register_fallible`](Self::register_fallible).
     ///
     /// # Errors
     /// [`CoordinatorError::Duplicate`] or [`CoordinatorError::Invalid`] if the name cannot be used.
@@ -187,7 +188,8 @@ impl LeaderElectionCoordinator {
         if streams.entries.contains_key(&name) {
             return Err(CoordinatorError::Duplicate(name));
         }
-        // Not at the stream's start: a probe that comes in between would let the rollout go on.
+        // Check now instead of in `start`. Otherwise a readiness probe between the two calls would pass, and let a rollout
+        // continue.
         if mode == DeploymentMode::SingleLeader && streams.permissions.is_none() {
             streams.permissions = Some((name.clone(), Permissions::check(&*self.elector.locks, &name)));
         }
@@ -229,7 +231,8 @@ impl LeaderElectionCoordinator {
                 .entries
                 .remove(&name)
                 .ok_or_else(|| CoordinatorError::Unknown(name.to_string()))?;
-            // The check may fail only for this name. The next stream that is registered gets a new one.
+            // A denial may be specific to this stream's name, so discard a check that has not passed. The next `register` starts
+            // a new one.
             streams
                 .permissions
                 .take_if(|(checked, permissions)| *checked == name && permissions.problem().is_some());
@@ -300,7 +303,7 @@ impl LeaderElectionCoordinator {
             if let Some(run) = &run {
                 run.stop.cancel();
             }
-            // Do this before the wait, during which the caller may drop the future.
+            // Queue the next run before waiting, because the caller may drop this future during the wait.
             self.start_run(entry, &runtime);
             run
         };
@@ -308,6 +311,7 @@ impl LeaderElectionCoordinator {
         Ok(())
     }
 
+    /// Spawns the stream's loop, unless one is active. The new loop first waits until the previous run has stopped.
     fn start_run(&self, entry: &mut Entry, runtime: &Handle) {
         if entry.run.as_ref().is_some_and(Run::is_active) {
             return;
@@ -338,7 +342,7 @@ impl LeaderElectionCoordinator {
         });
     }
 
-    /// Asks `run` to stop, and waits for that, unless the caller would wait for itself.
+    /// Asks `run` to stop, and waits until it has. A call from the stream's own work does not wait, because that would deadlock.
     async fn stop_run(&self, stream: &str, run: Option<Run>) {
         let Some(run) = run else { return };
         run.stop.cancel();
@@ -347,6 +351,7 @@ impl LeaderElectionCoordinator {
         }
     }
 
+    /// Whether the current task is the work of this coordinator's `stream`.
     fn is_called_by(&self, stream: &str) -> bool {
         let is_same_stream = |caller: &Arc<RegisteredStream>| {
             Arc::ptr_eq(&caller.elector, &self.elector) && caller.name.as_str() == stream

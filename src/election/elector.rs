@@ -30,10 +30,10 @@ use crate::{
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
-/// A shorter watchdog would stop healthy work whenever the machine is busy. It is most likely meant in another unit.
+/// The shortest watchdog. A lower value would stop healthy work on a busy machine, and is probably a mistake in the unit.
 const WATCHDOG_MIN: Duration = Duration::from_millis(100);
 
-/// How long a call that gives up waits at least for the release of a lock that it may have acquired.
+/// The minimum timeout for `lead_unless` to release a lock that it may have acquired before it gave up.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Has the store and the settings for each kind of lock. Cheap to clone. [Choose an API](crate#choose-an-api) says how to go on.
@@ -56,9 +56,9 @@ pub struct LeaderElector {
     pub(super) grace_period: Duration,
     /// How long to wait while another instance holds the lock.
     pub(super) wait: Duration,
-    /// How long the store may fail to answer, even if `wait` is over.
+    /// How long an acquisition is retried while the store gives no definite answer, even if `wait` is over.
     pub(super) store_timeout: Duration,
-    /// Whether the caller is `try_lead`, and so has a job.
+    /// Set by `try_lead`. Its work counts as a job, so a release without an outcome is reported as finished.
     pub(super) tries_once: bool,
     /// Whether the work is known to end by itself, as a job or a plain lock does.
     pub(super) is_finite: bool,
@@ -68,19 +68,20 @@ pub struct LeaderElector {
     pub(super) drain_timeout: Option<Duration>,
     /// Whether requests tell the store how the work is doing.
     pub(super) reports: bool,
+    /// The streams whose work has recently stalled in this process.
     pub(super) stalls: Arc<Mutex<HashMap<StreamName, Stall>>>,
     pub(super) queues: Arc<Queues>,
     pub(super) retry_warnings: Arc<RetryWarnings>,
     pub(super) listener: Listener,
-    /// Where a standby shows who leads.
+    /// The channel behind `Election::leader`, in which a standby publishes the current holder.
     pub(super) leader: Option<watch::Sender<Leader>>,
-    /// Only an `Election` has one.
+    /// Set only for an `Election`, which restarts its controller after an outage.
     pub(super) outage_tracker: Option<Arc<OutageTracker>>,
     pub(super) liveness: Option<Arc<Liveness>>,
-    /// Only for callers that stop their work when a stream should move.
+    /// This process's membership in `placement`. Set by [`with_placement`](Self::with_placement).
     pub(crate) replica: Option<Arc<Replica>>,
     pub(super) releases: Arc<Releases>,
-    /// The latest minimum hold that an outage has kept from the store.
+    /// Set if a lock has expired before its minimum hold was saved. See [`take_missed_hold`](Self::take_missed_hold).
     pub(super) missed_hold: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
 }
 
@@ -255,7 +256,8 @@ impl LeaderElector {
         elector.lead(stream).await
     }
 
-    /// For work that is stopped this long before its grant ends. Renewals are earlier by as much, so it survives the same outages.
+    /// Declares that the runner stops its work this long before the grant ends. Renewals move earlier, so that the work survives
+    /// the same outages.
     pub(crate) fn grace_period(mut self, grace_period: Duration) -> Self {
         self.grace_period = grace_period;
         self
@@ -270,19 +272,22 @@ impl LeaderElector {
         self
     }
 
-    /// From now on, leaderships are asked to stop if their stream is transferred or paused.
+    /// Joins `placement`, so that a leadership is asked to stop when its stream is transferred or paused. Use this only for a
+    /// runner that then stops its work.
     pub(crate) fn with_placement(mut self) -> Self {
         let id = InstanceId::unique(&self.name).ok();
         self.replica = match (self.locks.notes(), id) {
             (Some(notes), Some(id)) => Some(Arc::new(Replica::new(notes, &id, &self.name))),
             _ => None,
         };
-        // A replica that is next in line for a stream must not wait behind another.
+        // Do not share the wait queues with other clones: the replica that placement has chosen must not queue behind another
+        // replica.
         self.queues = Arc::default();
         self
     }
 
-    /// Call this after [`with_placement`](Self::with_placement). With `shares_load`, all such processes with this name count as one replica.
+    /// Turns spreading on. Call [`with_placement`](Self::with_placement) first. With `shares_load`, all processes that set it and
+    /// have the same name count as one replica.
     pub(crate) fn spread(&self, shares_load: bool) {
         match &self.replica {
             Some(replica) => replica.spread(self.ttl, shares_load),
@@ -292,13 +297,14 @@ impl LeaderElector {
         }
     }
 
-    /// For a job or a plain lock. Spreading neither moves nor counts it, and it may run to its end before a transfer or a pause.
+    /// Marks the work as a job or a plain lock. Spreading neither moves nor counts such work, and a transfer or a pause lets it
+    /// finish.
     pub(crate) fn for_finite_work(mut self) -> Self {
         self.is_finite = true;
         self
     }
 
-    /// From now on, releases give up soon if this process has lost its permission.
+    /// Shortens the retries of releases that get 401 or 403, so that a deleted Role does not hold up the exit.
     pub(crate) fn begin_shutdown(&self) {
         self.releases.begin_shutdown();
     }
@@ -311,27 +317,31 @@ impl LeaderElector {
         }
     }
 
-    /// For work whose end this process cannot know, such as that of an older client of `serve`.
+    /// Sends no work reports to the store. Use this if the outcome cannot be known, as for a client of `serve` that does not
+    /// report one.
     pub(crate) fn without_reports(mut self) -> Self {
         self.reports = false;
         self
     }
 
-    /// From now on, a call to lead fails with [`LockError::Held`] if another instance still leads after `wait`. A store that does not
-    /// answer gets `store_timeout`, however short `wait` is, or more with a minimum hold. Then the call fails with the most useful error since the last answer.
+    /// Makes `lead` fail with [`LockError::Held`] if another instance still leads after `wait`.
+    ///
+    /// Failed requests are retried for at least `store_timeout`, however short `wait` is. A minimum hold can extend that time.
+    /// Then `lead` fails with the most useful error since the last definite answer.
     pub(crate) fn wait_at_most(mut self, wait: Duration, store_timeout: Duration) -> Self {
         self.wait = wait;
         self.store_timeout = store_timeout;
         self
     }
 
-    /// If a lock has expired before its minimum hold was saved, the result tells whether that succeeds later. Call this after the release.
+    /// Returns a receiver if the lock has expired before its minimum hold was saved. It gets a value if the background retry
+    /// saves the hold. Call this after the release.
     pub(crate) fn take_missed_hold(&self) -> Option<oneshot::Receiver<()>> {
         lock(&self.missed_hold).take()
     }
 
-    /// Like [`lead`](Self::lead), but returns `None` after `stop` has completed. Unless it leads, a lock that this call acquired is
-    /// released by then, if the store answers.
+    /// Like [`lead`](Self::lead), but returns `None` once `stop` has completed. An acquisition may succeed just as this call
+    /// gives up, so it waits briefly for the release of such a lock before it returns.
     pub(crate) async fn lead_unless(
         &self,
         stream: &StreamName,
@@ -341,7 +351,8 @@ impl LeaderElector {
             Ok(instance) => (instance.released.clone(), instance.start()),
             Err(error) => return Some(Err(error)),
         };
-        // An acquisition without an answer has probably failed, so it is not worth a whole TTL. Its release goes on in the background.
+        // An unanswered acquisition has probably failed, so do not wait a whole TTL for its release, which continues in the
+        // background.
         let (answer, limit) = tokio::select! {
             biased;
             answer = outcome(elected) => match answer {
@@ -364,7 +375,7 @@ impl LeaderElector {
     }
 }
 
-/// Refuses a time that cannot be meant for a watchdog.
+/// Rejects a watchdog timeout below [`WATCHDOG_MIN`].
 pub(crate) fn check_watchdog(time: Duration) -> Result<Duration, InvalidInput> {
     if time < WATCHDOG_MIN {
         return Err(InvalidInput(format!(
@@ -374,6 +385,7 @@ pub(crate) fn check_watchdog(time: Duration) -> Result<Duration, InvalidInput> {
     Ok(time)
 }
 
+/// Waits for the instance's [`Answer`], and acknowledges the leadership.
 async fn outcome(elected: oneshot::Receiver<Answer>) -> Result<Leadership, LockError> {
     let panicked = |_| Err(LockError::Unknown("the lock service panicked".to_owned()));
     let (leadership, accept) = elected.await.unwrap_or_else(panicked)?;

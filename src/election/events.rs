@@ -46,12 +46,12 @@ pub enum ElectionEvent {
 
 type Callback = dyn Fn(ElectionEvent) + Send + Sync;
 
-/// The program's function, if it has set one.
+/// The callback for election events, if one is set.
 #[derive(Clone, Default)]
 pub(super) struct Listener(Option<Arc<Callback>>);
 
 impl Listener {
-    /// The function may block, because it runs on the thread that also writes the log. It misses events if that falls behind.
+    /// Runs the callback on the log thread, where it may block. Events are dropped if that thread falls behind.
     pub(super) fn queued(listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
         let listener = Arc::new(listener);
         Self::immediate(move |event| {
@@ -60,7 +60,8 @@ impl Listener {
         })
     }
 
-    /// The function gets each event. It must not block, because it runs on the thread that renews all locks.
+    /// Runs the callback inline, so that it gets every event. It must not block, because it runs on the thread that renews all
+    /// locks.
     pub(super) fn immediate(listener: impl Fn(ElectionEvent) + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(listener)))
     }

@@ -94,7 +94,7 @@ impl Leadership {
     fn returned_error(&self) {
         // Cancelled work often ends with an error. That must not count as a failure in each rolling update.
         if !self.is_stop_requested() {
-            // A follower knows a better cause.
+            // Prefer the more specific cause that a change stream follower may have recorded with `suspect_failure`.
             self.fail(self.work().suspected(self.now()).unwrap_or("returned an error"));
         }
     }

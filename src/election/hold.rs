@@ -13,7 +13,7 @@ use crate::{
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
-/// An acquisition that was applied needs at least this time for its reply, whatever the TTL.
+/// The minimum timeout of each request in [`Instance::restore`], so that the reply has time to arrive even with a short TTL.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// A minimum hold, which lasts until `end`.
@@ -23,7 +23,7 @@ pub(super) struct Hold {
     pub(super) report: WorkReport,
 }
 
-/// The result of the last renewal.
+/// The result of the final renewal, which extends the lock to the end of the hold.
 pub(super) enum Extension {
     Done,
     /// The hold is over, or somebody has taken the lock away.
@@ -74,7 +74,8 @@ impl Instance {
         let tries = async {
             let mut failures = 0;
             loop {
-                // The store's own limit follows from the long TTL. A request that is lost in the outage must not outlast it by that much.
+                // The store derives its timeout from the request's TTL, which here is the rest of the hold. Use a shorter
+                // timeout, so that a request that is lost in an outage is retried soon.
                 match timeout(
                     (self.ttl() / 2).max(REQUEST_TIMEOUT_MIN),
                     self.request_hold(hold, Operation::Acquire),
@@ -102,7 +103,8 @@ impl Instance {
             Some(Err(error)) => emit(move || {
                 tracing::warn!(target: ELECTION, %stream, "the job may have run twice: {stream} is now {error}");
             }),
-            // A try without an answer may still be applied, and would then keep the next run out.
+            // The hold is over. Release the lock, because an unanswered acquisition may still be applied, and would block the
+            // next run.
             None => self.release(&hold.report, false).await,
         }
     }
@@ -115,7 +117,7 @@ impl Instance {
         let left = hold.end.since(self.clock().now()).max(Duration::from_millis(1));
         let request = LockRequest {
             ttl: Ttl::new(left).unwrap_or(Ttl::MAX),
-            // The work has ended.
+            // The work has ended, so it needs no time to stop.
             grace_period: Duration::ZERO,
             ..self.request(operation, report)
         };

@@ -1,7 +1,7 @@
 //! One attempt to lead a stream: it waits for the lock, renews it, and releases it at the end.
 //!
-//! All this is one task on the runtime of the store's clock, which is our own except in tests. So nothing that blocks the program's runtime delays a request, and a standby that
-//! learns of a release writes at once.
+//! All this is one task on the runtime of the store's clock, which is the thread `leasewarden` except in tests. So code that
+//! blocks the user's runtime delays neither a renewal nor a takeover.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,8 +35,8 @@ use crate::{
     },
 };
 
-/// The answer to a call of `lead`: the [`Leadership`], or the error that ends the competition. The caller may drop the call while the
-/// answer is on its way. So it uses the sender to confirm that it has received the leadership. Only then does a minimum hold count.
+/// The result of a call of `lead`. The caller may drop its future while the result is in the channel, so it acknowledges the
+/// [`Leadership`] through the sender. Without that acknowledgement no work has run, and no minimum hold applies.
 pub(super) type Answer = Result<(Leadership, oneshot::Sender<()>), LockError>;
 
 /// The instance's side of a [`Leadership`].
@@ -53,7 +53,7 @@ pub(super) struct Instance {
     pub(super) elector: LeaderElector,
     pub(super) stream: StreamName,
     pub(super) id: InstanceId,
-    /// Cancelled when this has ended, and so the lock is released.
+    /// Cancelled when the instance is done with the lock: it has released it, left a minimum hold, or left it to expire.
     pub(super) released: CancellationToken,
 }
 
@@ -63,13 +63,13 @@ impl Instance {
         let (elected, answer) = oneshot::channel();
         let guard = self.released.clone().drop_guard();
         self.clock().runtime().spawn(async move {
-            // `run` borrows `self`, because the task would keep room for it twice otherwise.
+            // `run` borrows `self`, because moving it would store a second copy in this task's future.
             let missed = self.run(elected).await.map(|hold| (hold, self.miss_hold()));
             // The program may exit as soon as it learns of the release. Its last log lines must be out by then.
             flush().await;
             drop(guard);
             if let Some((hold, saved)) = missed {
-                // Boxed, because few leaderships need it.
+                // Boxed, so that this rare path does not enlarge the future of every instance.
                 Box::pin(self.restore(&hold, saved)).await;
             }
         });
@@ -84,7 +84,8 @@ impl Instance {
         self.elector.ttl.as_duration()
     }
 
-    /// Returns the minimum hold, if the lock has expired before it was saved.
+    /// Acquires, renews and releases the lock. If the lock has expired before its minimum hold was saved, returns the hold for a
+    /// retry.
     async fn run(&self, elected: oneshot::Sender<Answer>) -> Option<Hold> {
         let seat = self
             .elector
@@ -97,9 +98,9 @@ impl Instance {
             work,
             mut accepted,
         } = self.compete(seat.as_ref(), elected).await?;
-        // Not from when the request was sent: a slow store could use up the hold before the work begins.
+        // Count the hold from now, and not from when the request was sent: a slow store could use it up before the work begins.
         let held_until = self.clock().now() + self.elector.min_hold;
-        // Nobody would signal a loss after a panic of the lock service.
+        // Cancel the work's stop tokens even if the lock service panics and unwinds this task.
         let _signal = stop.signal.clone().drop_guard();
         let valid_until = self.renew_until_end(&state, &work, &stop).await;
         if !state.is_closed() {
@@ -110,7 +111,8 @@ impl Instance {
         let was_stopped = !was_accepted || stop.has(StopReason::Moved) || stop.has(StopReason::Shutdown);
         let report = self.last_report(&work, valid_until.is_none(), was_stopped);
         if let Some(last_leader_check) = work.last_leader_check() {
-            // The program may still act on that answer, and gets the time that it has after a loss. The last grant covers it.
+            // The program may still act on a true result of `Election::is_leader`. Give it the same safety margin as after a
+            // loss. The check fell within a grant, so the lock does not expire during this wait.
             let margin = self.ttl().saturating_sub(self.elector.ttl.holder_share());
             self.clock().sleep_until(last_leader_check + margin).await;
         }
@@ -144,7 +146,8 @@ impl Instance {
         } else if was_lost {
             Ending::lost()
         } else if (self.elector.tries_once || !self.elector.min_hold.is_zero()) && !work.has_ended() {
-            // Other programs release the lock in the same way when they are done, and when they shut down.
+            // Only for a job does a release imply success. Other work releases its lock in the same way when it is done and when
+            // it shuts down.
             Ending::Finished
         } else {
             Ending::Unknown
@@ -156,13 +159,13 @@ impl Instance {
         report
     }
 
-    /// Answers the call of `lead`. Returns `None` after giving up.
+    /// Acquires the lock, and sends the result to the caller of `lead`. Returns `None` after an error, or if the caller has gone.
     async fn compete(&self, seat: Option<&Seat>, mut elected: oneshot::Sender<Answer>) -> Option<Elected> {
         let mut was_refused = false;
         tokio::select! {
             biased;
             () = elected.closed() => {}
-            // Boxed, so that other standbys keep no room for it.
+            // Only an `Election` needs this branch. Boxed, to keep the futures of other standbys small.
             () = async { Box::pin(join(self.publish_leader(), self.follow_outages())).await; }, if self.elector.leader.is_some() => {}
             answer = self.acquire(seat, &mut was_refused) => match answer {
                 Ok(grant) => {
@@ -225,13 +228,14 @@ impl Instance {
     pub(super) fn request(&self, operation: Operation, report: WorkReport) -> LockRequest<'_> {
         LockRequest {
             grace_period: self.elector.grace_period,
-            // A minimum hold must outlast the process.
+            // A minimum hold must outlast the process, so the exit of the process must not free the lock.
             crash_takeover: self.elector.crash_takeover && self.elector.min_hold.is_zero(),
             report: self.elector.reports.then_some(report),
             ..LockRequest::new(operation, &self.stream, &self.id, self.elector.ttl)
         }
     }
 
+    /// Passes the result of a request to the outage tracker and the event callback.
     pub(super) fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
         if let Some(outage_tracker) = &self.elector.outage_tracker {
             outage_tracker.record(operation, began, error);
@@ -244,7 +248,7 @@ impl Instance {
         });
     }
 
-    /// The pause before another try of a request other than a renewal.
+    /// The backoff after a failed request. Regular renewals use `schedule::retry_after` instead.
     pub(super) fn retry_backoff(&self, failures: u32) -> Duration {
         let ttl = self.ttl();
         backoff(clamp_backoff(ttl / 24), clamp_backoff(ttl / 6), failures)

@@ -22,7 +22,8 @@ pub enum Leader {
     Unknown,
 }
 
-/// A channel whose sender never waits for the receiver. In a plain one, a program that borrows the value would block all renewals.
+/// Two watch channels with a relay between them, so that the sender never blocks. With a single channel, a user who keeps the
+/// value borrowed would block the thread that renews all locks.
 pub(super) fn channel(runtime: &Handle) -> (watch::Sender<Leader>, watch::Receiver<Leader>) {
     let (sender, mut latest) = watch::channel(Leader::Unknown);
     let (relay, receiver) = watch::channel(Leader::Unknown);
@@ -44,7 +45,7 @@ fn set(sender: &watch::Sender<Leader>, leader: Leader) {
     });
 }
 
-/// Shows a leader until it is dropped.
+/// Publishes the leader, and resets the value to [`Leader::Unknown`] on drop.
 pub(super) struct LeaderGuard<'a>(pub(super) &'a watch::Sender<Leader>);
 
 impl LeaderGuard<'_> {
@@ -60,7 +61,7 @@ impl Drop for LeaderGuard<'_> {
 }
 
 impl Instance {
-    /// Shows the holder of the lock while this instance stands by, if its elector wants that. Never completes.
+    /// Publishes the holder of the lock for `Election::leader`, while this instance stands by. Never completes.
     pub(super) async fn publish_leader(&self) {
         let Some(leader) = &self.elector.leader else {
             return std::future::pending().await;
@@ -71,8 +72,8 @@ impl Instance {
             let name = holder
                 .filter(|holder| pause_reason(holder).is_none())
                 .map(replica_name);
-            // The lock has our own name before the work begins, after a loss, and after a restart of the container. A request that is
-            // routed there would go round in a circle.
+            // The holder has our own name before the work begins, after a loss, and after a restart of the container. Hide that
+            // name, because this process would otherwise forward requests to itself.
             let other = name.filter(|name| *name != self.elector.name);
             shown.set(other.map_or(Leader::Unknown, |name| Leader::Other(name.to_owned())));
         };
@@ -80,7 +81,7 @@ impl Instance {
             store.watch_holder(&self.stream, &show).await;
         }
         loop {
-            // The standby's own requests log why a store fails.
+            // Ignore errors here, because the standby's acquisitions already log them.
             let state = locks.lock_state(&self.stream).await.ok().flatten();
             show(state.as_ref().map(|state| state.holder.as_str()));
             sleep(POLL).await;

@@ -27,7 +27,7 @@ use crate::{
 const CLONE_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
-    /// The leaderships inside whose [`Leadership::run`] the caller is.
+    /// The leaderships whose [`Leadership::run`] is polling the current code. There are several if calls are nested.
     static RUNNING: Box<[Leadership]>;
 }
 
@@ -269,7 +269,8 @@ impl Leadership {
         self.0.stop.signal.child_token()
     }
 
-    /// Records that the program was told that it leads, and may act on that without a clone. The release waits for it.
+    /// Delays the release until a safety margin after now. `Election::is_leader` needs this, because its caller acts as the
+    /// leader without holding a clone.
     pub(super) fn delay_release(&self) {
         self.0.work.delay_release(self.now());
     }
@@ -295,12 +296,12 @@ impl Leadership {
             .await;
         match renewed.map(|state| state.grant.valid_until) {
             Ok(valid_until) => valid_until,
-            // Nobody renews any more.
+            // The instance has ended, so no further renewal will come.
             Err(_) => pending().await,
         }
     }
 
-    /// The requests to end the work. A clone of this does not keep the lock held. For a loss, see [`lost`](Self::lost).
+    /// The requests to end the work. A clone of the [`Stop`] does not keep the lock held. For a loss, see [`lost`](Self::lost).
     pub(crate) fn stop(&self) -> &Arc<Stop> {
         &self.0.stop
     }
@@ -326,7 +327,7 @@ impl Leadership {
         let weak = self.downgrade();
         let runtime = self.0.locks.clock().runtime();
         drop(self);
-        // Not on the caller's runtime, because that may have no timers.
+        // Spawn the warning on the store's runtime, because the caller's runtime may have no timers.
         let _warning = weak
             .clones_exist()
             .then(|| AbortOnDropHandle::new(runtime.spawn(warn_of_lingering_clone(weak, stream))));
@@ -360,7 +361,8 @@ async fn warn_of_lingering_clone(leadership: WeakLeadership, stream: StreamName)
     }
 }
 
-/// The future of a [`Clock`] is not `Sync`, but kube's `graceful_shutdown_on`, for example, needs one that is.
+/// Wraps the sleep of a [`Clock`] to make it `Sync`. Users pass our futures to APIs that require that, such as kube's
+/// `graceful_shutdown_on`.
 fn sync_sleep(clock: &dyn Clock, until: Moment) -> impl Future<Output = ()> + Sync {
     let sleep = Mutex::new(clock.sleep_until(until));
     poll_fn(move |context| lock(&sleep).as_mut().poll(context))

@@ -1,7 +1,7 @@
 //! Decides whether stalled work keeps a coordinator from competing for so long that the process should be restarted.
 //!
-//! Blocked code can stop all tasks and timers of the program's runtime, even before the work has begun. So the thread that wins a lock
-//! records its leadership here, and the answer comes from the clock.
+//! Blocking code can stop all tasks and timers of the user's runtime, even before the work has begun. So the renewal thread
+//! records each leadership here, and the probe only compares timestamps.
 
 use std::{collections::HashMap, sync::Mutex, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{lock::StreamName, support::mutex::lock};
 pub(super) struct Liveness {
     watchdog: Duration,
     ttl: Duration,
-    /// Those whose end a stream still waits for, even if it was unregistered.
+    /// The leaderships that a stream's loop is still running or releasing, including those of unregistered streams.
     leaderships: Mutex<HashMap<StreamName, WeakLeadership>>,
 }
 

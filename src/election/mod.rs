@@ -7,7 +7,16 @@
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
-// Each call of `lead` is one task, in `instance`, `standby`, `renewal` and `release`: it acquires, renews and releases the lock.
+// Start reading in `instance`: each call of `lead` is one task that acquires (`standby`), renews (`renewal`) and releases
+// (`release`, `hold`) the lock. `stream` calls it in a loop for the coordinator, and `campaign` builds an `Election` on that.
+//
+// Terms in this module:
+// - grant: a successful acquisition or renewal, with the time until which this process may act as the leader.
+// - definite error: `Held` or `NotHeld`. After any other error, this process may or may not hold the lock.
+// - runner: the code that runs the user's work, which is the coordinator, `leasewarden run` or `leasewarden serve`.
+// - finite work: a job or a plain lock, which ends by itself. A service runs until it is asked to stop.
+// - move: a stop that `placement` requests, for a transfer, a pause or spreading.
+// - stall: the work has reported no progress within the watchdog's timeout.
 
 mod campaign;
 mod control;

@@ -1,5 +1,5 @@
-//! What an [`Election`](super::Election) knows about its connection to the store: whether it has had a first answer, and when an outage
-//! has ended. No decision about the lock depends on it.
+//! Tracks whether an [`Election`](super::Election) can reach the store. `if_leader` waits here for the first result, and a
+//! controller is restarted when an outage ends. No decision about the lock depends on this module.
 
 use std::{future::pending, sync::Mutex, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::{
     support::mutex::lock,
 };
 
-/// A watch recovers from a shorter failure about as soon as a new one would have listed its objects.
+/// Shorter failures do not restart the controller: its watches recover about as fast as a new controller would list its objects.
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -25,7 +25,8 @@ pub(super) struct OutageTracker {
 }
 
 impl OutageTracker {
-    /// Is cancelled when this process next reaches the store after an outage, unless it has led throughout. That happens before it leads.
+    /// Returns a token that is cancelled when this process next reaches the store after an outage, and before a new term begins.
+    /// An outage through which the process has kept its leadership does not count.
     pub(super) fn next_recovery(&self) -> CancellationToken {
         lock(&self.recovery).clone()
     }
@@ -37,14 +38,15 @@ impl OutageTracker {
             (Operation::Renew, None) => *lock(&self.failing_since) = None,
             _ => {}
         }
-        // A grant settles it only when work can begin.
+        // After an error, this process starts as a standby. After a grant, `mark_role_known` first waits until the term is
+        // published.
         if error.is_some() {
             self.role_known.cancel();
         }
     }
 
     fn failed(&self, since: Instant) {
-        // A request that was sent during an outage may fail after its end.
+        // A request may fail after the outage in which it was sent has ended. Do not count that outage again.
         let since = lock(&self.last_reached).map_or(since, |reached| reached.max(since));
         lock(&self.failing_since).get_or_insert(since);
     }
@@ -59,13 +61,11 @@ impl OutageTracker {
 }
 
 impl Instance {
-    /// A standby on Leases sends nothing until the lock expires, so only its watch notices a shorter outage. Never completes.
+    /// Reports failures of the store's watch to the tracker. A standby on Leases sends no request while the lock is held, so only
+    /// the watch notices a short outage. Never completes.
     pub(super) async fn follow_outages(&self) {
-        if let Some((outage_tracker, Notes(store))) = self
-            .elector
-            .outage_tracker
-            .as_ref()
-            .zip(self.elector.locks.notes())
+        if let Some(Notes(store)) = self.elector.locks.notes()
+            && let Some(outage_tracker) = &self.elector.outage_tracker
         {
             let mut down_since = store.watch_down_since();
             while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {

@@ -1,7 +1,7 @@
-//! Decides whether a process that has just started is ready, as far as its permissions go.
+//! Keeps a new process unready while it lacks the permissions to lead.
 //!
-//! A standby writes nothing while another process leads, so it would not notice a missing permission until its turn. By then, a
-//! rolling update has replaced all Pods that could lead. So the process asks at its start, and again only until nothing is missing.
+//! A standby writes nothing while another process leads, so it would not notice a missing permission until a takeover. By then, a
+//! rolling update has replaced all Pods that could lead. So the process checks at its start, and retries until the check passes.
 
 use std::{
     sync::{Arc, Mutex},
@@ -22,8 +22,8 @@ use crate::{
     },
 };
 
-/// How long a process without an answer is unready. It outlasts a sidecar proxy that starts late. After that, an outage of the store
-/// must not take down what the process does as a standby.
+/// How long the process stays unready while the check gets no answer. This covers a sidecar proxy that starts late. Afterwards
+/// the process becomes ready, so that an outage of the store does not cut it off from traffic.
 const UNREADY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The first backoff is short, because an API server learns of a new Role only after a moment.
@@ -79,7 +79,7 @@ impl Permissions {
     }
 }
 
-/// Asks until nothing is missing. A check without an answer changes nothing, so it lifts no denial either.
+/// Retries the check until it passes. A check without an answer leaves the state as it is, even after a denial.
 async fn check_until_granted(backend: &dyn Backend, stream: &StreamName, state: &Mutex<State>) {
     let mut failures = 0_u32;
     let mut last_logged = LastLogged::default();

@@ -1,5 +1,5 @@
-//! The callers of an elector and its clones that wait for the same lock. Only the first asks the store, or each release would cost a
-//! request for each of them. The store still decides who gets the lock.
+//! A FIFO queue for the callers of an elector and its clones that wait for the same lock. Only the first in line asks the store.
+//! Otherwise each release would cause one request per caller. The store still decides who gets the lock.
 
 use std::{
     collections::HashMap,
@@ -19,23 +19,26 @@ use crate::{
     support::{mutex::lock, request_log::log_wait},
 };
 
-/// This process learns of its own release first, and could win forever. So after this many wins in a row, over this time, it yields.
+/// This process learns of its own releases first, and could starve other replicas. So it yields once a streak has this many wins
+/// and has lasted for [`STREAK_TIME`].
 const STREAK_WINS: u32 = 4;
 const STREAK_TIME: Duration = Duration::from_secs(10);
-/// Standbys that get no notifications ask once a second.
+/// How long to yield: a little more than the one second at which standbys poll a store without notifications.
 const YIELD: Duration = Duration::from_millis(1100);
 
 #[derive(Clone, Default)]
 struct Queue {
-    /// Tokio's mutex serves in the order of arrival. It has a streak if the last caller left it as the winner.
+    /// The caller that holds this mutex is first in line, as Tokio's mutex is FIFO. The value is `Some` if the previous caller
+    /// won the lock.
     front: Arc<AsyncMutex<Option<Streak>>>,
     failure: Arc<Notify>,
 }
 
+/// Consecutive wins of the lock by callers in this process.
 struct Streak {
     began: Instant,
     wins: u32,
-    /// That of the last winner, until the next caller has seen it cancelled.
+    /// Cancelled when the previous winner has released the lock. `None` once the next caller has seen the release.
     released: Option<CancellationToken>,
 }
 
@@ -98,7 +101,7 @@ impl<'a> Waiter<'a> {
         log_wait(self.stream, "the previous caller in this process has the lock");
         released.run_until_cancelled(changed).await;
         let is_long = *wins >= STREAK_WINS && began.elapsed() >= STREAK_TIME;
-        // The store may tell of the release before its reply arrives.
+        // `changed` may fire before the previous winner has the reply to its release, so wait briefly for `released`.
         if is_long && timeout(YIELD, released.cancelled()).await.is_ok() {
             log_wait(
                 self.stream,
@@ -111,11 +114,12 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Lets all callers ask. While the store fails, each needs an error of its own.
+    /// Wakes all queued callers after a failed request. Each then asks the store itself, so that it has an error to return.
     pub(super) fn failed(&self) {
         self.queue().failure.notify_waiters();
     }
 
+    /// Extends the streak, and lets the next caller move to the front.
     pub(super) fn won(&mut self, released: &CancellationToken) {
         if let Some(mut front) = self.front.take() {
             let streak = front.get_or_insert(Streak {

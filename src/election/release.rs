@@ -18,15 +18,16 @@ use crate::{
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
 
-/// How long a shutdown tries while it gets only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and they would
-/// retry until they are killed. A binding that is only replaced is back within this time.
+/// How long a shutdown retries releases that get only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and
+/// they would retry until they are killed. A binding that is only being replaced is back within this time.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shared by the releases of an elector and its clones.
 pub(super) struct Releases {
     pub(super) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
-    /// Since when all tries are denied, and the latest status. A coordinator stops its streams in turn, so separate waits would add up.
+    /// When the current series of denials began, and its latest status. All streams share it, because a coordinator stops them
+    /// one by one, and separate timeouts would add up.
     denied: Mutex<Option<(Instant, StatusCode)>>,
 }
 
@@ -91,7 +92,7 @@ impl Instance {
                 return;
             }
             let stream = self.stream.clone();
-            // A time-out must not hide a missing right.
+            // Warn again when the kind of error changes, so that an earlier timeout does not hide a missing permission.
             let is_refused = matches!(error, LockError::ActionRequired(_));
             let is_new_error = was_refused != Some(is_refused);
             was_refused = Some(is_refused);

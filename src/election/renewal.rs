@@ -48,7 +48,7 @@ impl Instance {
                 answer = async {
                     self.wait_for_next_renewal(&last, failures, is_last_try, work).await;
                     is_last_try = now() >= last_try(&last, self.elector.ttl, self.elector.grace_period);
-                    // Boxed, so that the task keeps no room for it between renewals.
+                    // Boxed, so that the request takes no memory between renewals.
                     Box::pin(self.renew(&last, is_last_try, self.report(work, &mut has_warned))).await
                 } => answer,
             };
@@ -136,7 +136,7 @@ impl Instance {
             {
                 Some(Ok(grant)) => valid_until = (grant.token == last.token).then_some(grant.valid_until),
                 Some(Err(error)) if error.is_definite() => valid_until = None,
-                // Without work, the release carries the report.
+                // Retry only while a clone exists. Once all are dropped, the release sends the report.
                 Some(Err(_)) if !state.is_closed() => {
                     sleep(self.retry_backoff(failures)).await;
                     continue;
@@ -151,7 +151,7 @@ impl Instance {
         valid_until.filter(|end| clock.now() < *end)
     }
 
-    /// The report for the next renewal. `has_warned` says whether the log already has a move that waits.
+    /// The report for the next renewal. Also warns once if the work blocks a move, and remembers that in `has_warned`.
     fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
         let now = self.clock().now();
         let ttl = self.elector.ttl;
@@ -178,7 +178,8 @@ impl Instance {
         report
     }
 
-    /// When a renewal, and the pause after it, must end: for the last try, or after that with the `last` grant.
+    /// The deadline for a renewal and the backoff after it. Earlier tries must end when the last try is due. From then on, the
+    /// deadline is the end of the `last` grant.
     fn try_deadline(&self, last: &Grant, is_last_try: bool) -> Moment {
         if is_last_try {
             last.valid_until
@@ -187,8 +188,8 @@ impl Instance {
         }
     }
 
-    /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` is how many renewals have failed since,
-    /// and `is_last_try` is about the latest of them.
+    /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` counts the failed renewals since that
+    /// grant. `is_last_try` says whether the latest of them began at or after [`last_try`].
     async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool, work: &Work) {
         let clock = self.clock();
         if failures > 0 {
@@ -204,13 +205,14 @@ impl Instance {
             // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
             () = async {
                 self.elector.locks.changed(&self.stream, &self.id, true).await;
-                // A webhook that changes each of our writes would otherwise keep us renewing without a pause.
+                // Limit the rate: a mutating webhook that changes each of our writes would otherwise cause a hot loop of
+                // renewals.
                 clock.sleep_until(last.sent + retry_after(self.elector.ttl, 1)).await;
             } => {}
         }
     }
 
-    /// Returns `None` if the `last` grant ends before there is an answer.
+    /// Sends one renewal. Returns `None` if the `last` grant ends before there is an answer.
     async fn renew(
         &self,
         last: &Grant,
@@ -244,6 +246,7 @@ impl Instance {
 
     /// Logs an error if the work outlasts the grant that ends at `valid_until`.
     async fn warn_unless_closed(&self, state: &watch::Sender<LeadershipState>, valid_until: Moment) {
+        // Allow half of the safety margin, which is 2/21 of the TTL (see `Ttl::holder_share`).
         let late = valid_until + self.ttl() / 21;
         tokio::select! {
             () = state.closed() => {}

@@ -1,7 +1,7 @@
 //! When each stream of a coordinator is asked to stop during a shutdown, and when its work is dropped.
 //!
-//! A stream has no leader from the end of its work until a standby has acquired its lock. If the store is slow, the streams should
-//! therefore queue here, where they still work, and not in the store.
+//! A stream has no leader from the end of its work until a standby has acquired its lock. If all streams stopped at once, their
+//! releases would queue up in a slow store. So the stops are staggered, and each stream keeps working until it is next.
 
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ impl Shutdown {
         call.map_or(Duration::ZERO, |(at, limit)| limit.saturating_sub(at.elapsed()))
     }
 
-    /// Asks the streams to stop, each when no more `releases` are under way. Hand-overs overlap only as far as `limit` requires.
+    /// Asks the streams to stop one by one, each when no `releases` are in flight. Handovers overlap only as far as `limit`
+    /// requires.
     pub(super) async fn stop_staggered(
         &self,
         streams: Vec<RunningStream>,
@@ -58,21 +59,24 @@ impl Shutdown {
     ) {
         let drain_limit = limit / 10 * 9;
         let abort_work = self.abort_work.clone();
-        // A task, because the caller may drop this future.
+        // Spawn the timer, so that it fires even if the caller drops this future.
         tokio::spawn(async move {
             sleep(drain_limit).await;
             abort_work.cancel();
         });
 
         let count = u32::try_from(streams.len()).unwrap_or(u32::MAX).max(1);
-        // Work that ends slowly puts no load on the store, so all of it together delays the others by no more than this.
+        // The total time to wait for work to end, in equal slots for the streams. It is short, because draining work puts no load
+        // on the store.
         let wait_budget = limit.min(ttl) / 10;
-        // If the limit cuts the default short anyway, the time is better spent on pacing.
+        // Reserve time for the default drain timeout, the TTL, only if it fits into the limit. Otherwise use the time to stagger
+        // the stops.
         let default = if ttl < drain_limit { Some(ttl) } else { None };
         let drain = streams
             .iter()
             .filter_map(|stream| stream.drain_timeout.or(default))
             .max();
+        // All streams are asked to stop within this time, so that the last one can still drain.
         let stop_window = drain_limit
             .saturating_sub(drain.unwrap_or_default().max(limit / 10))
             .max(wait_budget);
@@ -80,7 +84,8 @@ impl Shutdown {
         let begin = Instant::now();
         let until = |end: Duration| end.saturating_sub(begin.elapsed());
         let mut slot_end = Duration::ZERO;
-        // Nothing is hurried in the first third, so that the store can catch up after a burst of renewals.
+        // `latest` is the deadline for moving on to the next stream. The deadlines are spread over the last two thirds of the
+        // window, so that the store can first catch up after a burst of renewals.
         let mut latest = stop_window / 3;
         for stream in streams {
             drop(stream.stop);

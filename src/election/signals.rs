@@ -1,4 +1,4 @@
-//! The signals and the time limit of `run_until_shutdown`, for a coordinator and for an election.
+//! The stop signals and the shutdown timeout of `run_until_shutdown`. On Unix, the binary uses the same signal listener.
 
 use std::{io, time::Duration};
 
@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 /// Suits a Pod's default grace period of 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Listens from now on. The future completes on SIGTERM or Ctrl-C.
+/// Installs the signal handlers immediately, and returns a future that completes on SIGTERM or Ctrl-C.
 pub(super) fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     Ok(named_stop_signal()?.map(drop))
 }
@@ -19,7 +19,7 @@ pub(crate) fn named_stop_signal() -> io::Result<impl Future<Output = &'static st
         use tokio::signal::unix::{SignalKind, signal};
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
     };
-    // The first is how a Windows container is stopped.
+    // Windows stops a container with `CTRL_SHUTDOWN_EVENT`.
     #[cfg(windows)]
     let (mut terminate, mut interrupt) = {
         use tokio::signal::windows::{ctrl_c, ctrl_shutdown};
@@ -33,7 +33,7 @@ pub(crate) fn named_stop_signal() -> io::Result<impl Future<Output = &'static st
     })
 }
 
-/// A shutdown gives the work nine tenths of its limit, and that must cover a drain timeout which the program has chosen.
+/// The timeout of a shutdown. Work is dropped after nine tenths of it, so it is at least an eighth longer than `drain_timeout`.
 pub(super) fn shutdown_limit(drain_timeout: Option<Duration>) -> Duration {
     let drain = drain_timeout.unwrap_or_default();
     drain.saturating_add(drain / 8).max(SHUTDOWN_TIMEOUT)

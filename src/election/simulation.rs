@@ -26,17 +26,17 @@ pub(crate) fn assert_took(since: Instant, seconds: f64) {
     assert!((secs(seconds)..secs(seconds + 0.1)).contains(&took), "{took:?}");
 }
 
-/// The fate of a request during an outage.
+/// How the store treats a request during an outage.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Outage {
     Fails,
-    /// It is answered when the outage ends.
+    /// The request is answered when the outage ends.
     Waits,
-    /// It is never answered.
+    /// The request is never answered.
     Vanishes,
-    /// It is refused until a person acts.
+    /// The request fails with `ActionRequired`.
     Refuses,
-    /// It is refused, because the Role is gone.
+    /// The request gets a 403, as if the Role were deleted.
     Forbids,
 }
 

@@ -25,20 +25,21 @@ use crate::{
     },
 };
 
-/// A job outlasts an outage for half its minimum hold, and at most this long. Later, it could follow the hold of another replica.
+/// In an outage, a job retries for half its minimum hold, and at most this long. A later start could repeat a run whose hold has
+/// just ended.
 const JOB_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
 #[derive(Clone)]
 pub(super) struct Stall {
-    /// When its lock expires, unless it is `released` earlier.
+    /// When the stalled work's lock expires, unless it is `released` earlier.
     expires: Moment,
     released: CancellationToken,
-    /// Later takeovers must be as quick as ever.
+    /// When this record stops applying, so that it does not slow down later takeovers.
     forget_at: Moment,
 }
 
-/// The subject of a standby's last log line: the holder, or `None` for a problem, whose text may differ each time.
+/// Deduplicates a standby's log lines. The key is the holder, or `None` for all errors, because their texts may differ each time.
 type Logged = LastLogged<Option<String>>;
 
 impl Instance {
@@ -58,9 +59,10 @@ impl Instance {
         loop {
             if clock.now() < deadline {
                 *was_refused = true;
-                // A standby sends nothing, so it could mistake an outage for another leader. Only a last try may say `Held`.
+                // A waiting standby sends no requests, so it cannot tell an outage from a held lock. At the deadline, it
+                // therefore tries once more instead of assuming `Held`.
                 select! {
-                    // Boxed, so that the task keeps no room for it while it leads.
+                    // Boxed, so that the wait takes no memory once the instance leads.
                     () = Box::pin(self.wait_before_acquire(&mut waiter, seat, has_asked)) => {}
                     () = clock.sleep_until(deadline) => {}
                 }
@@ -81,7 +83,7 @@ impl Instance {
                     &self.stream,
                     "the lock was granted late, and is acquired again before the work begins",
                 );
-                // Only once, because on a slow store each grant is like that.
+                // Repeat only once, because on a slow store every grant arrives late.
                 answer = Box::pin(self.acquire_with_retries(
                     &waiter,
                     deadline,
@@ -111,6 +113,8 @@ impl Instance {
         last_try(grant, self.elector.ttl, self.elector.grace_period).since(now) < now.since(grant.sent)
     }
 
+    /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
+    /// current holder, the head start of other replicas after a stall, and placement.
     async fn wait_before_acquire(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
         waiter
             .wait(
@@ -136,7 +140,7 @@ impl Instance {
         }
     }
 
-    /// Call this when the work has stalled.
+    /// Records a [`Stall`], which delays this process's next acquisition of the stream.
     pub(super) fn record_stall(&self) {
         let mut stalls = lock(&self.elector.stalls);
         let now = self.clock().now();
@@ -149,8 +153,10 @@ impl Instance {
         stalls.insert(self.stream.clone(), stall);
     }
 
-    /// Sends requests until one has a definite answer. Gives up with the most useful error if a person must solve a problem, or if
-    /// the `deadline` has passed and the store has had its time. A store that is only silent has at least until `job_deadline`.
+    /// Retries the acquisition with backoff, until it gets a grant or a definite error.
+    ///
+    /// It gives up with the most useful error once `deadline`, the elector's `store_timeout` and `job_deadline` have all passed.
+    /// [`LockError::ActionRequired`] ends the retries sooner: after it has lasted for a TTL, or once the first two have passed.
     async fn acquire_with_retries(
         &self,
         waiter: &Waiter<'_>,
@@ -161,7 +167,7 @@ impl Instance {
     ) -> Result<Grant, LockError> {
         let began = Instant::now();
         let limit = deadline.max(self.clock().now() + self.elector.store_timeout);
-        // It has a limit of its own, so that a closed connection does not keep a refusal out of the log.
+        // `ActionRequired` has its own rate limit in the log, so that connection errors do not hide it.
         let mut logged_action = Logged::default();
         let mut best_error = None;
         let mut action_required_since = None;
@@ -187,7 +193,8 @@ impl Instance {
                     {
                         return Ok(grant);
                     }
-                    // The work would lose the lock as soon as it has begun, and a job would not run again.
+                    // Too little of the grant is left to renew it, so retry. The work would lose the lock right after its start,
+                    // and a job would not run again.
                     Ok(_) => LockError::Unknown(format!(
                         "the lock service answered only after {:.1?}",
                         asked.elapsed()

@@ -1,4 +1,4 @@
-//! Why the work of a leadership should stop. The coordinator, `run`, `serve` and the operator all ask and learn that here.
+//! Requests to stop the work of a leadership, with their reasons. The coordinator, `run`, `serve` and the operator all use them.
 
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
 
@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 pub(crate) enum StopReason {
     /// A clone of the leadership was released.
     Released,
-    /// The runner of the work has given up on the lock. `run` does that a grace period before the leadership ends. A leadership that is
-    /// no longer valid needs no request.
+    /// The runner has given up on the lock, as `leasewarden run` does a grace period before the grant ends. An actual loss does
+    /// not set this reason: `Leadership::lost` reports it.
     Lost,
     /// The stream is transferred or paused, or another replica has claimed it. This process stands by again.
     Moved,
@@ -40,7 +40,7 @@ impl Stop {
         self.reasons.load(SeqCst) & 1 << reason as u8 != 0
     }
 
-    /// The reason that decides. `None` if nobody has asked to stop.
+    /// The requested reason with the highest priority. `None` if no stop was requested.
     pub(crate) fn reason(&self) -> Option<StopReason> {
         use StopReason::{Lost, Moved, Released, Shutdown};
         [Shutdown, Moved, Lost, Released]
@@ -60,7 +60,7 @@ impl Stop {
 
     async fn wait_until(&self, is_requested: impl Fn() -> bool) {
         loop {
-            // Before the check, so that no request is missed.
+            // Subscribe before the check, so that a request in between is not missed.
             let changed = self.changes.notified();
             if is_requested() {
                 return;

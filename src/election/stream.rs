@@ -110,7 +110,7 @@ pub(super) struct RegisteredStream {
 }
 
 tokio::task_local! {
-    /// The stream inside whose work the caller is.
+    /// The stream whose work the current task runs.
     pub(super) static CURRENT_STREAM: Arc<RegisteredStream>;
 }
 
@@ -120,7 +120,7 @@ impl RegisteredStream {
         let ttl = || self.elector.ttl.as_duration();
         let mut failures = 0_u32;
         loop {
-            // Waits are boxed, so that the task does not keep room for them while it leads.
+            // The waits in this loop are boxed, so that they take no memory while the stream leads.
             let Some(leadership) = Box::pin(self.wait_to_lead(stop)).await else {
                 break;
             };
@@ -133,7 +133,7 @@ impl RegisteredStream {
             let began = Instant::now();
             let end = self.work(&leadership, stop).await;
             if matches!(end, WorkEnd::Panicked(_)) {
-                // Its text may have users' data, so only the log has that.
+                // A panic message may contain user data, so keep it out of the lock.
                 leadership.fail("panicked");
             }
             let ended_by_itself = matches!(end, WorkEnd::Returned | WorkEnd::Panicked(_));
@@ -141,7 +141,7 @@ impl RegisteredStream {
                 failures = 0;
             }
             self.status.send_modify(|status| status.last_end = Some(end));
-            // Another process may lead long before the release has an answer.
+            // Change the role before the release, because another process may lead long before the release has an answer.
             if role == Role::Leader || ended_by_itself {
                 self.set_role(Role::Standby, None);
             }
@@ -208,7 +208,8 @@ impl RegisteredStream {
         }
         self.set_role(Role::Standby, None);
         if self.status.borrow().problem.is_some() {
-            // Only an answer shows that the problem is solved, and a call that waits would not tell of one.
+            // Try once without waiting, because a `Held` error shows that the problem is solved. A call that waits never returns
+            // that error.
             let elector = LeaderElector::clone(&self.elector).wait_at_most(Duration::ZERO, Duration::MAX);
             match elector.lead_unless(&self.name, stop.cancelled()).await? {
                 Err(error) if error.is_definite() => self.status.send_modify(|status| status.problem = None),
@@ -226,7 +227,7 @@ impl RegisteredStream {
         // `run` checks before each step of the work that this process still leads. Call the closure inside the task, because it
         // may panic too.
         let work = async move {
-            // Pinned, because `run` would keep room for it twice otherwise.
+            // Pinned here, because passing the future by value would store a second copy in the future of `run`.
             let work = pin!(async { (stream.work)(guard.clone()).await });
             guard.run(work).await
         };
@@ -261,7 +262,7 @@ impl RegisteredStream {
                 Err(error) => self.panicked(error),
             },
             () = stopped => self.warn_of_dropped_work(),
-            // Boxed, so that streams without a watchdog keep no room for it.
+            // Boxed, to keep the futures of streams without a watchdog small.
             () = async { Box::pin(self.show_stall(leadership)).await }, if self.elector.watchdog.is_some() => {}
         }
         work.abort();
@@ -275,7 +276,7 @@ impl RegisteredStream {
         let advice = if self.shutdown.abort_work.is_cancelled() {
             "the limit of the shutdown. To give it more time, raise drain_timeout, and the limit if you pass one".to_owned()
         } else if drain.is_zero() {
-            // The program wants its work dropped.
+            // A drain timeout of zero asks for immediate cancellation, so there is nothing to warn about.
             return;
         } else {
             format!("{drain:?} of the request to stop. To give it more time, raise drain_timeout")
@@ -285,7 +286,7 @@ impl RegisteredStream {
         );
     }
 
-    /// Work that blocks its thread does not end when it stalls, but the status must not go on saying that it leads. Never completes.
+    /// Sets the status to standby after a stall. `run` cannot do that while the work blocks its thread. Never completes.
     async fn show_stall(&self, leadership: &Leadership) {
         let lost = leadership.lost().await;
         if lost.is_stall() {

@@ -1,4 +1,5 @@
-//! If the store fails, it fails for all streams, and their warnings would bury the few lines that say why. So only some streams warn.
+//! Limits the rate of retry warnings. An outage of the store hits all streams, and their warnings would flood the log. So a few
+//! streams warn, and the others log at debug level.
 
 use std::{collections::HashMap, sync::Mutex};
 
@@ -12,7 +13,8 @@ use crate::{
 /// How many streams may warn within [`LOG_AGAIN`].
 const MAX_STREAMS: usize = 3;
 
-/// Shared by an elector and its clones. Each message has its own streams, so that standbys do not hide a leader.
+/// Shared by an elector and its clones. The limit applies to each message separately, so that the warnings of standbys do not
+/// suppress those of a leader.
 #[derive(Default)]
 pub(super) struct RetryWarnings(Mutex<HashMap<&'static str, State>>);
 
@@ -24,13 +26,14 @@ struct State {
 }
 
 impl RetryWarnings {
-    /// Logs that a request has failed and will be repeated. A warning counts the lines since the last one that got the level `debug`.
+    /// Logs that a request has failed and will be retried. The field `suppressed` counts the lines demoted to debug since the
+    /// last warning.
     pub(super) fn log(&self, stream: &StreamName, error: &LockError, what: &'static str) {
         let mut states = lock(&self.0);
         let stream = stream.clone();
         let error = error.clone();
         let state = states.entry(what).or_default();
-        // A refusal may concern only this stream.
+        // Always warn of `ActionRequired`, because it may affect only this stream.
         if matches!(error, LockError::ActionRequired(_)) || state.may_warn(&stream) {
             let count = std::mem::take(&mut state.suppressed);
             let suppressed = if count > 0 { Some(count) } else { None };

@@ -17,23 +17,25 @@ use crate::{
     support::mutex::lock,
 };
 
-/// Work that has gone well for this long ends the failures before it. With less, work that fails after 20 s each time would look
-/// healthy in between. With more, one lost node would look like a lasting fault.
+/// Work that has been healthy for this long resets the stream's failure count. With a shorter time, work that fails after 20 s
+/// each time would look healthy in between. With a longer one, a single lost node would look like a lasting fault.
 pub(crate) const RECOVERY: Duration = Duration::from_secs(60);
-/// A problem is reported once it has lasted this long. A retry or a new primary is no reason to show a stream as failing.
+/// A problem is reported once it has lasted this long, so that a retry or a database failover does not show the stream as
+/// failing.
 const PROBLEM_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// How the work of a leadership has ended. Its runner says that once, with [`Leadership::end`](super::Leadership::end).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// It is done, as a job after a successful run.
+    /// The work has completed, as a job does after a successful run.
     Finished,
-    /// It was asked to stop.
+    /// The work was asked to stop.
     Stopped,
     Failed(Message),
     /// The watchdog has seen no progress.
     Stalled,
-    /// It has ended without a sign of how it went, as a service may. It has no outcome, unless it was asked to stop or its lock is lost.
+    /// The work has ended without a result, as a service may. No outcome is stored, unless the work was asked to stop or has lost
+    /// its lock.
     Unknown,
 }
 
@@ -61,10 +63,11 @@ impl Ending {
 #[derive(Debug)]
 pub(super) struct Work {
     began: Moment,
-    /// When it last showed progress, in nanoseconds since `began`. It is no part of `state`, because it may change with each event.
+    /// The time of the last progress, in nanoseconds since `began`. It is outside the mutex, because work may update it for each
+    /// event.
     progress: AtomicU64,
     state: Mutex<State>,
-    /// Asks for a renewal now, because its report must not wait.
+    /// Triggers an immediate renewal, to send a report that must not wait.
     pub(super) urgent: Notify,
 }
 
@@ -78,11 +81,11 @@ struct State {
     suspected: Option<(Moment, &'static str)>,
     /// Since when the work has had some problem, and the latest one.
     problem: Option<(Moment, &'static str)>,
-    /// When the watchdog ended the leadership. Later progress does not bring that back.
+    /// When the watchdog ended the leadership. Later progress does not undo a stall.
     stalled: Option<Moment>,
     /// When the work was asked to stop for a move or a pause.
     moved: Option<Moment>,
-    /// The lag when it was last known, and that time. It grows while the work does not get on.
+    /// When the work last reported its lag, and the value. Each report to the store adds the time since then.
     lag: Option<(Moment, Duration)>,
     skips: Option<Skips>,
     /// When `Election::is_leader` last returned true.
@@ -110,7 +113,8 @@ impl Work {
         self.began + Duration::from_nanos(self.progress.load(Relaxed))
     }
 
-    /// When the work has stalled, or will without further progress. Never, once it has ended in another way.
+    /// The watchdog's deadline, or the time of the stall if there was one. [`Moment::NEVER`] if the work has ended in another
+    /// way.
     pub(super) fn stalls_at(&self, watchdog: Duration) -> Moment {
         let state = lock(&self.state);
         match state.stalled {
@@ -137,7 +141,7 @@ impl Work {
         }
     }
 
-    /// The first outcome counts, and a failure stays one.
+    /// Records the outcome, unless there already is one. After an earlier failure, each ending but a stall counts as `Failed`.
     pub(super) fn end(&self, ending: Ending) {
         let mut state = lock(&self.state);
         if state.outcome.is_some() {
@@ -158,10 +162,11 @@ impl Work {
         lock(&self.state).suspected = Some((now, why));
     }
 
-    /// The suspected cause, if the work ends now.
+    /// The recent panic or error to report as the cause, if the work ends now.
     pub(super) fn suspected(&self, now: Moment) -> Option<&'static str> {
         let (at, why) = lock(&self.state).suspected?;
-        // A program may catch a panic or an error, and go on. Then it has shown progress since, or has led for a while longer.
+        // A program may catch a panic or an error, and continue. Assume that it has, if progress followed or `RECOVERY` has
+        // passed.
         (at >= self.last_progress() && now.since(at) < RECOVERY).then_some(why)
     }
 
@@ -203,7 +208,8 @@ impl Work {
         lock(&self.state).drain_timeout
     }
 
-    /// The last clone of the leadership is gone. `otherwise` counts unless an outcome is known.
+    /// Sets the final outcome, once the last clone of the leadership is dropped. `otherwise` is the fallback if no outcome is
+    /// recorded and no failure is suspected.
     pub(super) fn close(&self, now: Moment, otherwise: Ending) {
         self.end(match self.suspected(now) {
             Some(why) if !matches!(otherwise, Ending::Failed(_)) => Ending::failed(why),
@@ -211,8 +217,8 @@ impl Work {
         });
     }
 
-    /// Whether a move has waited for `timeout`, and the work neither ends nor shows progress. With a watchdog, work that has shown
-    /// progress since is left to that.
+    /// Whether the work was asked to stop for a move, and has neither ended nor shown progress for `timeout`. If there is a
+    /// watchdog (`is_watched`) and the work has shown progress since the request, this is false, and the watchdog decides.
     pub(super) fn blocks_move(&self, now: Moment, timeout: Duration, is_watched: bool) -> bool {
         let state = lock(&self.state);
         let progress = self.last_progress();
@@ -222,7 +228,8 @@ impl Work {
     }
 
     pub(super) fn report(&self, now: Moment, watchdog: Option<Duration>) -> WorkReport {
-        // Work that hangs at each start must not look healthy while a long watchdog waits.
+        // With a watchdog, work counts as healthy only up to its last progress. Otherwise, work that hangs at each start would
+        // seem to recover before a long watchdog fires.
         let healthy_until = if watchdog.is_some() {
             self.last_progress()
         } else {

@@ -1,4 +1,4 @@
-//! The shell of a process: its runtime, its stop signals and its log.
+//! Process setup that the subcommands share: the Tokio runtime, the stop signals and the log.
 
 use std::{
     error::Error,
@@ -63,7 +63,7 @@ pub(crate) fn stop_signal() -> io::Result<impl Future<Output = ()> + Send> {
 
 /// Starts the log: text for people, or JSON for machines. It goes to standard error.
 pub(crate) fn start_log(options: &Log) -> Result<(), Box<dyn Error>> {
-    // Without this, a wrong level would be the name of a target, and nothing would be logged.
+    // `EnvFilter` would parse a misspelled level as the name of a target, and log nothing.
     let is_level = options.log.parse::<LevelFilter>().is_ok() || options.log.is_empty();
     if !is_level && !options.log.contains('=') {
         return Err(usage(format!(
@@ -76,7 +76,7 @@ pub(crate) fn start_log(options: &Log) -> Result<(), Box<dyn Error>> {
     let has_no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // It would report a closed standard error on standard error, and panic.
+        // If standard error is closed, the subscriber would report the failed write there too, and panic.
         .log_internal_errors(false);
     match options.log_format {
         LogFormat::Text => subscriber
@@ -115,7 +115,8 @@ impl<'a> FormatFields<'a> for EscapedFields {
     }
 }
 
-/// Standard error, for whole lines of JSON. JSON itself escapes only the first 32 characters.
+/// Writes JSON lines to standard error, and escapes unprintable characters. JSON escapes only the control characters below
+/// U+0020.
 struct EscapedJson;
 
 impl Write for EscapedJson {

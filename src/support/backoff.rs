@@ -1,14 +1,14 @@
-//! The pause before a retry. Only the renewal has a schedule of its own, because it has a deadline.
+//! Exponential backoff with jitter. Renewals have a deadline, and so use their own schedule in `election/schedule.rs`.
 
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 
-/// The pause after `failures` failures in a row. It is `first` after one failure, and doubles up to `longest`.
+/// The delay after `failures` failures in a row. It is `first` after one failure, and doubles up to `longest`.
 ///
-/// A random part of up to half is taken off, so that replicas that fail together do not retry together.
+/// Jitter shortens the delay by up to half, so that replicas that fail together do not retry together.
 pub(crate) fn backoff(first: Duration, longest: Duration, failures: u32) -> Duration {
-    // backon's jitter adds up to the whole delay, so it starts from half.
+    // backon's jitter adds up to 100% to a delay, so halve both bounds.
     ExponentialBuilder::new()
         .with_min_delay(first.min(longest) / 2)
         .with_max_delay(longest / 2)

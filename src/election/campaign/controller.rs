@@ -1,4 +1,4 @@
-//! Runs a controller under an [`Election`]. No type of kube appears here, so this fits each version of it.
+//! Runs a controller under an [`Election`]. The API uses no kube type, so it works with any version of kube.
 
 use std::{
     convert::Infallible,
@@ -30,7 +30,8 @@ use crate::{
     support::{log::emit, telemetry::ELECTION},
 };
 
-/// Tokio tells the listeners of a signal one by one, so a controller with `shutdown_on_signal` can end before we are told.
+/// How long to wait for a signal after the controller has ended, before reporting an error. Tokio wakes signal listeners one by
+/// one, so a controller with `shutdown_on_signal` can end before our listener wakes.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 tokio::task_local! {
@@ -86,7 +87,8 @@ impl Election {
         move |object, context| {
             let skipped = skipped.clone();
             let entered = election.0.state.borrow().enter();
-            // An outage may end, and a term begin, in the middle of one poll of the old controller. A spawned one is never dropped.
+            // A replaced controller has a stale cache, and can still get here: a new term may begin in the middle of its last
+            // poll, and a controller that the user has spawned is never dropped.
             if replaced.is_cancelled() {
                 return Box::pin(async { Ok(skipped) });
             }
@@ -183,13 +185,13 @@ impl Election {
             }
         });
         let mut running = Box::pin(self.supervise(controller).fuse());
-        // Not on the caller's runtime, whose timers stop if all its threads are blocked.
+        // Spawn the check on the store's runtime, because the timers of the caller's runtime stop if all its threads are blocked.
         let runtime = self.0.elector.locks.clock().runtime();
         let blocked = AbortOnDropHandle::new(runtime.spawn(self.clone().fail_if_blocked()));
         let mut result = select! {
             biased;
             stopped = &mut stop => stopped,
-            // The release would wait for the blocked reconcile.
+            // Do not await `resign`, which would wait for the blocked reconcile.
             Ok(Some(error)) = blocked => return Err(error),
             ended = &mut running => match ended {
                 Ok(()) => timeout(SIGNAL_DELAY, stop).await.unwrap_or(Err(ControllerError::ControllerEnded)),
@@ -215,7 +217,7 @@ impl Election {
         }
     }
 
-    /// Completes when the controller has ended by itself.
+    /// Runs the controller, and recreates it after each outage of the store. Completes when the controller returns or panics.
     async fn supervise<F: Future<Output = ()>>(
         &self,
         mut controller: impl FnMut() -> F,
@@ -238,7 +240,8 @@ impl Election {
         }
     }
 
-    /// This shares the controller's task, so it stops if that is blocked.
+    /// Sends heartbeats, and reports progress while no reconcile runs. This runs in the controller's task on purpose, so that
+    /// both stop if the controller blocks.
     async fn feed_watchdog(&self) -> Infallible {
         let Some(watchdog) = self.0.elector.watchdog else {
             return pending().await;
@@ -252,7 +255,8 @@ impl Election {
         }
     }
 
-    /// After each term, checks that its reconciles end, and that the controller's task runs. Only a watchdog says how long is too long.
+    /// After each term, checks that its reconciles end, and that the controller's task still sends heartbeats. Without a watchdog
+    /// there is no timeout for that, so this returns `None` at once.
     async fn fail_if_blocked(self) -> Option<ControllerError> {
         let limit = self.0.elector.watchdog?.max(self.0.elector.ttl.as_duration());
         let mut state = self.0.state.subscribe();
@@ -277,7 +281,7 @@ impl Election {
     fn report_failure(&self, error: &ControllerError) {
         self.0.has_failed.store(true, Relaxed);
         if let Some(leadership) = self.leadership() {
-            // The text of a panic may have users' data, so only the log has that.
+            // A panic message may contain user data, so it goes only to the log, and not into the lock.
             leadership.fail(match error {
                 ControllerError::Panicked(_) => "panicked",
                 _ => "the controller has ended",
@@ -296,7 +300,7 @@ impl Election {
     }
 }
 
-/// A replica without a controller must not go on leading.
+/// Resigns when the future of `run_until_shutdown` is dropped, because a replica without a controller must not keep leading.
 struct ResignOnDrop(Election);
 
 impl Drop for ResignOnDrop {

@@ -17,7 +17,7 @@ use crate::{
 };
 
 const LIMIT: Duration = Duration::from_secs(600);
-/// At the default TTL.
+/// The safety margin in seconds, at the default TTL: 2/21 of 15 s.
 const MARGIN: f64 = 1.428;
 
 fn elector(locks: &InMemoryLockService, name: &str) -> LeaderElector {

@@ -60,7 +60,7 @@ async fn a_release_inside_run_returns_and_the_lock_stays_held_until_the_work_has
     let work = outer.run(inner.run(outer.clone().release()));
     assert_eq!(work.now_or_never(), Some(Ok(Ok(()))));
     assert!(outer.is_stop_requested() && elector.try_lead("a").await.is_err());
-    // Inside the work of another leadership, it waits as usual.
+    // Inside the work of another leadership, `release` waits as usual.
     inner.run(outer.release()).await.unwrap();
     assert_eq!(elector.locks.record(&"a".parse().unwrap()).await, Ok(None));
 }

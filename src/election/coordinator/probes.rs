@@ -1,4 +1,4 @@
-//! The answers of a coordinator to the probes of Kubernetes.
+//! A coordinator's liveness and readiness checks, for Kubernetes probes.
 
 use super::{Entry, LeaderElectionCoordinator};
 use crate::{
@@ -26,7 +26,8 @@ impl LeaderElectionCoordinator {
     pub fn is_ready(&self) -> bool {
         let streams = self.streams();
         let may_lead = streams.permissions.as_ref().is_none_or(|(name, permissions)| {
-            // The check backs off, so it may not know yet of a permission with which this process has already won.
+            // The check retries with backoff, so its denial may be stale. Leading the stream shows that the permission has been
+            // granted.
             let leads = |entry: &Entry| entry.stream.status.borrow().role == Role::Leader;
             permissions.problem().is_none() || streams.entries.get(name).is_some_and(leads)
         });

@@ -14,18 +14,18 @@ use super::*;
 use crate::election::simulation::{Outage, Store, secs};
 
 const STREAMS: [&str; 3] = ["a", "b", "everywhere"];
-/// Longer than a drain, a release during an outage, and the longest pause together.
+/// Longer than a drain, a release during an outage, and the longest backoff together.
 const CALL_TIMEOUT: Duration = Duration::from_secs(150);
 
 struct World {
     store: Arc<Store>,
     replicas: [LeaderElectionCoordinator; 2],
-    /// From then on, work only waits for a stop.
+    /// Once this is set, the work makes no more random calls, and only waits for a stop.
     is_calm: AtomicBool,
     working: Mutex<HashSet<(usize, &'static str)>>,
     /// The streams that were started last, and not stopped since.
     started: Mutex<HashSet<(usize, &'static str)>>,
-    /// The coordinator would catch a panic inside the work.
+    /// Failed checks are collected here, because the coordinator would catch a panic inside the work.
     failures: Mutex<Vec<String>>,
 }
 

@@ -1,4 +1,4 @@
-//! Ends a coordinator, on a signal or on a call. The module `shutdown` decides when each stream has its turn.
+//! Shuts a coordinator down, on a signal or on a call. `election::shutdown` decides when each stream is asked to stop.
 
 use std::{convert::Infallible, future::pending, io, sync::Arc, time::Duration};
 
@@ -60,7 +60,7 @@ impl LeaderElectionCoordinator {
     /// If you drop the future before a shutdown, the streams keep running. Await `shutdown` then, before your program exits.
     pub async fn run_until_shutdown(&self) -> Result<(), CoordinatorError> {
         tokio::runtime::Handle::try_current().map_err(|_| CoordinatorError::NoRuntime)?;
-        // Listen first, so that no signal ends a process which already has a lock.
+        // Install the handlers before starting the streams, so that a signal cannot kill the process while it holds a lock.
         let signal = stop_signal().map_err(|error| CoordinatorError::Signals(error.to_string()))?;
         self.run_until(signal, tokio::signal::ctrl_c()).await
     }
@@ -84,7 +84,7 @@ impl LeaderElectionCoordinator {
         emit(|| tracing::info!(target: ELECTION, "shutting down, once the running work has finished"));
         let stopped = async {
             match limit_of_caller {
-                // A shutdown of our own would change the pace and the limit that the caller has chosen.
+                // Another task has called `shutdown`, so only wait. A second call would override its pacing and its timeout.
                 Some(left) => join!(self.wait_until_stopped(left), self.elector.leave(left / 10)).0,
                 None => self.shutdown(self.shutdown_limit()).await,
             }
@@ -95,7 +95,7 @@ impl LeaderElectionCoordinator {
             never = self.cancel_work_on(second_signal) => match never {},
         };
         if let Err(error) = result.clone() {
-            // Tokio waits for a blocked thread before `main` can print this.
+            // Log the error too: if work blocks a thread, the runtime cannot shut down, and `main` never prints its result.
             emit(move || tracing::error!(target: ELECTION, "{error}"));
         }
         flush().await;
@@ -160,7 +160,8 @@ impl LeaderElectionCoordinator {
             streams.shutdown.begin(limit);
             for (name, Entry { stream, run }) in &streams.entries {
                 let Some(run) = run else { continue };
-                // The run is asked to stop when this is dropped: at once for a standby, and below if its work runs.
+                // Dropping this guard stops the run. A standby's guard drops in this iteration, and those of running work are
+                // kept for later.
                 let stop = run.stop.clone().drop_guard();
                 if self.is_called_by(name.as_str()) {
                     stop_of_caller = Some(stop);
@@ -205,7 +206,7 @@ impl LeaderElectionCoordinator {
         Err(Unfinished { streams })
     }
 
-    /// Also those of unregistered streams.
+    /// The runs of all streams, including unregistered streams that are still stopping.
     fn runs(&self) -> Vec<(StreamName, Run)> {
         let streams = self.streams();
         let registered = streams

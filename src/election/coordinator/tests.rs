@@ -59,7 +59,7 @@ async fn a_restart_whose_future_is_dropped_still_starts_the_stream_again() {
     again.expect("it starts again").unwrap();
 }
 
-/// Never grants a lock. The function says why.
+/// Never grants a lock. The callback supplies the error.
 struct Refuses<F>(F);
 
 #[async_trait]
@@ -100,7 +100,7 @@ async fn a_lock_service_that_panics_is_not_called_again_without_a_pause() {
     drop(problem.expect("the status shows it").unwrap());
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(calls.load(Relaxed), 1);
-    // The pause does not delay a stop.
+    // The backoff does not delay a stop.
     timeout(LIMIT, coordinator.stop("orders"))
         .await
         .expect("it stops")

@@ -13,7 +13,7 @@ use crate::{
     lock::{Operation, Outcome},
 };
 
-/// As `serve` runs a job.
+/// An elector with the settings that `serve` uses for a job.
 fn job(store: &std::sync::Arc<Store>, hold: f64) -> LeaderElector {
     let elector = store.elector(15).min_hold(secs(hold));
     elector.wait_at_most(Duration::ZERO, secs(5.0))
@@ -94,7 +94,7 @@ async fn the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
         leadership.release().await;
         let saved = elector.take_missed_hold().unwrap();
         sleep(secs(2.0)).await;
-        // It is not cut off.
+        // The other replica uses the locks directly, so the outage does not affect it.
         let locks = store.locks(&StreamName::new("report").unwrap());
         let other = if is_taken {
             Some(LeaderElector::new(locks.peer()).try_lead("report").await.unwrap())

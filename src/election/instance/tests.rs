@@ -55,7 +55,7 @@ async fn a_leadership_does_not_go_on_under_the_token_of_another() {
     lost.expect("it ends");
 }
 
-// A test with random faults found this: the repetitions kept a busy API server so busy that it never answered again.
+// Fast retries can keep an overloaded API server from ever recovering.
 #[test]
 fn a_leader_sends_at_most_ten_requests_per_ttl_while_all_fail() {
     for seconds in [1, 15] {
@@ -90,7 +90,7 @@ async fn a_minimum_hold_without_a_reply_is_neither_waited_for_nor_undone() {
     store.fail(Outage::Fails, 600.0);
     leadership.release().await;
     assert!(began.elapsed() < secs(18.0));
-    // Any of its renewals may have been applied.
+    // An unanswered renewal may have saved the hold, and a release would undo it.
     assert!(
         store
             .state()

@@ -17,7 +17,7 @@ impl Leadership {
         self.0.work.progress(self.now());
     }
 
-    /// For a runner that learns of progress later than it happened.
+    /// Records progress at an earlier time, for a runner that learns of it with a delay.
     pub(crate) fn progress_at(&self, at: Moment) {
         self.0.work.progress(at);
     }
@@ -47,12 +47,13 @@ impl Leadership {
         self.stop().request(StopReason::Released);
     }
 
-    /// For a runner that knows how the work has ended. The watchdog no longer watches it. After [`fail`](Self::fail), it has failed.
+    /// Records how the work has ended, and turns the watchdog off. An earlier [`fail`](Self::fail) takes precedence over a
+    /// successful `ending`.
     pub(crate) fn end(&self, ending: Ending) {
         self.0.work.end(ending);
     }
 
-    /// For a runner whose job was stopped. A service goes on elsewhere, but a run may stay half done.
+    /// Warns that a job was stopped. Another replica takes over a stopped service, but a job's run may stay incomplete.
     pub(crate) fn warn_of_stopped_job(&self) {
         let stream = self.0.stream.clone();
         let suffix = if self.0.stop.has(StopReason::Moved) {
@@ -87,7 +88,7 @@ impl Leadership {
         self.0.work.add_skips(self.0.locks.clock().wall(), count);
     }
 
-    /// Says what keeps work that still runs from getting on, or that nothing does. A problem that lasts shows the stream as `Failing`.
+    /// Sets or clears the problem that blocks the running work. A problem that lasts shows the stream as `Failing`.
     pub(crate) fn set_problem(&self, problem: Option<WorkProblem>) {
         let problem = problem.map(WorkProblem::text);
         self.0.work.set_problem(|| self.now(), problem);

@@ -37,7 +37,7 @@ async fn hanging_async_work_is_dropped_and_the_stalled_replica_lets_the_standby_
         leadership.release().await;
         elector.lead("orders").await.unwrap()
     });
-    // Later than a standby on a store that it has to poll.
+    // Try 2 s after the stall. The head start must last long enough for a standby that polls its store.
     sleep(secs(17.0)).await;
     let standby = locks.elector(15).try_lead("orders").await.unwrap();
     let stall = Some("stalled: no progress for 15s".to_owned());

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use super::{expiring::Expiring, held::Held, shutdown::Shutdown, work::ClientWork};
 use crate::{FencingToken, LeaderElector, LockService, StreamName, lock::Moment, support::mutex::lock};
 
-/// How many callers may lead or wait at the same time.
+/// How many clients may lead or wait at the same time.
 const MAX_CLIENTS: usize = 1000;
 
 /// The leader of a stream.
@@ -28,7 +28,8 @@ pub(super) struct Leader {
     pub(super) age_ms: u64,
 }
 
-/// The locks that `lead` holds, by stream and instance id. One whose client no longer leads has no work.
+/// The locks held through `/lead`, by stream and instance id. The value is `None` from the end of the client's work until the
+/// release.
 type Sessions = HashMap<(StreamName, String), Option<ClientWork>>;
 
 pub(super) struct App {
@@ -36,7 +37,7 @@ pub(super) struct App {
     pub(super) elector: LeaderElector,
     pub(super) held: Held,
     pub(super) sessions: Mutex<Sessions>,
-    /// Whether all callers run on this machine.
+    /// Whether all clients run on this machine.
     pub(super) is_local: bool,
     /// The last known leader of each stream, and when it was seen.
     pub(super) leaders: Mutex<Expiring<(Leader, Moment)>>,

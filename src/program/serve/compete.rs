@@ -1,4 +1,4 @@
-//! Waits for the lock on behalf of a caller of `lead`: without a limit, for a limited time, or not at all.
+//! Waits for the lock on behalf of a client of `lead`: without a limit, for a limited time, or not at all.
 
 use std::{
     sync::{Arc, Mutex},
@@ -20,7 +20,7 @@ use crate::{
     support::{log::emit, mutex::lock},
 };
 
-/// Why the store has given no definite answer since its last one.
+/// The most useful error of the acquisitions since the store's last definite answer. Keepalives show it to the client.
 type LastError = Arc<Mutex<Option<LockError>>>;
 
 impl App {
@@ -43,7 +43,7 @@ impl App {
             elector = elector.watchdog(watchdog)?;
         }
         if let Some(wait) = options.wait {
-            // It is short, because a job that starts late may run after another replica's minimum hold.
+            // Keep this timeout short: a job that starts late could repeat a run whose minimum hold has just ended.
             let store_timeout =
                 (options.ttl.as_duration() / 3).clamp(Duration::from_secs(5), Duration::from_secs(30));
             let began = Instant::now();
@@ -68,7 +68,8 @@ impl App {
             .map_err(|error| acquire_problem(stream, options.wait, &error))
     }
 
-    /// Repeats the caller's line, until the caller has gone or the server stops.
+    /// Sends `waiting` lines as keepalives. Completes when the client disconnects, or when a shutdown stops granting this kind of
+    /// lock.
     async fn send_keepalives(&self, options: Options, sender: &watch::Sender<Line>, last_error: &LastError) {
         loop {
             select! {
@@ -82,7 +83,8 @@ impl App {
         }
     }
 
-    /// A caller cannot wait for the release of its lock. Without this, its next job could be refused because of the one before.
+    /// Waits for this server's pending releases of `stream`. A client releases by disconnecting, and so cannot await the release.
+    /// Its next job could otherwise find the lock still held by its previous one.
     async fn wait_for_own_releases(&self, stream: &StreamName) {
         let is_releasing = || {
             let sessions = self.sessions();
@@ -95,19 +97,20 @@ impl App {
     }
 }
 
-/// Clients raise the detail as it is, often far from the call that names the lock.
+/// The error for a failed acquisition. After a limited wait, it names the lock, because clients raise the text unchanged, and
+/// users often see it far from the call.
 fn acquire_problem(stream: &StreamName, wait: Option<Duration>, error: &LockError) -> Problem {
     let failure = format!("did not get the lock {:?}", stream.as_str());
     let detail = match (error, wait) {
         (LockError::ActionRequired(_), _) | (_, None) => error.to_string(),
         (_, Some(Duration::ZERO)) => format!("{failure} with a wait of 0: {error}. Try again later"),
-        // Clients send the time that is left, such as 4999 ms.
+        // Round the wait, because clients send their remaining time, such as 4999 ms.
         (_, Some(wait)) => format!("{failure} within {wait:.1?}: {error}. Try again later, or wait longer"),
     };
     Problem::of(error, detail)
 }
 
-/// A client with a limited wait may log nothing if it does not lead.
+/// Logs why a client with a limited wait did not get the lock, because the client may skip its job silently.
 fn log_skip(stream: &StreamName, answer: Option<&Result<Leadership, LockError>>) {
     let (is_held, reason) = match answer {
         Some(Ok(_)) => return,

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::StreamName;
 
-/// Readers must check the expiry themselves, because a value stays for a while after it.
+/// Expired values stay until the next sweep, so readers must check the expiry themselves.
 #[derive(Debug)]
 pub(super) struct Expiring<V> {
     pub(super) entries: HashMap<StreamName, V>,
@@ -22,8 +22,8 @@ impl<V> Default for Expiring<V> {
 }
 
 impl<V> Expiring<V> {
-    /// Call this with each insertion. After a scan that keeps n values, the next n calls do nothing, so a call checks at most two values on
-    /// average.
+    /// Removes expired values. Call this with each insertion. After a scan that keeps n values, the next n calls do nothing, so a
+    /// call checks at most two values on average.
     pub(super) fn sweep(&mut self, mut is_valid: impl FnMut(&V) -> bool) {
         if self.skips > 0 {
             self.skips -= 1;
@@ -31,7 +31,7 @@ impl<V> Expiring<V> {
         }
         self.entries.retain(|_, value| is_valid(value));
         self.skips = self.entries.len();
-        // A scan takes as long as the capacity is large.
+        // Shrink the map, because the cost of `retain` grows with the capacity, and not with the length.
         self.entries.shrink_to(2 * self.skips);
     }
 }

@@ -29,7 +29,8 @@ use crate::program::{
 
 /// How many requests may run at the same time. Those of `lead` count only until they begin to wait.
 const MAX_REQUESTS: usize = 256;
-/// These routes never wait for the store, so they are served beyond that limit. Without its reports, a holder would seem to stall or fail.
+/// The routes that are exempt from [`MAX_REQUESTS`]. They never wait for the store, and rejecting a holder's reports would make
+/// it seem to stall or fail.
 const UNLIMITED: [&str; 3] = [PROGRESS, OUTCOME, IS_LEADER];
 
 pub(super) struct Guard {
@@ -59,7 +60,7 @@ impl Guard {
         );
     }
 
-    /// Reads the file each time, because somebody may replace the token.
+    /// Reads the token file for each request, so that the token can be rotated without a restart.
     fn token(&self) -> Result<Option<String>, String> {
         let Some(file) = &self.token_file else {
             return Ok(None);
@@ -100,7 +101,7 @@ impl Guard {
         let Some(token) = token else {
             return refuse_rebinding(request);
         };
-        // Comparing the hashes takes the same time for each wrong token.
+        // Compare hashes, so that the time of the comparison reveals nothing about the token.
         let is_right = |sent: &str| Sha256::digest(sent) == Sha256::digest(&token);
         if bearer_token(request.headers()).is_some_and(is_right) {
             return Ok(());
@@ -111,7 +112,8 @@ impl Guard {
     }
 }
 
-/// A browser sends no `Origin` with a GET to the page's own name. Other programs may use any name, such as that of a Unix socket or a mesh.
+/// Guards against DNS rebinding. A same-origin GET has no `Origin` header, so a browser must send a loopback `Host`. Other
+/// programs may send any host name, such as that of a Unix socket or a service mesh.
 fn refuse_rebinding(request: &Request) -> Result<(), Problem> {
     let headers = request.headers();
     if request.method().is_safe() && is_browser(headers) && !host::is_loopback(host::of(headers)) {
@@ -121,12 +123,13 @@ fn refuse_rebinding(request: &Request) -> Result<(), Problem> {
     Ok(())
 }
 
-/// A page can change `Accept-Language`, but cannot remove it. It cannot touch the headers `Sec-Fetch-*`.
+/// Detects a browser by headers that a page cannot hide: a script can change `Accept-Language` but not remove it, and cannot
+/// change `Sec-Fetch-*`.
 fn is_browser(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
     let has_browser_agent =
         agent.is_some_and(|agent| agent.starts_with("Mozilla/") && !agent.contains("PowerShell"));
-    // A browser sends both or neither.
+    // `fetch` in Node.js also sends `Accept-Language`, but only the first of these two headers. A browser sends both or neither.
     let is_node_js = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
     has_browser_agent || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_js)
 }

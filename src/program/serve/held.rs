@@ -1,4 +1,4 @@
-//! The locks that callers of this process hold: for their later requests, probes, metrics and the Pod's label.
+//! The locks that clients of this process hold: for their later requests, probes, metrics and the Pod's label.
 
 use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
@@ -38,21 +38,21 @@ pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// One leadership of a caller.
+/// One leadership of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ClientTerm {
     pub(super) token: Option<FencingToken>,
     pub(super) began: Moment,
     pub(super) reports: Reports,
-    /// Whether it is neither a job nor a plain lock.
+    /// Whether the work is a service, as opposed to a job or a plain lock.
     pub(super) is_service: bool,
 }
 
-/// Whether a caller works, or only keeps its lock.
+/// Whether a client works, or only keeps its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
     Works(ClientTerm),
-    /// It has ended its work, and may have left a minimum hold.
+    /// The client has ended its work, and may have left a minimum hold.
     Holds,
 }
 
@@ -63,11 +63,11 @@ struct Holder {
     until: Moment,
 }
 
-/// The locks by stream and instance id. A stream can have several, because the reply to a former holder may arrive late. Cheap to clone.
+/// The holders of each stream. A stream can have several, because the reply to a former holder may arrive late. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Held {
     streams: watch::Sender<Expiring<Vec<Holder>>>,
-    /// For its clock.
+    /// Used only to read the store's clock.
     locks: Arc<dyn LockService>,
 }
 
@@ -92,6 +92,7 @@ impl Held {
         Self { streams, locks }
     }
 
+    /// Records a grant or a minimum hold. Subscribers are notified only if the stream had no working holder before.
     pub(super) fn insert(&self, stream: &StreamName, instance: &str, activity: Activity, until: Moment) {
         let now = self.locks.clock().now();
         let is_hold = activity == Activity::Holds;
@@ -109,7 +110,7 @@ impl Held {
         });
     }
 
-    /// The instance may no longer act. Its minimum hold stays.
+    /// Records that `instance` no longer works. The record of its minimum hold stays.
     pub(super) fn end_work(&self, stream: &StreamName, instance: &str) {
         self.remove(stream, |holder| holder.is(instance, false));
     }
@@ -125,7 +126,7 @@ impl Held {
         });
     }
 
-    /// What `instance` does with the lock now.
+    /// The current activity of `instance`, or `None` if it does not hold the lock. A minimum hold takes precedence over work.
     pub(super) fn activity(&self, stream: &StreamName, instance: &str) -> Option<Activity> {
         let held = self.streams.borrow();
         let now = self.locks.clock().now();
@@ -138,7 +139,7 @@ impl Held {
             .max_by_key(|activity| *activity == Activity::Holds)
     }
 
-    /// The grant of the caller that leads `stream` now.
+    /// The grant of the client that leads `stream` now.
     pub(super) fn get(&self, stream: &StreamName) -> Option<Grant> {
         let (client_term, left) = current(
             self.streams.borrow().entries.get(stream)?,
@@ -147,7 +148,7 @@ impl Held {
         Some(Grant::new(client_term.token, left))
     }
 
-    /// The leaderships of callers now. This scans all locks.
+    /// The leaderships of clients now. This scans all locks.
     pub(super) fn leads(&self) -> Vec<Lead> {
         let held = self.streams.borrow();
         let now = self.locks.clock().now();
@@ -163,7 +164,7 @@ impl Held {
         leads.collect()
     }
 
-    /// The streams that callers lead now.
+    /// The streams that clients lead now.
     pub(super) fn now(&self) -> BTreeSet<StreamName> {
         self.leads().into_iter().map(|lead| lead.stream).collect()
     }

@@ -1,4 +1,4 @@
-//! The kind of a caller's work. It is a header, because released servers refuse unknown fields in a body.
+//! The kind of a client's work. It is sent as a header, because older servers reject unknown fields in a body.
 
 use axum::{extract::OptionalFromRequestParts, http::request::Parts};
 
@@ -6,12 +6,13 @@ use super::{json::choice, problem::Problem};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It runs until it is asked to stop. If it ignores that request, it loses its lock.
+    /// Work that runs until it is asked to stop. If it ignores that request, it loses its lock.
     #[default]
     Service,
     /// A job or a plain lock. It ends by itself and may never check its leadership, so it keeps its lock while it is connected.
     Finite,
-    /// The same, inside other work of the client, which cannot end without it.
+    /// A job or a plain lock inside other work of the client. The outer work cannot finish without it, so a shutdown still grants
+    /// it.
     Nested,
 }
 

@@ -1,4 +1,4 @@
-//! Leads a stream for a caller, as long as its connection is open.
+//! Leads a stream for a client, as long as its connection is open.
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
@@ -33,7 +33,8 @@ use crate::{
     lock::Moment,
 };
 
-/// A release that waits for longer may never be sent, because the server exits 20 s after SIGTERM. Then a renewal carries the outcome.
+/// If a release must wait longer than this, an immediate renewal reports the outcome. The release may never be sent, because the
+/// server can exit 20 s after SIGTERM.
 const EXIT_MARGIN: Duration = Duration::from_secs(15);
 
 /// A line of the response. There is one at least every 5 seconds. If none arrives for longer, the connection is broken.
@@ -43,7 +44,7 @@ pub(super) enum Line {
     /// Another instance leads, or the API server does not respond.
     Waiting {
         /// Why the server cannot compete for you, while its store fails. It keeps trying.
-        // Without a `code`, because released clients for bash take that for the end.
+        // This line must have no `code` field, because older bash clients treat any line with one as the last.
         #[serde(skip_serializing_if = "Option::is_none")]
         detail: Option<String>,
     },
@@ -70,7 +71,7 @@ pub(super) struct Term {
     progress_ms: Option<u64>,
 }
 
-/// The lines of a reply. If the caller reads too slowly, it gets only the latest.
+/// The lines of a reply. If the client reads too slowly, it gets only the latest.
 pub(super) struct Lines(watch::Receiver<Line>);
 
 impl IntoResponse for Lines {
@@ -111,9 +112,9 @@ pub(super) async fn lead(
 }
 
 impl App {
-    /// Leads until the caller has closed its connection, which also closes `sender`, or until leadership is lost.
+    /// Leads until the client has closed its connection, which also closes `sender`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, sender: watch::Sender<Line>) {
-        // A stopping server waits for this token, and for the next one.
+        // A shutdown waits for `limited_wait` up to its drain timeout, and for `unlimited_wait` without a timeout.
         let mut limited_wait = Some(self.shutdown.leads.token());
         let leadership = match self.compete(stream, options, &sender).await {
             Ok(leadership) => leadership,
@@ -132,14 +133,16 @@ impl App {
         let (seen, promised) = self.send_terms(&leadership, options, asked, sender).await;
         self.held.end_work(stream, leadership.instance());
         let work = self.sessions().get_mut(&key).and_then(Option::take);
-        // Otherwise, the next caller of a plain lock would wait for a TTL, and a frequent job would be skipped.
+        // A job or plain lock that has sent its outcome is released at once, even for a remote client. Otherwise the next client
+        // would wait for up to a TTL, and runs of a frequent job would be skipped.
         let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
         let has_stalled = seen == Some(Ending::Stalled);
         let is_overdue = matches!(seen, Some(Ending::Failed(_)));
         if let Some(work) = work {
             work.end(seen);
         }
-        // A remote caller may still work when its connection has closed. So may one that does not read its lines.
+        // Keep the lock until the promised time if the client may still work: a remote client may not have noticed the closed
+        // connection, and a stalled or overdue one may not be reading the response.
         if !(self.is_local || is_done) || has_stalled || is_overdue {
             if !has_stalled && options.has_reports() && self.now() + EXIT_MARGIN < promised {
                 leadership.report_now();
@@ -158,8 +161,10 @@ impl App {
         self.sessions().remove(&key);
     }
 
-    /// Tells the caller until when it leads. Returns how its work has ended, unless it has closed its connection unasked, and the
-    /// latest time that it was promised.
+    /// Streams the client's deadline after each renewal and as a keepalive, until the leadership or the connection ends.
+    ///
+    /// Returns how the work has ended, and the latest deadline that was promised to the client. The ending is `None` if the
+    /// client has disconnected without being asked to stop.
     async fn send_terms(
         &self,
         leadership: &Leadership,
@@ -188,7 +193,7 @@ impl App {
             let seen = leadership.renewed(None).await;
             let now = self.now();
             let left = leadership.remaining();
-            // A stall may just have ended the leadership. The caller may still rely on the line before.
+            // Never lower `promised`: `left` is zero right after a stall, but the client may still rely on the previous line.
             promised = promised.max(now + left);
             self.held.insert(
                 stream,
@@ -227,7 +232,7 @@ impl App {
                     sender.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
                     break Some(Ending::failed("did not stop before its server"));
                 }
-                // After an outage, the time that the caller knows is almost over.
+                // Send each renewal at once, because after an outage the client's last deadline is about to pass.
                 _ = leadership.renewed(Some(seen)) => {}
                 () = &mut asked_to_stop => stop.request(StopReason::Shutdown),
                 () = stop.requested(), if !stopping => {}

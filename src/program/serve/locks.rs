@@ -88,7 +88,8 @@ impl App {
         Ok(instance)
     }
 
-    /// Acquires or renews a lock. An announcement counts for the whole leadership, so its renewals can end the failures before it.
+    /// Acquires or renews a lock. The `Leasewarden-Reports` header of the acquisition also applies to the renewals, so that they
+    /// can report a recovery from earlier failures.
     async fn claim(
         &self,
         operation: Operation,
@@ -98,7 +99,7 @@ impl App {
     ) -> Result<Json<Grant>, Problem> {
         let instance = self.instance(stream, claim.instance)?;
         let previous = match self.held.activity(stream, instance.as_str()) {
-            // The lock would go on saying that no work runs, and a pause would trust that.
+            // Refuse, because the lock would stay marked as a minimum hold, and a pause would wrongly assume that no work runs.
             Some(Activity::Holds) => {
                 let text = format!(
                     "{instance} has ended its work, and left a minimum hold. Choose a new instance for each run"
@@ -132,7 +133,7 @@ impl App {
             token,
             began,
             reports,
-            // These callers name no kind. A job announces its outcome, and a short lock is never renewed.
+            // These routes have no header for the kind of work, so infer it: a service renews its lock, and announces no outcome.
             is_service: previous.is_some() && reports == Reports::Nothing,
         });
         self.held
@@ -147,7 +148,7 @@ pub(super) async fn acquire(
     reports: Reports,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    // A stop waits for such a caller no longer than for a service.
+    // A shutdown waits for this client only as long as for a service, so the same admission rule applies.
     app.shutdown.admit(Kind::Service)?;
     app.claim(Operation::Acquire, &stream, claim, reports).await
 }
@@ -173,7 +174,8 @@ pub(super) async fn release(
     Ok(NoContent)
 }
 
-/// A minimum hold is a last renewal that carries the outcome. So readers show a release, and no crash, when the lock expires.
+/// Reports a job's outcome with the release, or with a final renewal if there is a minimum hold. The outcome lets observers show
+/// the expiry of the hold as a release instead of a crash.
 pub(super) async fn end(
     State(app): State<Arc<App>>,
     StreamPath(stream): StreamPath,
@@ -197,7 +199,7 @@ pub(super) async fn end(
         ..LockRequest::new(operation, &stream, &instance, ttl(hold)?)
     };
     app.held.end_work(&stream, instance.as_str());
-    // Before the request, because it may be applied even if the client goes away and this call is dropped.
+    // Record the hold first: the store may apply the request even if the client disconnects and this future is dropped.
     if hold.is_some() {
         app.held.insert(
             &stream,

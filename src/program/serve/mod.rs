@@ -3,14 +3,14 @@
 //! | file | what it does |
 //! |---|---|
 //! | `start`, `routes` | start and stop the server, and list its routes |
-//! | `shutdown` | what a stop waits for, and which locks it still grants |
+//! | `shutdown` | drains the clients, and decides which locks are still granted meanwhile |
 //! | `app` | the state that all requests share |
-//! | `lead` | **keeps a lock renewed while a caller's connection is open** |
-//! | `options`, `kind`, `compete` | read the options of such a caller, and wait for its lock |
-//! | `work` | takes the progress and the outcome of a caller's work |
+//! | `lead` | **keeps a lock renewed while a client's connection is open** |
+//! | `options`, `kind`, `compete` | read the options of such a client, and wait for its lock |
+//! | `work` | takes the progress and the outcome of a client's work |
 //! | `locks` | acquires, renews, releases and reads a lock |
 //! | `leader` | tells probes and other Pods who leads |
-//! | `held`, `expiring` | remember the locks that callers hold, until they expire |
+//! | `held`, `expiring` | remember the locks that clients hold, until they expire |
 //! | `json`, `problem`, `openapi` | bodies, errors, and the description of the interface |
 //! | `guard` | the limits and the bearer token |
 

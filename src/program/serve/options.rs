@@ -27,7 +27,7 @@ pub(super) struct Lead {
     min_hold_ms: Option<Value>,
 }
 
-/// The options of a caller.
+/// The options of a client.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Options {
     pub(super) ttl: Ttl,
@@ -43,7 +43,7 @@ impl Options {
         let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
-        // Released clients name no kind. A minimum hold says nothing, because a service can have one too.
+        // Older clients send no kind, so infer it from the wait. A minimum hold is no hint, because a service can have one too.
         let guess = if wait.is_some() {
             Kind::Finite
         } else {
@@ -59,22 +59,24 @@ impl Options {
         })
     }
 
-    /// Only a report marks a minimum hold. Without the mark, its end would look like a crash.
+    /// Whether requests to the store carry work reports. A minimum hold needs them, because its expiry would otherwise look like
+    /// a crash.
     pub(super) fn has_reports(self) -> bool {
         self.reports != Reports::Nothing || self.watchdog.is_some() || !self.min_hold.is_zero()
     }
 
-    /// A service with a minimum hold may do one run of a job each time that it leads.
+    /// Whether the work may be a job. That includes a service with a minimum hold, which may run a job once in each leadership.
     pub(super) fn may_be_job(self) -> bool {
         self.kind.is_finite() || !self.min_hold.is_zero()
     }
 
-    /// Each renewal should know of recent progress, because that ends earlier failures, and shows that a drain goes on.
+    /// How often a client with a watchdog should send progress. That is at least once per renewal, because a renewal needs recent
+    /// progress to report a recovery, or a drain that is still active.
     pub(super) fn progress_interval(self) -> Option<Duration> {
         Some((self.watchdog? / 4).min(self.ttl.as_duration() / 3))
     }
 
-    /// The longest time between two lines. It is at most half of the 5 seconds that callers are promised, so that a line may be late.
+    /// The longest time between two lines. It is at most half of the 5 seconds that clients are promised, so that a line may be late.
     pub(super) fn keepalive_interval(self) -> Duration {
         (self.ttl.as_duration() / 6).clamp(Duration::from_millis(50), Duration::from_millis(2500))
     }

@@ -59,7 +59,7 @@ impl Problem {
         }
     }
 
-    /// A failure that may pass, so the caller can try again.
+    /// A transient failure, which the client can retry.
     pub(super) fn unavailable(code: Code, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, detail)
     }

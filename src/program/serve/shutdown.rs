@@ -15,21 +15,21 @@ use tokio_util::{
 use super::{app::App, kind::Kind, options::Options, problem::Problem};
 use crate::{program::targets, support::log::emit};
 
-/// How long a stop waits for services, and for callers that renew by themselves. Kubernetes kills a Pod after 30 s.
+/// How long a shutdown waits for services, and for clients of `/acquire`. By default, Kubernetes kills a Pod after 30 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it waits for each other step, such as the release after a job, or the last replies.
+/// The timeout for each other step of a shutdown, such as the release after a job, or the last replies.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
-/// A stop that takes longer logs what it waits for.
+/// After this time, a shutdown starts to log the job or plain lock that it waits for.
 const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Shutdown {
     pub(super) requested: CancellationToken,
-    /// Has a token for each request to lead, until its lock is released. A stop waits for these for [`DRAIN_TIMEOUT`].
+    /// Tracks each `/lead` request until its lock is released. A shutdown waits for these for at most [`DRAIN_TIMEOUT`].
     pub(super) leads: TaskTracker,
-    /// Has another token for each job and plain lock that has begun. A stop waits for these without a limit.
+    /// Also tracks each job and plain lock that has begun. A shutdown waits for these without a timeout.
     pub(super) finite_leads: TaskTracker,
-    /// Has a token for each job and plain lock that began before the signal, while it works.
+    /// Tracks the running jobs and plain locks that began before the signal.
     early_work: TaskTracker,
     services_abandoned: CancellationToken,
     finite_abandoned: CancellationToken,
@@ -48,8 +48,9 @@ impl Shutdown {
     pub(super) async fn admission_closed(&self, kind: Kind) {
         match kind {
             Kind::Service => self.requested.cancelled().await,
-            // It may be an inner lock too, which the client cannot know in another thread or process. If later work counted here as
-            // well, a steady flow of locks would keep the server from ever stopping.
+            // Running work may need this lock to finish: a client cannot mark a lock as nested from another thread or process. So
+            // keep granting while work from before the signal runs. If later work counted too, a steady flow of locks would keep
+            // the server from ever stopping.
             Kind::Finite => self.early_work.wait().await,
             Kind::Nested => self.finite_abandoned.cancelled().await,
         }
@@ -62,7 +63,8 @@ impl Shutdown {
         }
     }
 
-    /// Keep the token until the work ends. The future completes when the work should be asked to stop.
+    /// Registers work that has just got its lock. Keep the token until the work ends. The future completes when the work should
+    /// be asked to stop.
     pub(super) fn begin_work(
         &self,
         options: Options,
@@ -73,10 +75,11 @@ impl Shutdown {
             if !is_late {
                 self.requested.cancelled().await;
             } else if options.min_hold.is_zero() {
-                // A client does not begin work that is already asked to stop.
+                // The lock was granted during the shutdown. Delay the stop request, because a client does not begin work that is
+                // already asked to stop.
                 sleep(DRAIN_TIMEOUT).await;
             } else {
-                // The other replicas have skipped this run of the job, so nobody would complete it.
+                // Never stop this job: the other replicas have skipped this run, so none of them would complete it.
                 pending::<()>().await;
             }
         };

@@ -1,4 +1,4 @@
-//! Starts the server, and stops it without releasing a lock under a caller's work.
+//! Starts and stops the server. A shutdown never releases a lock while its client may still work.
 
 use std::{error::Error, sync::Arc, time::Duration};
 
@@ -15,9 +15,10 @@ use crate::program::{
     usage::usage,
 };
 
-/// `timeout`, npm and other wrappers pass on a signal that the whole process group has already got. That is no second signal.
+/// Signals within this time count as one. `timeout`, npm and other wrappers forward a signal that the whole process group has
+/// already received.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(100);
-/// Enough for each caller to have a second connection.
+/// Enough for each client to have a second connection.
 const OPEN_FILES: u64 = 2048;
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
@@ -32,7 +33,7 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     block_on_threads(serve(args))
 }
 
-/// With the usual soft limit of 1,024 open files, waiting callers could leave no connection for a holder's reports or a probe.
+/// With the usual soft limit of 1,024 open files, waiting clients could leave no connection for a holder's reports or a probe.
 fn raise_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= OPEN_FILES) {
@@ -44,7 +45,7 @@ fn raise_file_limit() {
     }
 }
 
-/// Serves until a signal stops it. It ends when the callers have given back their locks.
+/// Serves until a signal stops it. It ends when the clients have given back their locks.
 async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let stop = stop_signal()?;
     let guard = Guard::new(args.token_file).map_err(usage)?;
@@ -73,7 +74,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         tracing::warn!(
             target: targets::SERVE, "stopping, although some clients have not released their locks. Other instances can take over when these locks expire"
         );
-        // A return would drop the leaderships, and so release the locks while the callers may still work.
+        // A return would drop the leaderships, and so release the locks while the clients may still work.
         std::process::exit(0);
     }
     tracing::info!(target: targets::SERVE, "stopped");
@@ -84,7 +85,7 @@ async fn second_signal() {
     sleep(SIGNAL_DEBOUNCE).await;
     match stop_signal() {
         Ok(signal) => signal.await,
-        // Only the first call registers handlers, and that has succeeded.
+        // Not expected: only the first call of `stop_signal` installs handlers, and that call has succeeded.
         Err(_) => std::future::pending().await,
     }
 }

@@ -1,6 +1,7 @@
-//! The reports of callers about their work: the announcement, progress, and the outcome.
+//! Handles the reports of clients about their work: `/progress`, `/outcome`, and the header that announces an outcome.
 //!
-//! Released servers refuse unknown fields in a body. So the announcement and the count of skips are headers, and the reports have routes of their own.
+//! A client must also work with older servers, which reject unknown fields in a body. So the announcement and the count of
+//! skipped events are headers, and the reports have routes of their own.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,7 +26,7 @@ use crate::{
     lock::{Moment, WorkProblem, WorkReport, replica_name},
 };
 
-/// The announcement in a caller's header.
+/// The header `Leasewarden-Reports`, in which a client announces that it will report the outcome of its work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Reports {
     #[default]
@@ -41,7 +42,7 @@ impl Reports {
         ("outcome, never-renews", Self::OutcomeWithoutRenewals),
     ];
 
-    /// The report for a request of a caller that acquires and renews by itself.
+    /// The report to send to the store for `/acquire` or `/renew`. `None` if the client has announced nothing.
     pub(super) fn report(self, has_recovered: bool) -> Option<WorkReport> {
         (self != Self::Nothing).then(|| WorkReport {
             has_recovered,
@@ -59,7 +60,7 @@ impl<S: Sync> FromRequestParts<S> for Reports {
     }
 }
 
-/// How many events a caller has skipped in its leadership.
+/// How many events a client has skipped in its leadership.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Skipped(u64);
 
@@ -109,11 +110,13 @@ impl WorkOutcome {
     }
 }
 
-/// The work of a client of `lead`. Its outcome counts only when the client stops to lead, so that the watchdog watches until then.
+/// The work of a client of `/lead`. Its outcome is passed to the election only when the client stops leading, so that the
+/// watchdog stays active until then.
 pub(super) struct ClientWork {
     leadership: Leadership,
     options: Options,
-    /// A client that gives up its wait may close the connection just as it gets the lock. Only progress proves that it knew.
+    /// Whether the client has reported progress. Without progress, a disconnect is not a failure: the client may have given up
+    /// waiting just as it got the lock.
     has_begun: bool,
     skipped: u64,
     ending: Option<Ending>,
@@ -139,7 +142,8 @@ impl ClientWork {
         self.ending.is_some()
     }
 
-    /// Tells the election how the work has ended. `seen` is what the server knows, and `None` if the client has just gone away.
+    /// Tells the election how the work has ended. The client's own outcome takes precedence over `seen`, the ending that the
+    /// server has observed. `seen` is `None` if the client has disconnected without being asked to stop.
     pub(super) fn end(self, seen: Option<Ending>) {
         let ending = match self.ending.or(seen) {
             Some(ending) => ending,
@@ -152,7 +156,8 @@ impl ClientWork {
         {
             self.leadership.warn_of_stopped_job();
         }
-        // A release without an outcome ends the failures before it, but this job may have crashed.
+        // A release without an outcome resets the stream's failure count. This job may have crashed, so report `Stopped`, which
+        // keeps the count.
         let is_doubtful =
             ending == Ending::Unknown && self.options.may_be_job() && self.leadership.is_valid();
         self.leadership
@@ -193,7 +198,8 @@ impl App {
         Skipped(skipped): Skipped,
         update: impl FnOnce(&mut ClientWork),
     ) -> Result<NoContent, Problem> {
-        // Clients take a conflict for the end of their leadership. This one they must log, and try again.
+        // Answer a misrouted request with 421, which clients log and retry. They would treat a 409 as the end of their
+        // leadership.
         let server = replica_name(&instance);
         if server != instance && server != self.elector.name {
             let text = "this instance belongs to another server. Send all requests of a client to the same one. In a Service, set sessionAffinity: ClientIP";
@@ -212,7 +218,7 @@ impl App {
             );
             return Err(Problem::new(StatusCode::CONFLICT, Code::NotHeld, text));
         };
-        // Reports may be repeated, or overtake each other.
+        // The header is a running total, and reports may be repeated or reordered. So add only an increase.
         if skipped > work.skipped {
             work.leadership.add_skips(skipped - work.skipped);
             work.skipped = skipped;

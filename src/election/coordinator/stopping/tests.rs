@@ -8,7 +8,7 @@ use crate::{
     lock::Outcome,
 };
 
-/// Its work needs so many seconds to stop.
+/// A coordinator whose work takes the given number of seconds to stop.
 fn service(elector: LeaderElector, needs: f64) -> LeaderElectionCoordinator {
     let coordinator = LeaderElectionCoordinator::new(elector);
     let work = move |leadership: Leadership| async move {

@@ -9,7 +9,7 @@ pub(super) enum Work {
     Job,
     Lock,
     Nested,
-    /// The released clients name no kind.
+    /// Older clients send no kind.
     ReleasedJob,
     ServiceWithHold,
 }

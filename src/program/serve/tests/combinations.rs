@@ -31,7 +31,7 @@ type Row = (Event, Manner, &'static str, [Free; 2], &'static str);
 
 #[rustfmt::skip]
 const SERVICE: &[Row] = &[
-    // event         work     the caller gets              local       remote       command
+    // event         work     the client gets              local       remote       command
     (Spreading,      Obeys,   "stopping, stopped",         [AtEnd,      AtDeadline], "none"),
     (Spreading,      Ignores, "stopping, ended: moved",    [AtDeadline, AtDeadline], "none"),
     (Transfer(50.0), Obeys,   "stopping, stopped",         [AtEnd,      AtDeadline], "succeeds"),
