@@ -1,6 +1,7 @@
 //! A store on Tokio's paused time, for tests of durations that must not depend on the machine.
 
 use std::{
+    cell::Cell,
     collections::HashMap,
     future::pending,
     sync::{Arc, Mutex, MutexGuard},
@@ -15,6 +16,32 @@ use crate::{
     lock::{Clock, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport},
     support::mutex::lock,
 };
+
+thread_local! {
+    static IS_SEEDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Seeds the jitter of renewals and backoffs. Use this instead of `fastrand::seed`, whose seed the first [`Store`] would replace.
+///
+/// All jitter comes from fastrand's thread-local generator, and on paused time, the election runs on the test's thread. Instance ids,
+/// the order of hash maps and the branch order of an unbiased `select!` stay random.
+pub(crate) fn seed_jitter(seed: u64) {
+    fastrand::seed(seed);
+    IS_SEEDED.set(true);
+}
+
+/// Seeds only once per test, so that a test which creates stores in a loop gets different jitter in each round.
+fn ensure_seeded() {
+    if !IS_SEEDED.get() {
+        seed_jitter(1);
+    }
+}
+
+/// In-memory locks with seeded jitter, for tests on paused time that do not use a [`Store`].
+pub(crate) fn seeded_locks() -> InMemoryLockService {
+    ensure_seeded();
+    InMemoryLockService::new()
+}
 
 pub(crate) fn secs(seconds: f64) -> Duration {
     Duration::from_secs_f64(seconds)
@@ -75,6 +102,7 @@ pub(crate) struct State {
 
 impl Store {
     pub(crate) fn new() -> Arc<Self> {
+        ensure_seeded();
         Arc::new(Self {
             clock: TokioClock::new(),
             state: Mutex::default(),

@@ -12,7 +12,7 @@ use tokio::{
 use super::*;
 use crate::{
     LockService, StreamName,
-    election::simulation::{Outage, Store, assert_took, secs},
+    election::simulation::{Outage, Store, assert_took, secs, seeded_locks},
     lock::{InMemoryLockService, Outcome},
 };
 
@@ -31,7 +31,7 @@ async fn leads(election: &Election) {
 
 /// The locks, a leader, and its standby.
 async fn pair(leader: impl Fn(LeaderElector) -> LeaderElector) -> (InMemoryLockService, Election, Election) {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let a = leader(elector(&locks, "a")).campaign("orders").unwrap();
     leads(&a).await;
     let b = elector(&locks, "b").campaign("orders").unwrap();
@@ -66,7 +66,7 @@ async fn only_the_leader_runs_work_and_both_know_who_that_is() {
     assert_eq!(*b.leader().borrow(), Leader::Other("a".to_owned()));
     assert!([&a, &b].iter().all(|election| election.is_ready()));
     assert!(matches!(
-        LeaderElector::new(InMemoryLockService::new()).campaign(""),
+        LeaderElector::new(seeded_locks()).campaign(""),
         Err(CoordinatorError::Invalid(_))
     ));
 }
@@ -262,7 +262,7 @@ async fn the_watchdog_drops_work_without_progress() {
 /// As in elastic/cloudbeat#336, the lock outlasts the process that has held it.
 #[tokio::test(start_paused = true)]
 async fn a_restarted_container_is_not_told_to_forward_requests_to_itself() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     locks.take_over(&StreamName::new("orders").unwrap(), "a_1f0c");
     let [a, b] = ["a", "b"].map(|name| elector(&locks, name).campaign("orders").unwrap());
     sleep(secs(2.0)).await;
@@ -274,11 +274,7 @@ async fn a_restarted_container_is_not_told_to_forward_requests_to_itself() {
 #[test]
 fn the_election_does_not_need_the_runtime_in_which_it_began() {
     let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
-    let campaign = || {
-        elector(&InMemoryLockService::new(), "a")
-            .campaign("orders")
-            .unwrap()
-    };
+    let campaign = || elector(&seeded_locks(), "a").campaign("orders").unwrap();
     let idle = runtime();
     let elections = [
         campaign(),
@@ -295,7 +291,7 @@ fn the_election_does_not_need_the_runtime_in_which_it_began() {
 
 #[tokio::test]
 async fn a_borrowed_leader_does_not_block_the_thread_that_renews() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let a = elector(&locks, "a").campaign("orders").unwrap();
     leads(&a).await;
     let b = elector(&locks, "b").campaign("orders").unwrap();

@@ -9,12 +9,12 @@ use tokio::{
 use super::*;
 use crate::election::{
     StopReason, WorkEnd,
-    simulation::{Outage, Store, secs},
+    simulation::{Outage, Store, secs, seed_jitter},
 };
 use crate::lock::Operation;
 
 fn coordinator() -> LeaderElectionCoordinator {
-    fastrand::seed(1);
+    seed_jitter(1);
     LeaderElectionCoordinator::new(Store::new().elector(15))
 }
 

@@ -11,7 +11,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::election::simulation::{Outage, Store, secs};
+use crate::election::simulation::{Outage, Store, secs, seed_jitter};
 
 const STREAMS: [&str; 3] = ["a", "b", "everywhere"];
 /// Longer than a drain, a release during an outage, and the longest backoff together.
@@ -202,7 +202,7 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn after_any_calls_every_stream_is_worked_on_or_released() {
     for seed in 0..100 {
-        fastrand::seed(seed);
+        seed_jitter(seed);
         let store = Store::new();
         store.state().latency = Duration::from_millis(fastrand::u64(..50));
         let world = Arc::new(World {

@@ -10,15 +10,15 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     InstanceId, LockService, Ttl,
-    election::WorkEnd,
-    lock::{Grant, InMemoryLockService, LockError, LockState},
+    election::{WorkEnd, simulation::seeded_locks},
+    lock::{Grant, LockError, LockState},
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn coordinator(ttl: u64) -> LeaderElectionCoordinator {
     let ttl = Ttl::new(Duration::from_millis(ttl)).unwrap();
-    LeaderElectionCoordinator::new(LeaderElector::new(InMemoryLockService::new()).ttl(ttl))
+    LeaderElectionCoordinator::new(LeaderElector::new(seeded_locks()).ttl(ttl))
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use crate::{
     election::{
         ElectionEvent,
         schedule::retry_after,
-        simulation::{Outage, Store, secs},
+        simulation::{Outage, Store, secs, seeded_locks},
     },
     lock::{InMemoryLockService, LockService, ManualClock, NoopLockService, Operation},
 };
@@ -36,7 +36,7 @@ async fn a_leadership_that_expired_is_never_reported_as_released() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_does_not_go_on_under_the_token_of_another() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let ttl = Ttl::from_secs(1).unwrap();
     let leadership = LeaderElector::new(locks.clone())
         .ttl(ttl)
@@ -102,7 +102,7 @@ async fn a_minimum_hold_without_a_reply_is_neither_waited_for_nor_undone() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_leadership() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     locks.fail_requests(true);
     let elector = LeaderElector::new(locks.clone());
     let stream = StreamName::new("orders").unwrap();
@@ -121,7 +121,7 @@ async fn a_minimum_hold_does_not_apply_if_the_caller_gave_up_before_it_got_the_l
 async fn the_locks_for_tests_need_none_of_a_tests_paused_time() {
     let began = Instant::now();
     for elector in [
-        LeaderElector::new(InMemoryLockService::new()),
+        LeaderElector::new(seeded_locks()),
         LeaderElector::new(InMemoryLockService::with_clock(ManualClock::new())),
         LeaderElector::new(NoopLockService),
     ] {
@@ -135,7 +135,7 @@ async fn the_locks_for_tests_need_none_of_a_tests_paused_time() {
 
 #[test]
 fn an_empty_name_is_refused() {
-    assert!(LeaderElector::new(InMemoryLockService::new()).name("").is_err());
+    assert!(LeaderElector::new(seeded_locks()).name("").is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::election::simulation::{Fault, Outage, Store, secs};
+use crate::election::simulation::{Fault, Outage, Store, secs, seed_jitter};
 
 /// The default of `leasewarden run`.
 fn quarter(ttl: u64) -> Duration {
@@ -13,7 +13,7 @@ fn quarter(ttl: u64) -> Duration {
 /// Whether more than the grace period is always left. The seeds spread the renewal over its range.
 async fn survives(ttl: u64, grace_period: Duration, fault: Fault) -> bool {
     for seed in 0..30 {
-        fastrand::seed(seed);
+        seed_jitter(seed);
         let store = Store::new();
         let elector = store.elector(ttl).grace_period(grace_period);
         let leadership = elector.lead("orders").await.unwrap();
@@ -64,7 +64,6 @@ async fn a_failover_of_twelve_seconds_needs_a_ttl_of_thirty() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_grace_period_raises_the_rate_of_writes_and_not_above_one_per_second() {
-    fastrand::seed(1);
     for (ttl, grace_period, writes) in [
         (15, Duration::ZERO, 197..204),
         (15, quarter(15), 620..640),

@@ -9,7 +9,7 @@ use crate::{
     Leadership, StreamName,
     election::{
         DeploymentMode, LeaderElectionCoordinator, Role,
-        simulation::{Outage, Store, secs},
+        simulation::{Outage, Store, secs, seed_jitter},
     },
     support::mutex::lock,
 };
@@ -54,7 +54,7 @@ impl Replica {
 }
 
 fn coordinator(store: &Arc<Store>, ttl: u64) -> LeaderElectionCoordinator {
-    fastrand::seed(1);
+    seed_jitter(1);
     LeaderElectionCoordinator::new(store.elector(ttl))
 }
 

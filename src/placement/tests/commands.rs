@@ -7,7 +7,10 @@ use tokio::time::{sleep, timeout};
 use super::world::{Kind, World};
 use crate::{
     LeaderElector, LockError, LockState,
-    election::{WorkEnd, simulation::secs},
+    election::{
+        WorkEnd,
+        simulation::{secs, seed_jitter},
+    },
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -195,7 +198,7 @@ async fn a_leader_that_does_not_spread_stops_within_8_s_and_no_standby_gets_in_b
 async fn a_standby_of_the_first_release_may_win_against_a_pause_which_then_names_it() {
     let mut failures = 0;
     for seed in 0..10 {
-        fastrand::seed(seed);
+        seed_jitter(seed);
         let (mut world, admin) = world(Kind::Plain, 1).await;
         world.join_as("old", Kind::Old, [0]);
         let paused = admin.pause("s0", "why", None, MINUTE).await;

@@ -18,7 +18,7 @@ use tower::ServiceExt;
 use super::{app::App, guard::Guard, routes::routes, work::Reports};
 use crate::{
     LeaderElector, LockService,
-    election::simulation::{Fault, Outage, Store, assert_took, secs},
+    election::simulation::{Fault, Outage, Store, assert_took, secs, seeded_locks},
     lock::{InMemoryLockService, Operation},
 };
 
@@ -85,7 +85,6 @@ fn valid_until(line: &Value) -> Instant {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_survives_what_the_docs_say() {
-    fastrand::seed(1);
     for (ttl, fault) in Fault::documented("`serve`").repeat(20) {
         let store = Store::new();
         let mut client = Server::new(store.clone())
@@ -134,7 +133,7 @@ fn pause(locks: InMemoryLockService) -> tokio::task::JoinHandle<Instant> {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let mut client = Server::new(locks.clone()).post("lead", json!({})).await;
     client.hears("leading").await;
     let paused = pause(locks);
@@ -145,7 +144,7 @@ async fn a_client_that_ignores_a_move_keeps_the_lock_for_the_promised_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_drain_that_shows_progress_may_take_longer_than_a_ttl() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let server = Server::new(locks.clone());
     let mut client = server.post("lead", json!({"watchdog_ms": 30_000})).await;
     let instance = client.hears("leading").await.0["instance"].take();

@@ -5,7 +5,7 @@ use std::{fmt::Debug, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::election::simulation::secs;
+use crate::election::simulation::{secs, seed_jitter};
 use crate::placement::tests::world::{Kind, Pod, World};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -22,7 +22,7 @@ async fn in_each_world<C: Copy + Debug>(
         for has_hosts in [false, true] {
             for lag in [None, Some(secs(0.2))] {
                 println!("{case:?}, hosts: {has_hosts}, lag: {lag:?}");
-                fastrand::seed(seed);
+                seed_jitter(seed);
                 let mut world = World::new(streams, lag);
                 world.has_hosts = has_hosts;
                 world.running(replicas, Kind::Spreads).await;
@@ -78,7 +78,7 @@ async fn a_broken_replica_stops_one_stream() {
 
 #[tokio::test(start_paused = true)]
 async fn the_processes_of_a_broken_host_count_their_failures_together() {
-    fastrand::seed(1);
+    seed_jitter(1);
     let mut world = World::new(4, None);
     world.has_hosts = true;
     world.running(1, Kind::Spreads).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::placement::tests::world::{Kind, Pod, World};
 use crate::{
     LockService, StreamName,
-    election::simulation::secs,
+    election::simulation::{secs, seed_jitter},
     lock::Backend,
     placement::note::{Claim, Note, key},
 };
@@ -21,7 +21,7 @@ const WORLDS: [(usize, usize, Option<Duration>); 4] = [
 /// `case` gets the number of replicas, and returns the fewest possible moves. No stream may wait longer than `gap` seconds for a leader.
 async fn in_each_world(percent_more: usize, gap: f64, case: impl AsyncFn(&mut World, usize) -> usize) {
     for (streams, replicas, lag) in WORLDS {
-        fastrand::seed(streams as u64);
+        seed_jitter(streams as u64);
         let mut world = World::new(streams, lag);
         let fewest = case(&mut world, replicas).await;
         world.rest().await;
@@ -266,7 +266,7 @@ async fn lie(world: &World) {
 #[tokio::test(start_paused = true)]
 async fn after_random_events_with_false_and_late_notes_all_is_led_even_and_still() {
     for seed in 0..6 {
-        fastrand::seed(seed);
+        seed_jitter(seed);
         let lag = [None, Some(secs(1.0)), Some(secs(5.0))][usize::try_from(seed).unwrap() % 3];
         let mut world = World::new(12, lag);
         world.running(2, Kind::Spreads).await;

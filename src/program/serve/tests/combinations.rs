@@ -85,7 +85,7 @@ async fn a_minimum_hold_does_not_turn_a_service_into_a_job() {
 
 async fn check(work: Work, is_local: bool, &(event, manner, heard, [local, remote], reported): &Row) {
     let cell = format!("{work:?} {manner:?} {event:?}, local: {is_local}");
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let [first, second] = [(); 2].map(|()| Server::for_clients(locks.clone(), is_local));
     let mut load = Vec::new();
     if event == Spreading {
@@ -139,7 +139,7 @@ async fn cause(event: Event, server: &Server, locks: InMemoryLockService) -> Str
 
 #[tokio::test(start_paused = true)]
 async fn jobs_and_plain_locks_beside_a_service_are_no_reason_to_move_it() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let [first, second] = [(); 2].map(|()| Server::new(locks.clone()));
     first.app.elector.spread(false);
     second.app.elector.spread(false);
@@ -154,7 +154,7 @@ async fn jobs_and_plain_locks_beside_a_service_are_no_reason_to_move_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pause_of_an_outer_lock_waits_for_the_inner_one_and_leaves_it_alone() {
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let server = Server::new(locks.clone());
     let outer = server.hold("orders", Work::Lock).await;
     let paused = pause(locks);
@@ -171,7 +171,7 @@ async fn a_pause_of_an_outer_lock_waits_for_the_inner_one_and_leaves_it_alone() 
 #[tokio::test(start_paused = true)]
 async fn jobs_and_plain_locks_in_rust_keep_their_locks_too() {
     use crate::{DeploymentMode::SingleLeader, LeaderElectionCoordinator, Leadership};
-    let locks = InMemoryLockService::new();
+    let locks = seeded_locks();
     let elector = LeaderElector::new(locks.clone());
     let coordinator = LeaderElectionCoordinator::new(elector.clone()).spread();
     let service = |leadership: Leadership| async move { leadership.stop_requested().await };
