@@ -44,7 +44,7 @@ use crate::lock::StreamName;
 /// # use std::time::Duration;
 /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
 /// # async fn clean_up() {}
-/// # #[tokio::main]
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let locks = InMemoryLockService::new();
 /// let election = LeaderElector::new(locks).campaign("cleanup")?;

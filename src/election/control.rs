@@ -47,7 +47,7 @@ impl LeaderElector {
     /// # use std::time::Duration;
     /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
     /// # use leasewarden::election::{DeploymentMode, LeaderElectionCoordinator, Role};
-    /// # #[tokio::main]
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let elector = LeaderElector::new(InMemoryLockService::new());
     /// # let coordinator = LeaderElectionCoordinator::new(elector.clone());

@@ -242,7 +242,7 @@ impl LeaderElector {
     ///
     /// ```
     /// # use leasewarden::{LeaderElector, LockError, lock::InMemoryLockService};
-    /// # #[tokio::main]
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), LockError> {
     /// let elector = LeaderElector::new(InMemoryLockService::new());
     /// let leadership = elector.try_lead("cleanup").await?;

@@ -59,7 +59,7 @@ impl Leadership {
     ///     println!("sending the report, {:?}", leadership.token());
     ///     Ok(())
     /// }
-    /// # #[tokio::main]
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locks = InMemoryLockService::new();
     /// let elector = LeaderElector::new(locks).min_hold(Duration::from_secs(30 * 60));

@@ -52,7 +52,7 @@ tokio::task_local! {
 /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let elector = LeaderElector::new(InMemoryLockService::new());
+/// # let elector = LeaderElector::new(InMemoryLockService::new()).ttl(leasewarden::Ttl::from_secs(3600)?);
 /// let leadership = elector.lead("orders").await?;
 /// leadership.run(async { /* your async work */ }).await?;
 ///

@@ -11,7 +11,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    LockService, StreamName,
+    LockService, StreamName, Ttl,
     election::simulation::{Outage, Store, assert_took, secs, seeded_locks},
     lock::{InMemoryLockService, Outcome},
 };
@@ -270,11 +270,20 @@ async fn a_restarted_container_is_not_told_to_forward_requests_to_itself() {
     assert_eq!(*b.leader().borrow(), Leader::Other("a".to_owned()));
 }
 
+/// For tests on real time: the TTL does not elapse even if the machine freezes.
+fn real_time_elector(locks: &InMemoryLockService, name: &str) -> LeaderElector {
+    elector(locks, name).ttl(Ttl::from_secs(3600).unwrap())
+}
+
 /// In linkerd/linkerd2#15506, the task of the election had ended, and the probes stayed green.
 #[test]
 fn the_election_does_not_need_the_runtime_in_which_it_began() {
     let runtime = || Builder::new_current_thread().enable_time().build().unwrap();
-    let campaign = || elector(&seeded_locks(), "a").campaign("orders").unwrap();
+    let campaign = || {
+        real_time_elector(&InMemoryLockService::new(), "a")
+            .campaign("orders")
+            .unwrap()
+    };
     let idle = runtime();
     let elections = [
         campaign(),
@@ -291,10 +300,10 @@ fn the_election_does_not_need_the_runtime_in_which_it_began() {
 
 #[tokio::test]
 async fn a_borrowed_leader_does_not_block_the_thread_that_renews() {
-    let locks = seeded_locks();
-    let a = elector(&locks, "a").campaign("orders").unwrap();
+    let locks = InMemoryLockService::new();
+    let a = real_time_elector(&locks, "a").campaign("orders").unwrap();
     leads(&a).await;
-    let b = elector(&locks, "b").campaign("orders").unwrap();
+    let b = real_time_elector(&locks, "b").campaign("orders").unwrap();
     let mut leader = b.leader();
     let borrowed = leader.wait_for(|leader| *leader != Leader::Unknown).await;
     a.resign(LIMIT).await.unwrap();

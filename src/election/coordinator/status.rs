@@ -31,7 +31,7 @@ impl LeaderElectionCoordinator {
     /// ```
     /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
     /// # use leasewarden::election::{DeploymentMode, LeaderElectionCoordinator, Role};
-    /// # #[tokio::main]
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(InMemoryLockService::new()));
     /// # coordinator.register("orders", DeploymentMode::SingleLeader, |l| async move { l.stop_requested().await })?;

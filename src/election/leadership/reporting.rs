@@ -32,7 +32,7 @@ impl Leadership {
     /// ```
     /// # use leasewarden::{LeaderElector, lock::InMemoryLockService};
     /// # async fn export() -> std::io::Result<()> { Ok(()) }
-    /// # #[tokio::main]
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let elector = LeaderElector::new(InMemoryLockService::new());
     /// let leadership = elector.lead("export").await?;
