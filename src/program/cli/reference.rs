@@ -102,7 +102,8 @@ fn help(command: Command) -> String {
     format!("```text\n{}\n```\n", lines.join("\n"))
 }
 
-#[cfg(test)]
+// The page has `run`, which other systems lack.
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     #[test]
     fn the_page_is_up_to_date() {
