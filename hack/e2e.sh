@@ -74,6 +74,17 @@ hierarchies() {
     fi
 }
 
+# With cgroups v2, the kubelet exits unless its cgroup has each of these controllers that the kernel offers. systemd never enables
+# hugetlb. They stay enabled afterwards: they limit nothing by themselves, and other cgroups may use them by then.
+enable_controllers() {
+    local controller
+    for controller in cpu cpuset hugetlb memory pids; do
+        grep -qsw "$controller" $CGROUPS/cgroup.controllers || continue
+        echo "+$controller" >$CGROUPS/cgroup.subtree_control ||
+            die "cannot enable the controller $controller in $CGROUPS, which the kubelet needs. Run this outside a container"
+    done
+}
+
 remove_cgroups() { # name
     local hierarchy
     for hierarchy in $(hierarchies); do
@@ -170,6 +181,7 @@ hack/image.sh "$work/images/shop.tar" docker.io/library/shop:1 "$BIN/examples/or
 hack/image.sh "$work/images/pause.tar" leasewarden.local/pause:1 "$work/bin/pause"
 
 echo "e2e: starting the node"
+enable_controllers
 # In the background, because bash handles signals only after a command in the foreground has ended.
 setpriv --pdeathsig KILL unshare --fork --kill-child --pid --mount-proc --mount --net --uts \
     "$0" --inside "$(realpath "$tests")" "$work/images" "$cgroup" "$(realpath "$BIN/examples/coordinator")" "$@" &
