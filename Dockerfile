@@ -1,4 +1,4 @@
-# The image has only the static program, and CAs. `hack/image.sh` makes the same image without a container engine. Both use hack/static.sh.
+# The image has only the static program, its licences, and CAs. `hack/image.sh` makes the same image without a container engine. Both use hack/static.sh.
 #
 #   docker buildx build --platform linux/amd64,linux/arm64 --build-arg REVISION="$(git rev-parse HEAD)" -t leasewarden .
 
@@ -35,6 +35,7 @@ LABEL org.opencontainers.image.title="leasewarden" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.version="$VERSION" \
       org.opencontainers.image.revision="$REVISION"
+COPY --from=build /out/LICENSE /out/THIRD-PARTY-NOTICES.txt /usr/share/doc/leasewarden/
 # For a hosted Redis.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 # Use a number, because the kubelet cannot tell whether a name is root.

@@ -32,11 +32,16 @@ echo "dist: the binary"
 "$(hack/tools.sh krew)" install --manifest "$folder/leasewarden.yaml" --archive "$folder/leasewarden-$version-linux-"*.tar.gz
 [ "$("$KREW_ROOT/bin/kubectl-leasewarden" --version)" = "leasewarden $version" ]
 hack/name-service-check.sh "$KREW_ROOT/bin/kubectl-leasewarden"
+notices=$(dirname "$(realpath "$KREW_ROOT/bin/kubectl-leasewarden")")/THIRD-PARTY-NOTICES.txt
+hack/notices-check.sh "${notices%/*}" "$(uname -m)-unknown-linux-gnu"
 
 echo "dist: the Python guide, with nothing but the wheel"
 "$(hack/tools.sh python)" -m venv "$work/venv"
 in_venv=(env -i "PATH=$work/venv/bin" "HOME=$work")
 "${in_venv[@]}" pip install --quiet --no-index "$folder/leasewarden-$version-"*linux*.whl
+installed=$("${in_venv[@]}" python -c 'import site; print(site.getsitepackages()[0])')/leasewarden-$version.dist-info
+cmp "$notices" "$installed/licenses/THIRD-PARTY-NOTICES.txt"
+grep -qFx 'License-File: THIRD-PARTY-NOTICES.txt' "$installed/METADATA"
 awk '/^```/ { if (inside) exit; inside = /python/; next } inside' docs/python.md >"$work/orders.py"
 "${in_venv[@]}" leasewarden serve --store local --listen 127.0.0.1:0 2>"$work/serve" &
 address=$(logged "$work/serve" '127\.0\.0\.1:\d+')
@@ -49,7 +54,9 @@ loopback=localhost:$(logged "$work/registry" 'serving on port \K\d+')
 
 check_published() { # folder, where it was pushed, the registry and the repository that it must name
     "$crane" export "$2/leasewarden:$version" "$work/root.tar"
-    tar --extract --file "$work/root.tar" --directory "$work" usr/local/bin/leasewarden etc/ssl/certs/ca-certificates.crt
+    tar --extract --file "$work/root.tar" --directory "$work" usr/local/bin/leasewarden etc/ssl/certs/ca-certificates.crt \
+        usr/share/doc/leasewarden/{LICENSE,THIRD-PARTY-NOTICES.txt}
+    cmp "$notices" "$work/usr/share/doc/leasewarden/THIRD-PARTY-NOTICES.txt"
     [ "$("$work/usr/local/bin/leasewarden" --version)" = "leasewarden $version" ]
     [[ $("$crane" config "$2/leasewarden:$version") = *"image.source\":\"$4\""* ]]
     helm template leasewarden "oci://$2/charts/leasewarden" --plain-http >"$work/objects"

@@ -97,6 +97,8 @@ linux_wheel() {
     wheel=$(hack/tools.sh wheel) processor=$(uname -m)
     "$wheel" unpack --dest "$work/wheel" "$out/leasewarden-$version-py3-none-any.whl"
     install -D --target-directory "$files/leasewarden-$version.data/scripts" "$work/program/leasewarden"
+    cp "$work/program/THIRD-PARTY-NOTICES.txt" "$files/leasewarden-$version.dist-info/licenses/"
+    sed -i '/^License-File: LICENSE$/a License-File: THIRD-PARTY-NOTICES.txt' "$files/leasewarden-$version.dist-info/METADATA"
     sed -i -e '/^Tag: /d; /^$/d; s/^Root-Is-Purelib: .*/Root-Is-Purelib: false/' "$files/leasewarden-$version.dist-info/WHEEL"
     printf "Tag: py3-none-%s_$processor\n" manylinux2014 manylinux_2_17 musllinux_1_1 >>"$files/leasewarden-$version.dist-info/WHEEL"
     SOURCE_DATE_EPOCH=946684800 "$wheel" pack --dest-dir "$out" "$files"
@@ -121,8 +123,7 @@ out=$(cd "$out" && pwd)
 
 echo "dist: the program"
 hack/static.sh "$work/program"
-cp LICENSE "$work/program/"
-pack "$out/leasewarden-$version-$platform.tar.gz" "$work/program" LICENSE leasewarden
+pack "$out/leasewarden-$version-$platform.tar.gz" "$work/program" LICENSE THIRD-PARTY-NOTICES.txt leasewarden
 auditable2cdx "$work/program/leasewarden" >"$out/leasewarden-$version-$platform.cdx.json"
 
 image_and_chart

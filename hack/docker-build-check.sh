@@ -37,10 +37,12 @@ make_base_images() {
     buildah config --env PATH=/usr/local/cargo/bin:/usr/local/bin:/usr/sbin:/usr/bin "$base"
     buildah commit --quiet "$base" docker.io/library/debian:bookworm-slim
 
-    buildah run "$base" sh -c 'apt-get update && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev'
+    buildah run "$base" sh -c 'apt-get update && apt-get install --yes --no-install-recommends ca-certificates gcc libc6-dev python3'
     root=$(buildah mount "$base")
     cp -a "$rust"/bin/{cargo,rustc} "$root/usr/local/bin/"
     cp -a "$rust"/lib/{rustlib,librustc_driver*,libLLVM*} "$root/usr/local/lib/"
+    mkdir -p "$root/usr/local/share/doc"
+    cp -a "$rust/share/doc/rust" "$root/usr/local/share/doc/"
     # As in the real image, the other processor's library is missing until `rustup target add`.
     mv "$root/usr/local/lib/rustlib/$target" "$root/opt/"
     install /dev/stdin "$root/usr/local/bin/rustup" <<'SH'
@@ -77,6 +79,10 @@ files_of() { # image
     buildah mount "$(buildah from --pull-never "$1")"
 }
 
+has_notices() { # processor
+    hack/notices-check.sh "$(files_of leasewarden)/usr/share/doc/leasewarden" "$1-unknown-linux-gnu"
+}
+
 # The file gets an old timestamp, as in an older checkout, so cargo alone would miss the change.
 edit() { # file
     echo '// An edit.' >>"$work/$1"
@@ -86,6 +92,7 @@ edit() { # file
 check_ours() {
     build leasewarden 'first build' '.* leasewarden'
     prints leasewarden 'kind: CustomResourceDefinition' crd
+    has_notices "$(uname -m)"
     touch "$work/leasewarden/values.yaml"
     build leasewarden 'new values.yaml' ''
     edit leasewarden/src/cluster/identity.rs
@@ -97,6 +104,7 @@ check_cross_compilation() {
     build leasewarden "for $other" '.* leasewarden' --platform "linux/$other" --build-arg "BUILDPLATFORM=linux/$own"
     [ "$(buildah inspect --format '{{.OCIv1.Architecture}}' leasewarden)" = "$other" ] || die "the image for $other names another processor"
     "qemu-$other_cpu" "$(files_of leasewarden)/usr/local/bin/leasewarden" --version
+    has_notices "$other_cpu"
 }
 
 check_example() {

@@ -6,6 +6,7 @@
 #
 # It writes FILE. NAME is the name of the image. PROGRAM is put into /usr/local/bin, beside this machine's CAs in /etc. If it is
 # not static, as in tests, the image also gets its libraries. The user and the labels come from the Dockerfile.
+# If hack/static.sh has written the licences beside PROGRAM, the image gets them too.
 set -euo pipefail
 # shellcheck source=hack/owner.sh
 source "$(dirname "$0")/owner.sh"
@@ -32,6 +33,9 @@ folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 install -D -m 0755 "$program" "$folder/root/usr/local/bin/$(basename "$program")"
 install -D -m 0644 {,"$folder/root"}/etc/ssl/certs/ca-certificates.crt
+if [ -e "$(dirname "$program")/THIRD-PARTY-NOTICES.txt" ]; then
+    install -D -m 0644 -t "$folder/root/usr/share/doc/leasewarden" "$(dirname "$program")"/{LICENSE,THIRD-PARTY-NOTICES.txt}
+fi
 # ldd lists no libraries for a static program, or for one for another processor.
 for library in $(ldd "$program" 2>/dev/null | grep -o '/[^ ]*'); do
     install -D -m 0755 "$library" "$folder/root$library"

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Checks that the binary compiles for macOS and Windows, and the demo and the tests for macOS. Nothing is linked or run.
+# Also checks the third-party notices, because these systems have crates of their own.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,7 +21,13 @@ done
 SH
 ring=ring_core_$(cargo pkgid ring | sed 's/.*@//; s/\./_/g')_
 
+notices=$(mktemp -d)
+trap 'rm -rf "$notices"' EXIT
+cp LICENSE "$notices"
+
 check() { # target, options...
+    hack/notices.py "$notices" "$1"
+    hack/notices-check.sh "$notices" "$1"
     env {CC,AR}"_${1//-/_}=$no_compiler" "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$host")_LINKER=cc" \
         cargo check --locked --config "target.$1.$ring.rustc-link-lib=[]" --target "$@"
 }

@@ -2,7 +2,7 @@
 # Compiles the program for the image. It is static, and includes the list of its dependencies (from cargo-auditable), which
 # `syft` and `grype` can read. The same sources always give the same bytes, in any folder.
 #
-#   hack/static.sh FOLDER     writes the program into FOLDER
+#   hack/static.sh FOLDER     writes the program, LICENSE and THIRD-PARTY-NOTICES.txt into FOLDER
 #
 # For another processor, set cargo's variables:
 #
@@ -25,6 +25,13 @@ command -v cargo-auditable >/dev/null || {
     echo "static: cargo-auditable is missing. 'make image' installs it. So does: cargo install --locked cargo-auditable" >&2
     exit 1
 }
+command -v python3 >/dev/null || {
+    echo "static: python3 is missing, which collects the third-party notices. On Debian: apt-get install python3" >&2
+    exit 1
+}
+
+hack/notices.py "$out" "$target"
+cp LICENSE "$out/"
 
 # With --target, these flags apply only to the program, and not to build scripts.
 export RUSTFLAGS="-C target-feature=+crt-static --remap-path-prefix=$PWD=/build --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
