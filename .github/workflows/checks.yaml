@@ -36,6 +36,8 @@ jobs:
           persist-credentials: false
           fetch-depth: 0 # the released commits are built from the history
       - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.target }}
       - run: ${{ matrix.command }}
         env:
           CI: "true"

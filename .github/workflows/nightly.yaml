@@ -22,6 +22,8 @@ jobs:
       - run: sudo --preserve-env env "PATH=$PATH" make release-check
         env:
           CI: "true"
+      # An ordinary user saves the cache, and could not read the wheels that root has built.
+      - run: sudo chown -R "$USER" ~/.cache/leasewarden
       - uses: actions/upload-artifact@v7.0.1
         if: failure() || cancelled()
         with:

@@ -4,6 +4,9 @@ inputs:
   tests:
     description: Whether to prepare the machine for the tests
     default: "true"
+  cache:
+    description: The name of the cache. Jobs that install different programs need different names, because only the first one saves it
+    default: ${{ github.job }}
 runs:
   using: composite
   steps:
@@ -23,11 +26,12 @@ runs:
           ~/.cache/leasewarden
           ~/.cargo/registry/cache
           ~/.cargo/registry/index
-        key: ${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('hack/tools.sh', 'hack/released.sh', 'tools/controlplane/modules/**', 'tools/controlplane/src/versions.rs', 'Cargo.lock') }}
-        restore-keys: ${{ runner.os }}-${{ runner.arch }}-
+        key: ${{ runner.os }}-${{ runner.arch }}-${{ inputs.cache }}.${{ hashFiles('hack/tools.sh', 'hack/released.sh', 'tools/controlplane/modules/**', 'tools/controlplane/src/versions.rs', 'Cargo.lock') }}
+        restore-keys: ${{ runner.os }}-${{ runner.arch }}-${{ inputs.cache }}.
     # hack/tools.sh installs the servers with it.
-    - uses: mamba-org/setup-micromamba@v2.0.5
+    - uses: mamba-org/setup-micromamba@v3.2.1
       with:
+        micromamba-version: 2.9.0-0
         init-shell: none
     - name: Install programs for the tests
       if: inputs.tests == 'true'
@@ -37,3 +41,8 @@ runs:
         sudo rm -rf /usr/local/lib/android /usr/share/dotnet
         sudo modprobe br_netfilter
         sudo --preserve-env env "PATH=$PATH" bash .ci/run packages
+    # Ubuntu's AppArmor denies user namespaces to ordinary users.
+    - name: Allow Chromium its sandbox
+      if: inputs.tests == 'true'
+      shell: bash
+      run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
