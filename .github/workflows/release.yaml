@@ -21,7 +21,10 @@ jobs:
       contents: read
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        # Only one job uploads the files that both build. The download would corrupt two files with the same name.
+        include:
+          - { runner: ubuntu-24.04, files: "*" }
+          - { runner: ubuntu-24.04-arm, files: "*linux*" }
     steps:
       - uses: actions/checkout@v7.0.1
         with:
@@ -35,7 +38,7 @@ jobs:
       - uses: actions/upload-artifact@v7.0.1
         with:
           name: dist-linux-${{ runner.arch }}
-          path: target/dist
+          path: target/dist/${{ matrix.files }}
           if-no-files-found: error
 
   desktop:
@@ -45,10 +48,11 @@ jobs:
       contents: read
     strategy:
       matrix:
+        # The tar of macOS can take a new binary for a sparse file, and corrupt it.
         include:
-          - { runner: macos-15, platform: darwin-arm64, program: leasewarden }
-          - { runner: macos-15-intel, platform: darwin-amd64, program: leasewarden }
-          - { runner: windows-2025, platform: windows-amd64, program: leasewarden.exe }
+          - { runner: macos-15, platform: darwin-arm64, program: leasewarden, tar: gtar, python: python3 }
+          - { runner: macos-15-intel, platform: darwin-amd64, program: leasewarden, tar: gtar, python: python3 }
+          - { runner: windows-2025, platform: windows-amd64, program: leasewarden.exe, tar: tar, python: python }
     steps:
       - uses: actions/checkout@v7.0.1
         with:
@@ -62,9 +66,18 @@ jobs:
         env:
           PLATFORM: ${{ matrix.platform }}
           PROGRAM: ${{ matrix.program }}
+          PYTHON: ${{ matrix.python }}
+          TAR: ${{ matrix.tar }}
         run: |
           mkdir dist
-          tar -czf "dist/leasewarden-${GITHUB_REF_NAME#v}-$PLATFORM.tar.gz" LICENSE -C target/lto "$PROGRAM"
+          "$PYTHON" hack/notices.py .
+          "$TAR" -czf "dist/leasewarden-${GITHUB_REF_NAME#v}-$PLATFORM.tar.gz" LICENSE THIRD-PARTY-NOTICES.txt -C target/lto "$PROGRAM"
+      - name: Check the archive
+        run: |
+          mkdir unpacked
+          tar -xzf dist/*.tar.gz -C unpacked
+          unpacked/leasewarden --version | grep -Fx "leasewarden ${GITHUB_REF_NAME#v}"
+          hack/notices-check.sh unpacked "$(rustc --print host-tuple)"
       - uses: actions/upload-artifact@v7.0.1
         with:
           name: dist-${{ matrix.platform }}
@@ -119,7 +132,7 @@ jobs:
           pattern: dist-*
           path: target/dist
           merge-multiple: true
-      # Each job has written these two files for its own programs.
+      # So far, the checksums and the manifest for krew cover only one platform.
       - run: hack/dist.sh --index target/dist
       - name: Attest where the files come from
         # GitHub offers this for private repositories only to enterprises.
