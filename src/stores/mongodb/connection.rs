@@ -23,10 +23,10 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    admission::{Admission, Permit},
     error::{DUPLICATE_KEY, code, explain, is_unauthorized, without_primary},
     record::{LOCKS, TOKENS},
     standbys::Standbys,
-    turns::{Turn, Turns},
     work::is_latest,
 };
 use crate::{
@@ -56,7 +56,7 @@ pub(crate) struct Connection {
     pub(super) standbys: Arc<Standbys>,
     /// The driver's view of the servers.
     pub(crate) topology: watch::Sender<Option<TopologyDescription>>,
-    pub(super) turns: Arc<Turns>,
+    pub(super) admission: Arc<Admission>,
     store: OnceCell<Store>,
     first_login: OnceCell<()>,
 }
@@ -77,7 +77,7 @@ impl Connection {
             .get_or_insert(POOL_SIZE.max(url.min_pool_size.unwrap_or(0)));
         url.max_idle_time.get_or_insert(IDLE);
         Self {
-            turns: Arc::new(Turns::new(pool_size, max_connecting)),
+            admission: Arc::new(Admission::new(pool_size, max_connecting)),
             url,
             standbys: Arc::new(Standbys::new()),
             topology: watch::Sender::new(None),
@@ -86,7 +86,7 @@ impl Connection {
         }
     }
 
-    /// Waits for a turn, and sends some requests, with one time limit for all of them.
+    /// Waits for a permit, and sends some requests, with one time limit for all of them.
     pub(crate) async fn call<'a, T, F>(
         self: &'a Arc<Self>,
         requests: impl FnOnce(&'a Store) -> F,
@@ -94,21 +94,24 @@ impl Connection {
     where
         F: IntoFuture<Output = Result<T, Error>>,
     {
-        self.call_in(self.turn().await?, requests).await
+        self.call_with(self.permit().await?, requests).await
     }
 
-    pub(super) async fn turn(&self) -> Result<Turn, LockError> {
-        self.turns.of_call().await.ok_or_else(|| self.silence())
+    pub(super) async fn permit(&self) -> Result<Permit, LockError> {
+        self.admission.admit_call().await.ok_or_else(|| self.silence())
     }
 
-    pub(super) async fn turns_to_acquire(&self) -> Result<(Turn, Turn), LockError> {
-        self.turns.of_acquisition().await.ok_or_else(|| self.silence())
+    pub(super) async fn acquisition_permits(&self) -> Result<(Permit, Permit), LockError> {
+        self.admission
+            .admit_acquisition()
+            .await
+            .ok_or_else(|| self.silence())
     }
 
-    /// Like [`call`](Self::call), for a caller that has its turn.
-    pub(super) async fn call_in<'a, T, F>(
+    /// Like [`call`](Self::call), for a caller that has its permit.
+    pub(super) async fn call_with<'a, T, F>(
         self: &'a Arc<Self>,
-        _turn: Turn,
+        _permit: Permit,
         requests: impl FnOnce(&'a Store) -> F,
     ) -> Result<T, LockError>
     where
@@ -120,7 +123,7 @@ impl Connection {
             requests(store).await.map_err(|error| self.explain(&error))
         };
         let answer = timeout(LIMIT, answer).await.map_err(|_| self.silence())??;
-        self.turns.count_answer();
+        self.admission.count_answer();
         Ok(answer)
     }
 
@@ -174,8 +177,8 @@ impl Store {
                 topology.send_replace(Some(change.new_description));
             }
         }));
-        let turns = Arc::clone(&connection.turns);
-        options.cmap_event_handler = Some(EventHandler::callback(move |event| turns.observe(event)));
+        let admission = Arc::clone(&connection.admission);
+        options.cmap_event_handler = Some(EventHandler::callback(move |event| admission.observe(event)));
         let client = Client::with_options(options).map_err(|error| match &*error.kind {
             ErrorKind::Io(error) => LockError::ActionRequired(format!(
                 "cannot use MongoDB: cannot read the file of tlsCertificateKeyFile: {error}"

@@ -4,6 +4,7 @@
 //! `leasewarden`, which FlowWarden ignores. A release deletes the record, so we keep the last fencing token of each stream in a collection
 //! of our own, too.
 
+mod admission;
 mod connection;
 pub(crate) mod error;
 mod notes;
@@ -11,7 +12,6 @@ mod pool;
 pub(crate) mod record;
 mod service;
 mod standbys;
-mod turns;
 mod url;
 pub(crate) mod work;
 

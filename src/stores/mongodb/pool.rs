@@ -1,4 +1,4 @@
-//! Decides how many calls may run at once: one for each open connection, and a few that open new ones. `turns.rs` makes the others wait.
+//! Decides how many calls may run at once: one for each open connection, and a few that open new ones. `admission.rs` makes the others wait.
 //!
 //! The driver binds a call to the connection that it opens, even if others become free. If a server admits only 15 connections a second, a
 //! burst of calls that all open one runs out of time. A nearby server needs only a few connections for such a burst. A distant one needs

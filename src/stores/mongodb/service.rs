@@ -10,9 +10,9 @@ use mongodb::{
 use tokio::sync::watch;
 
 use super::{
+    admission::Permit,
     connection::{Connection, Store, update},
     record::{Claim, date, holder, mark_expired, token},
-    turns::Turn,
     url, work,
 };
 use crate::{
@@ -105,17 +105,17 @@ impl MongoLockService {
     }
 
     async fn acquire(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
-        if self.connection.turns.are_all_taken() {
+        if self.connection.admission.is_full() {
             log_wait(request.stream, "all connections to MongoDB are in use");
         }
-        let (turn_to_acquire, turn) = self.connection.turns_to_acquire().await?;
+        let (acquisition_permit, permit) = self.connection.acquisition_permits().await?;
         // Only now, so that the wait does not shorten the grant.
         let (service, claim) = (self.clone(), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
         detached(async move {
-            let answer = service.send(turn, &claim, false).await;
+            let answer = service.send(permit, &claim, false).await;
             if matches!(answer, Err(LockError::Unknown(_))) {
-                service.connection.turns.withhold(turn_to_acquire);
+                service.connection.admission.withhold(acquisition_permit);
             }
             service
                 .acquisitions
@@ -127,8 +127,8 @@ impl MongoLockService {
 
     async fn extend(&self, request: &LockRequest<'_>) -> Result<Grant, LockError> {
         let (service, claim) = (self.clone(), self.claim(request));
-        let turn = self.connection.turn().await?;
-        detached(async move { service.send(turn, &claim, true).await }).await
+        let permit = self.connection.permit().await?;
+        detached(async move { service.send(permit, &claim, true).await }).await
     }
 
     async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
@@ -149,20 +149,21 @@ impl MongoLockService {
             "$or": [is_another_process, is_not_late],
         };
         let (entry, report) = (Entry::of(request), request.report.clone());
-        let (connection, turn) = (Arc::clone(&self.connection), self.connection.turn().await?);
+        let (connection, permit) = (Arc::clone(&self.connection), self.connection.permit().await?);
         detached(async move {
-            let deleted =
-                connection.call_in(turn, |store| delete(store, lock, entry.as_ref(), report.as_ref()));
+            let deleted = connection.call_with(permit, |store| {
+                delete(store, lock, entry.as_ref(), report.as_ref())
+            });
             deleted.await.map(drop)
         })
         .await
     }
 
     /// Acquires the lock, or only renews it.
-    async fn send(&self, turn: Turn, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
+    async fn send(&self, permit: Permit, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
         let (lock, token) = self
             .connection
-            .call_in(turn, |store| write(store, claim, only_renews))
+            .call_with(permit, |store| write(store, claim, only_renews))
             .await?;
         let Some(lock) = lock else {
             return Err(LockError::NotHeld(NotHeld::Released));
@@ -184,7 +185,7 @@ impl MongoLockService {
     }
 }
 
-/// Goes on with a call if its caller is dropped. So a release can wait for the answer to an acquisition, and the call keeps its [`Turn`]:
+/// Goes on with a call if its caller is dropped. So a release can wait for the answer to an acquisition, and the call keeps its [`Permit`]:
 /// many leaders give up at once in an outage, and each would otherwise leave a request in the driver's queue.
 async fn detached<T: Send + 'static>(
     call: impl Future<Output = Result<T, LockError>> + Send + 'static,

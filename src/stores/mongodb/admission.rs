@@ -31,21 +31,21 @@ use crate::support::{
 const ACQUISITIONS_MIN: u16 = 5;
 const BACKOFF: Duration = Duration::from_secs(30);
 
-pub(super) type Turn = OwnedSemaphorePermit;
+pub(super) type Permit = OwnedSemaphorePermit;
 
-pub(super) struct Turns {
+pub(super) struct Admission {
     calls: Arc<Semaphore>,
     acquisitions: Arc<Semaphore>,
     /// Only one acquisition at a time waits among the other calls, so that renewals also overtake while the pool is small.
     next_acquisition: Semaphore,
-    /// How many more turns of acquisitions may be withheld.
+    /// How many more permits of acquisitions may be withheld.
     spare: Arc<Semaphore>,
     pool: Mutex<Pool>,
     /// How many calls have succeeded.
     answers: AtomicU64,
 }
 
-impl Turns {
+impl Admission {
     pub(super) fn new(pool_size: u32, max_connecting: u32) -> Self {
         let pool_size = u16::try_from(pool_size).unwrap_or(u16::MAX);
         let pool = Pool::new(pool_size, max_connecting);
@@ -61,12 +61,12 @@ impl Turns {
         }
     }
 
-    pub(super) async fn of_call(&self) -> Option<Turn> {
+    pub(super) async fn admit_call(&self) -> Option<Permit> {
         self.wait(take(&self.calls)).await
     }
 
-    /// Returns the turn of an acquisition, and that of its call.
-    pub(super) async fn of_acquisition(&self) -> Option<(Turn, Turn)> {
+    /// Returns the permit of an acquisition, and that of its call.
+    pub(super) async fn admit_acquisition(&self) -> Option<(Permit, Permit)> {
         self.wait(async {
             let acquisition = take(&self.acquisitions).await?;
             let _next = self.next_acquisition.acquire().await.ok()?;
@@ -75,24 +75,24 @@ impl Turns {
         .await
     }
 
-    pub(super) fn are_all_taken(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.calls.available_permits() == 0 || self.acquisitions.available_permits() == 0
     }
 
-    /// Ends the turn of an acquisition that got no answer.
-    pub(super) fn withhold(&self, turn: Turn) {
+    /// Keeps the permit of an unanswered acquisition for [`BACKOFF`], so that fewer run at once.
+    pub(super) fn withhold(&self, permit: Permit) {
         if let Ok(spare) = Arc::clone(&self.spare).try_acquire_owned() {
-            return_after((spare, turn), BACKOFF);
+            return_after((spare, permit), BACKOFF);
         }
     }
 
     /// Waits for as long as the server answers those ahead. `None` if it has answered none within the time limit of a call.
-    async fn wait<T>(&self, turn: impl Future<Output = Option<T>>) -> Option<T> {
-        let mut turn = pin!(turn);
+    async fn wait<T>(&self, permit: impl Future<Output = Option<T>>) -> Option<T> {
+        let mut permit = pin!(permit);
         loop {
             let answers = self.answers.load(Relaxed);
-            match timeout(LIMIT, &mut turn).await {
-                Ok(turn) => return turn,
+            match timeout(LIMIT, &mut permit).await {
+                Ok(permit) => return permit,
                 Err(_) if self.answers.load(Relaxed) == answers => return None,
                 Err(_) => {}
             }
@@ -103,23 +103,23 @@ impl Turns {
         self.answers.fetch_add(1, Relaxed);
     }
 
-    /// Keeps as many turns of calls as the pool allows.
+    /// Keeps as many permits of calls as the pool allows.
     pub(super) fn observe(&self, event: CmapEvent) {
         let mut pool = lock(&self.pool);
         let before = pool.calls();
         pool.observe(event, Instant::now());
         self.calls.add_permits(pool.calls().saturating_sub(before));
         let surplus = before.saturating_sub(pool.calls());
-        // Turns that are in use go when their calls, and those that already wait, have ended.
+        // Permits that are in use are removed when their calls, and those that already wait, have ended.
         for _ in self.calls.forget_permits(surplus)..surplus {
             let calls = Arc::clone(&self.calls);
-            runtime().spawn(async move { take(&calls).await.map(Turn::forget) });
+            runtime().spawn(async move { take(&calls).await.map(Permit::forget) });
         }
     }
 }
 
-async fn take(turns: &Arc<Semaphore>) -> Option<Turn> {
-    Arc::clone(turns).acquire_owned().await.ok()
+async fn take(semaphore: &Arc<Semaphore>) -> Option<Permit> {
+    Arc::clone(semaphore).acquire_owned().await.ok()
 }
 
 #[cfg(test)]
@@ -130,42 +130,42 @@ mod tests {
     use super::{super::pool::tests::about, *};
 
     #[test]
-    fn turns_follow_the_open_connections_up_to_the_size_of_the_pool() {
-        let turns = Turns::new(5, 50);
+    fn permits_follow_the_open_connections_up_to_the_size_of_the_pool() {
+        let admission = Admission::new(5, 50);
         for (connection, free) in [(1, 3), (2, 4), (3, 4)] {
-            turns.observe(CmapEvent::ConnectionReady(about(connection)));
-            assert_eq!(turns.calls.available_permits(), free);
+            admission.observe(CmapEvent::ConnectionReady(about(connection)));
+            assert_eq!(admission.calls.available_permits(), free);
         }
         // The driver also reports a connection that it has failed to open.
         for (connection, free) in [(1, 4), (2, 3), (4, 3), (3, 2)] {
-            turns.observe(CmapEvent::ConnectionClosed(about(connection)));
-            assert_eq!(turns.calls.available_permits(), free);
+            admission.observe(CmapEvent::ConnectionClosed(about(connection)));
+            assert_eq!(admission.calls.available_permits(), free);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_renewal_overtakes_acquisitions_while_the_pool_is_small() {
-        let turns = Turns::new(100, 1);
-        let _running = turns.of_call().await.unwrap();
-        let mut acquisitions = pin!(join_all((0..20).map(|_| turns.of_acquisition())));
+        let admission = Admission::new(100, 1);
+        let _running = admission.admit_call().await.unwrap();
+        let mut acquisitions = pin!(join_all((0..20).map(|_| admission.admit_acquisition())));
         assert!(acquisitions.as_mut().now_or_never().is_none());
-        let mut renewal = pin!(turns.of_call());
+        let mut renewal = pin!(admission.admit_call());
         assert!(renewal.as_mut().now_or_never().is_none());
-        turns.observe(CmapEvent::ConnectionReady(about(1)));
-        turns.observe(CmapEvent::ConnectionReady(about(2)));
+        admission.observe(CmapEvent::ConnectionReady(about(1)));
+        admission.observe(CmapEvent::ConnectionReady(about(2)));
         assert!(renewal.await.is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn after_timeouts_few_acquisitions_run_at_once_for_a_while() {
         for (pool_size, fewest, usual) in [(100, 5, 50), (1, 1, 1)] {
-            let turns = Turns::new(pool_size, 50);
+            let admission = Admission::new(pool_size, 50);
             for _ in 0..100 {
-                turns.withhold(turns.of_acquisition().await.unwrap().0);
+                admission.withhold(admission.admit_acquisition().await.unwrap().0);
             }
-            assert_eq!(turns.acquisitions.available_permits(), fewest);
+            assert_eq!(admission.acquisitions.available_permits(), fewest);
             sleep(BACKOFF * 2).await;
-            assert_eq!(turns.acquisitions.available_permits(), usual);
+            assert_eq!(admission.acquisitions.available_permits(), usual);
         }
     }
 }
