@@ -22,9 +22,9 @@ enum Load {
     Healthy,
     Down,
     Silent,
-    /// So many requests per second get through, and the others queue.
+    /// This many requests per second get through, and the others queue.
     Queues(u32),
-    /// The same for writes alone.
+    /// Like `Queues`, but reads do not wait.
     QueuesWrites(u32),
     /// As with priority and fairness: reads wait too but cost little, and a request whose client has gone costs nothing.
     Seats(u32),
@@ -32,7 +32,7 @@ enum Load {
     Reorders(u32),
     /// The queue holds the requests of one second, and the others get 429.
     Rejects(u32),
-    /// Each write takes between so many milliseconds.
+    /// The least and the greatest latency of a write, in milliseconds.
     Webhook(u64, u64),
 }
 
@@ -74,7 +74,9 @@ struct Cluster {
 
 impl Cluster {
     fn new(streams: usize, replicas: usize) -> Self {
-        let (server, led, mut tasks) = (Server::new(), Arc::default(), JoinSet::new());
+        let server = Server::new();
+        let led = Arc::default();
+        let mut tasks = JoinSet::new();
         let processes: Vec<_> = (0..replicas)
             .map(|n| Process::new(&server, &format!("p{n}")))
             .collect();
@@ -163,49 +165,6 @@ async fn with_half_the_capacity_the_streams_that_fit_keep_their_leaders() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn also_with_a_quarter_and_with_four_fifths() {
-    carries_what_fits(0, Load::Queues, &[5, 16]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn also_if_requests_overtake_each_other() {
-    carries_what_fits(0, Load::Reorders, &[10, 16]).await;
-}
-
-/// So few locks are lost that the queue never drains, and each write stays late.
-#[tokio::test(start_paused = true)]
-async fn also_if_the_overload_is_mild() {
-    carries_what_fits(0, Load::Seats, &[14]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn also_after_an_outage() {
-    carries_what_fits(30, Load::Queues, &[5, 10, 16]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn also_if_reads_are_quick_or_the_excess_is_rejected() {
-    carries_what_fits(0, Load::QueuesWrites, &[10]).await;
-    // Refusals alone must not hold back much, because a server that restarts sends them too. So the count varies around 37.
-    assert!(stable_after(0, Load::Rejects(10)).await >= 30);
-}
-
-#[tokio::test(start_paused = true)]
-async fn after_an_outage_all_streams_are_led_at_once_or_within_a_minute_behind_a_webhook() {
-    for (load, seconds) in [
-        (Load::Healthy, 3),
-        (Load::Webhook(3000, 3000), 60),
-        (Load::Webhook(1000, 6000), 60),
-    ] {
-        let cluster = Cluster::new(100, 3);
-        cluster.run(Load::Healthy, 3).await;
-        cluster.run(Load::Down, 20).await;
-        cluster.run(load, seconds).await;
-        assert_eq!(cluster.stable(0), 100, "{load:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_few_streams_and_a_job_wait_only_for_their_own_requests() {
     let cluster = Cluster::new(5, 1);
     cluster.run(Load::Healthy, 3).await;
@@ -220,17 +179,6 @@ async fn a_few_streams_and_a_job_wait_only_for_their_own_requests() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_silent_outage_no_request_that_hangs_holds_up_the_others() {
-    for outage in [20, 33, 47] {
-        let cluster = Cluster::new(40, 1);
-        cluster.run(Load::Healthy, 3).await;
-        cluster.run(Load::Silent, outage).await;
-        cluster.run(Load::Healthy, 10).await;
-        assert_eq!(cluster.stable(0), 40, "{outage}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_refused_release_is_repeated_while_acquisitions_wait() {
     let cluster = Cluster::new(40, 1);
     let process = &cluster.processes[0];
@@ -239,42 +187,12 @@ async fn a_refused_release_is_repeated_while_acquisitions_wait() {
     cluster.run(Load::Queues(4), 60).await;
     let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
     assert!(refusal.contains("too busy"), "{refusal}");
-    let (id, orders) = (
-        InstanceId::new(leadership.instance()).unwrap(),
-        leadership.stream(),
-    );
+    let id = InstanceId::new(leadership.instance()).unwrap();
+    let orders = leadership.stream();
     cluster.run(Load::Down, 0).await;
     process.locks.release(orders, &id).await.unwrap_err();
     cluster.run(Load::Webhook(4000, 4000), 0).await;
     process.locks.release(orders, &id).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn after_an_overload_a_server_that_stays_slow_gets_all_streams_back() {
-    for millis in [1000, 2000, 4000] {
-        let cluster = Cluster::new(40, 1);
-        cluster.run(Load::Healthy, 3).await;
-        cluster.run(Load::Queues(4), 150).await;
-        assert!((16..40).contains(&cluster.stable(0)));
-        cluster.run(Load::Webhook(millis, millis), 170).await;
-        assert_eq!(cluster.stable(0), 40, "{millis}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn after_an_outage_a_webhook_that_makes_each_write_late_gets_all_streams_back() {
-    let (cluster, webhook) = (Cluster::new(40, 1), Load::Webhook(5500, 5500));
-    cluster.run(Load::Healthy, 3).await;
-    for (load, seconds) in [
-        (webhook, 30),
-        (Load::Down, 20),
-        (Load::Healthy, 1),
-        (Load::Down, 20),
-        (webhook, 120),
-    ] {
-        cluster.run(load, seconds).await;
-    }
-    assert_eq!(cluster.stable(0), 40);
 }
 
 #[tokio::test(start_paused = true)]
@@ -305,7 +223,8 @@ async fn a_stall_that_begins_with_a_few_late_writes_is_no_overload() {
 #[tokio::test(start_paused = true)]
 async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
     for stall in [5, 20] {
-        let (cluster, webhook) = (Cluster::new(20, 1), Load::Webhook(5000, 5000));
+        let cluster = Cluster::new(20, 1);
+        let webhook = Load::Webhook(5000, 5000);
         for (load, seconds) in [
             (Load::Healthy, 3),
             (webhook, 40),
@@ -349,4 +268,91 @@ async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
         write(&mut detector, ttl, 4).await;
     }
     assert!(!detector.is_overloaded());
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn also_with_a_quarter_and_with_four_fifths() {
+        carries_what_fits(0, Load::Queues, &[5, 16]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn also_if_requests_overtake_each_other() {
+        carries_what_fits(0, Load::Reorders, &[10, 16]).await;
+    }
+
+    /// So few locks are lost that the queue never drains, and each write stays late.
+    #[tokio::test(start_paused = true)]
+    async fn also_if_the_overload_is_mild() {
+        carries_what_fits(0, Load::Seats, &[14]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn also_after_an_outage() {
+        carries_what_fits(30, Load::Queues, &[5, 10, 16]).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn also_if_reads_are_quick_or_the_excess_is_rejected() {
+        carries_what_fits(0, Load::QueuesWrites, &[10]).await;
+        // Refusals alone must not hold back much, because a server that restarts sends them too. So the count varies around 37.
+        assert!(stable_after(0, Load::Rejects(10)).await >= 30);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_an_outage_all_streams_are_led_at_once_or_within_a_minute_behind_a_webhook() {
+        for (load, seconds) in [
+            (Load::Healthy, 3),
+            (Load::Webhook(3000, 3000), 60),
+            (Load::Webhook(1000, 6000), 60),
+        ] {
+            let cluster = Cluster::new(100, 3);
+            cluster.run(Load::Healthy, 3).await;
+            cluster.run(Load::Down, 20).await;
+            cluster.run(load, seconds).await;
+            assert_eq!(cluster.stable(0), 100, "{load:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_silent_outage_no_request_that_hangs_holds_up_the_others() {
+        for outage in [20, 33, 47] {
+            let cluster = Cluster::new(40, 1);
+            cluster.run(Load::Healthy, 3).await;
+            cluster.run(Load::Silent, outage).await;
+            cluster.run(Load::Healthy, 10).await;
+            assert_eq!(cluster.stable(0), 40, "{outage}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_an_overload_a_server_that_stays_slow_gets_all_streams_back() {
+        for millis in [1000, 2000, 4000] {
+            let cluster = Cluster::new(40, 1);
+            cluster.run(Load::Healthy, 3).await;
+            cluster.run(Load::Queues(4), 150).await;
+            assert!((16..40).contains(&cluster.stable(0)));
+            cluster.run(Load::Webhook(millis, millis), 170).await;
+            assert_eq!(cluster.stable(0), 40, "{millis}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_an_outage_a_webhook_that_makes_each_write_late_gets_all_streams_back() {
+        let cluster = Cluster::new(40, 1);
+        let webhook = Load::Webhook(5500, 5500);
+        cluster.run(Load::Healthy, 3).await;
+        for (load, seconds) in [
+            (webhook, 30),
+            (Load::Down, 20),
+            (Load::Healthy, 1),
+            (Load::Down, 20),
+            (webhook, 120),
+        ] {
+            cluster.run(load, seconds).await;
+        }
+        assert_eq!(cluster.stable(0), 40);
+    }
 }

@@ -28,7 +28,8 @@ fn quick_recoveries(what: &str, seeds: Range<u64>, story: fn(u64) -> Story) -> u
     let half =
         |first| -> Vec<(u64, Recovery)> { seeds.clone().skip(first).step_by(2).map(recover).collect() };
     let mut all = thread::scope(|scope| {
-        let (other, mut own) = (scope.spawn(|| half(1)), half(0));
+        let other = scope.spawn(|| half(1));
+        let mut own = half(0);
         own.extend(other.join().unwrap());
         own
     });
@@ -48,29 +49,6 @@ fn quick_recoveries(what: &str, seeds: Range<u64>, story: fn(u64) -> Story) -> u
     );
     assert!(slowest.took <= NEVER_LONGER, "seed {seed} {slowest}");
     quick.len()
-}
-
-/// A few stories show that none takes over three minutes. `make test-recovery` plays enough of them to count the quick ones.
-#[test]
-fn leaders_come_back_after_random_outages() {
-    let count = env::var("LEASEWARDEN_TEST_RECOVERIES").map_or(4, |count| count.parse().unwrap());
-    let check = |what, seeds: Range<u64>, percent, story: fn(u64) -> Story| {
-        let count = seeds.end - seeds.start;
-        let quick = quick_recoveries(what, seeds, story) as u64;
-        assert!(
-            count < 100 || quick * 100 >= count * percent,
-            "{quick} of {count}"
-        );
-    };
-    check("requests of up to 2 s", 0..count, 97, |seed| {
-        Story::random(seed, SECOND * 2)
-    });
-    check("up to 4 s", count..count * 2, 90, |seed| {
-        Story::random(seed, SECOND * 4)
-    });
-    check("up to 2 s, with a slow spell", 0..count.div_ceil(5), 90, |seed| {
-        Story::with_slow_spell(seed, SECOND * 2)
-    });
 }
 
 /// One outage of so many `seconds`. After a quick second, each request takes `latency`.
@@ -162,4 +140,31 @@ async fn a_slow_spell_that_looks_like_an_overload_is_soon_forgotten() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_spell_holds_nothing_back_in_a_process_with_few_streams() {
     recovers_within(QUICK_ENOUGH, slow_spell(16, SECOND * 3)).await;
+}
+
+mod long {
+    use super::*;
+
+    /// A few stories show that none takes over three minutes. `make test-recovery` plays enough of them to count the quick ones.
+    #[test]
+    fn leaders_come_back_after_random_outages() {
+        let count = env::var("LEASEWARDEN_TEST_RECOVERIES").map_or(4, |count| count.parse().unwrap());
+        let check = |what, seeds: Range<u64>, percent, story: fn(u64) -> Story| {
+            let count = seeds.end - seeds.start;
+            let quick = quick_recoveries(what, seeds, story) as u64;
+            assert!(
+                count < 100 || quick * 100 >= count * percent,
+                "{quick} of {count}"
+            );
+        };
+        check("requests of up to 2 s", 0..count, 97, |seed| {
+            Story::random(seed, SECOND * 2)
+        });
+        check("up to 4 s", count..count * 2, 90, |seed| {
+            Story::random(seed, SECOND * 4)
+        });
+        check("up to 2 s, with a slow spell", 0..count.div_ceil(5), 90, |seed| {
+            Story::with_slow_spell(seed, SECOND * 2)
+        });
+    }
 }
