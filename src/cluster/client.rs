@@ -94,7 +94,7 @@ pub(crate) fn clients<const N: usize>(
 /// One HTTP/2 connection, which is opened again if it ends. With HTTP/1.1, it is one for each request that is under way.
 struct Connection {
     client: HttpClient<Connector, Body>,
-    /// The turn to open it. This is closed after the first handshake.
+    /// One permit to open the connection. The semaphore is closed after the first handshake.
     opening: Semaphore,
 }
 
@@ -116,7 +116,7 @@ impl Connection {
 
     async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
         // hyper knows only after a handshake that one connection is enough. Until then, it would begin another one for each request.
-        let Ok(turn) = self.opening.acquire().await else {
+        let Ok(permit) = self.opening.acquire().await else {
             return self.client.request(request).await;
         };
         let mut connection = capture_connection(&mut request);
@@ -127,7 +127,7 @@ impl Connection {
         };
         let admit_next = async {
             sleep(HANDSHAKE).await;
-            drop(turn);
+            drop(permit);
         };
         let admit = async {
             join(admit_all, admit_next).await;

@@ -29,8 +29,8 @@ pub(crate) use client::{client, clients};
 pub use error::ClusterError;
 pub use kubeconfig::{config, config_from};
 pub(crate) use kubeconfig::{find, log_in};
-pub(crate) use pool::Patience;
 #[cfg(test)]
 pub(crate) use pool::Pool;
+pub(crate) use pool::ReplyTimeout;
 #[cfg(feature = "redis")]
 pub(crate) use route::choose_tls_provider;

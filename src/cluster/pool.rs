@@ -12,10 +12,10 @@ use tokio::time::Instant;
 /// How many requests may wait on one connection. An API server allows 100.
 const REQUESTS: usize = 64;
 
-/// How long a connection may owe an answer before it is replaced.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// The least [`Patience`]. A new connection needs time for its handshake.
-const PATIENCE_MIN: Duration = Duration::from_millis(300);
+/// How long a connection may leave a request unanswered before it is replaced.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The least [`ReplyTimeout`]. A new connection needs time for its handshake.
+const REPLY_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
 /// So many replacements may follow each other quickly: enough for a short stall, and for a server that breaks soon after it.
 const BURST: u32 = 5;
@@ -26,9 +26,9 @@ const INTERVAL: Duration = Duration::from_secs(15);
 /// watches of 40 s, a process leaves such a server within a minute.
 const TRUST: Duration = Duration::from_secs(15);
 
-/// An extension for a request that cannot afford the usual [`PATIENCE`].
+/// An extension for a request that cannot afford the usual [`REPLY_TIMEOUT`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Patience(pub(crate) Duration);
+pub(crate) struct ReplyTimeout(pub(crate) Duration);
 
 /// The connections that get new requests. Another one is added when all are busy.
 pub(crate) struct Pool<C> {
@@ -39,14 +39,14 @@ pub(crate) struct Pool<C> {
     latency: Duration,
     replaced: Option<Instant>,
     /// When a whole [`BURST`] is allowed again.
-    rested: Instant,
+    burst_refilled_at: Instant,
     is_http1: bool,
 }
 
 struct Entry<C> {
     connection: Arc<C>,
     /// When the first request since the last answer was sent. It still counts if its caller has given up.
-    owes_since: Option<Instant>,
+    unanswered_since: Option<Instant>,
     /// Whether there was a 5xx since the last answer.
     has_failed: bool,
     /// When it was opened, or last had a success.
@@ -57,7 +57,7 @@ impl<C> Entry<C> {
     fn new(connection: Arc<C>) -> Self {
         Self {
             connection,
-            owes_since: None,
+            unanswered_since: None,
             has_failed: false,
             trusted: Instant::now(),
         }
@@ -78,7 +78,7 @@ impl<C> Pool<C> {
             spare: None,
             latency: Duration::ZERO,
             replaced: None,
-            rested: Instant::now(),
+            burst_refilled_at: Instant::now(),
             is_http1: false,
         }
     }
@@ -118,8 +118,8 @@ impl<C> Pool<C> {
             return pending(Arc::new(open(false)));
         }
         let is_stale = |entry: &Entry<C>| now >= entry.trusted + TRUST;
-        if self.is_broken(request, now) && self.rested <= now + INTERVAL * (BURST - 1) {
-            self.rested = self.rested.max(now) + INTERVAL;
+        if self.is_broken(request, now) && self.burst_refilled_at <= now + INTERVAL * (BURST - 1) {
+            self.burst_refilled_at = self.burst_refilled_at.max(now) + INTERVAL;
             self.replaced = Some(now);
             self.replace();
         } else if is_watch && self.entries.first().is_some_and(is_stale) {
@@ -136,22 +136,24 @@ impl<C> Pool<C> {
             self.entries.push(Entry::new(Arc::new(open(index == 0))));
         }
         let entry = &mut self.entries[index];
-        entry.owes_since.get_or_insert(now);
+        entry.unanswered_since.get_or_insert(now);
         pending(Arc::clone(&entry.connection))
     }
 
     fn is_broken<B>(&self, request: &Request<B>, now: Instant) -> bool {
-        let wanted = request.extensions().get::<Patience>();
-        let patience = wanted
-            .map_or(PATIENCE, |wanted| wanted.0.clamp(PATIENCE_MIN, PATIENCE))
+        let wanted = request.extensions().get::<ReplyTimeout>();
+        let timeout = wanted
+            .map_or(REPLY_TIMEOUT, |wanted| {
+                wanted.0.clamp(REPLY_TIMEOUT_MIN, REPLY_TIMEOUT)
+            })
             .max((self.latency * 5 / 4).min(INTERVAL));
-        let is_long_ago = |at: Instant| now >= at + patience;
+        let is_long_ago = |at: Instant| now >= at + timeout;
         // Without a pause, quick failures would use up the burst before the load balancer has noticed them.
         self.replaced.is_none_or(is_long_ago)
             && self
                 .entries
                 .iter()
-                .any(|entry| entry.has_failed || entry.owes_since.is_some_and(is_long_ago))
+                .any(|entry| entry.has_failed || entry.unanswered_since.is_some_and(is_long_ago))
     }
 
     /// Learns from the head of a reply.
@@ -170,16 +172,21 @@ impl<C> Pool<C> {
         self.spare.take_if(|_| used.is_some());
         match used {
             Some(entry) if is_proof => {
-                (entry.owes_since, entry.has_failed) = (None, false);
+                (entry.unanswered_since, entry.has_failed) = (None, false);
                 if status.is_success() {
                     entry.trusted = now;
                 }
             }
             // This does not make up for another request.
-            Some(entry) if is_answer => entry.owes_since = entry.owes_since.filter(|at| *at != pending.sent),
+            Some(entry) if is_answer => {
+                entry.unanswered_since = entry.unanswered_since.filter(|at| *at != pending.sent);
+            }
             Some(entry) => entry.has_failed |= status.is_server_error(),
-            // The replaced connection was only slow. Its caller now drops the copies that it has sent on the new ones.
-            None if is_proof => self.entries.iter_mut().for_each(|entry| entry.owes_since = None),
+            // The replaced connection was only slow. Its caller now drops the hedges that it has sent on the new ones.
+            None if is_proof => self
+                .entries
+                .iter_mut()
+                .for_each(|entry| entry.unanswered_since = None),
             None => {}
         }
     }

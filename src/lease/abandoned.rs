@@ -1,7 +1,8 @@
 //! Frees the lock of a holder that is gone.
 //!
-//! A holder that has stopped renewing may still act, and only a person can check that. So [`Abandoned`] is only for
-//! `leasewarden release`. The operator calls [`release_crashed`], with proof. Each release applies only to the version that was judged.
+//! A holder that has stopped renewing may still act, and only a person can rule that out. So [`Abandoned`] is only for `leasewarden
+//! release`. The operator calls [`release_crashed`], with proof of the crash. Each release is conditional on the resourceVersion that was
+//! checked.
 
 use std::{ops::ControlFlow, time::Duration};
 
@@ -10,21 +11,22 @@ use kube::Client;
 use super::{
     api::Api,
     evidence,
-    known::{InstanceState, Known, Step},
+    instance::InstanceState,
+    known::{Known, Step},
     wire::Metadata,
     write::{fail_work, release_after_crash},
 };
 use crate::lock::{Clock, InstanceId, LockError, Moment, Operation, StreamName, SystemClock};
 
-const REPLY_LIMIT: Duration = Duration::from_secs(10);
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A lock whose holder has not renewed it for half of its TTL. Leaders renew after a third.
 pub(crate) struct Abandoned {
     api: Api,
     known: Known,
     holder: String,
-    /// That of another tool's Lease. It stays as it is, so that the Lease does not become ours.
+    /// The original metadata, if the Lease belongs to another tool. The release keeps it, so that the Lease gets none of our labels.
     foreign: Option<Metadata>,
 }
 
@@ -45,7 +47,7 @@ impl Abandoned {
         let mut known = Known::new(stream.clone());
         let mut first = None;
         loop {
-            let Some(lease) = api.get(lease_name, REPLY_LIMIT).await? else {
+            let Some(lease) = api.get(lease_name, REQUEST_TIMEOUT).await? else {
                 return Ok(None);
             };
             let (now, wall) = (SystemClock.now(), SystemClock.wall());
@@ -63,7 +65,8 @@ impl Abandoned {
             if since != first_seen {
                 return Err(Self::still_renews(holder));
             }
-            let (holder, left) = (holder.to_owned(), due.since(now));
+            let holder = holder.to_owned();
+            let left = due.since(now);
             if due <= now || wait(&holder, left).is_break() {
                 return Ok(Some(Self {
                     api,
@@ -72,7 +75,7 @@ impl Abandoned {
                     foreign,
                 }));
             }
-            SystemClock.sleep_until(now + left.min(LOOK_AGAIN)).await;
+            SystemClock.sleep_until(now + left.min(POLL_INTERVAL)).await;
         }
     }
 
@@ -110,10 +113,10 @@ impl Abandoned {
         if let Some(metadata) = self.foreign {
             write.body.metadata = metadata;
         }
-        let mut lease = self.api.update(&write.body, REPLY_LIMIT).await?;
+        let mut lease = self.api.update(&write.body, REQUEST_TIMEOUT).await?;
         if lease.is_none() {
-            // If the first reply was late, the write was sent twice, and the conflict may be with itself.
-            lease = self.api.get(&write.body.metadata.name, REPLY_LIMIT).await?;
+            // The write may have conflicted with its own hedge, so read the result.
+            lease = self.api.get(&write.body.metadata.name, REQUEST_TIMEOUT).await?;
         }
         // The release has succeeded if this holder is gone, even if another instance leads by now.
         if lease.is_some_and(|lease| lease.holder_who_may_act() != Some(&*self.holder)) {
@@ -138,15 +141,15 @@ pub(crate) async fn release_crashed(
 ) -> Result<bool, LockError> {
     let api = Api::new(client.clone(), namespace);
     let mut sent = None;
-    // A conflict may come from the dead holder's last write, from the next leader, or from a copy of our own write.
+    // A conflict may come from the dead holder's last write, from the next leader, or from a hedge of our own write.
     for _ in 0..3 {
-        let Some(lease) = api.get(lease_name, REPLY_LIMIT).await? else {
+        let Some(lease) = api.get(lease_name, REQUEST_TIMEOUT).await? else {
             return Ok(false);
         };
         let Some(release) = release_after_crash(&lease, container, reason, SystemClock.wall()) else {
             return Ok(sent == Some(lease.spec));
         };
-        if api.update(&release, REPLY_LIMIT).await?.is_some() {
+        if api.update(&release, REQUEST_TIMEOUT).await?.is_some() {
             return Ok(true);
         }
         sent = Some(release.spec);

@@ -1,4 +1,5 @@
-//! The only place where a call waits before it is sent. [`Admission`] gives it a [`Permit`], through which it learns the result.
+//! Client-side admission control: the only place where a call waits before it is sent. [`Admission`] gives each call a [`Permit`], through
+//! which the call reports its latency and its result.
 //!
 //! Each call first obeys a `Retry-After` for its Lease. Then renewals wait in the [`Window`], and acquisitions for the [`Detector`].
 
@@ -22,25 +23,26 @@ use crate::{
     support::{mutex::lock, request_log::log_wait, runtime::return_after},
 };
 
-/// How many acquisitions may be under way, and how many of jobs. More would only wait in the API server.
-const AT_ONCE: usize = 32;
+/// The concurrency limit of [`Call::Acquisition`], and separately of [`Call::Job`]. More calls would only queue in the API server.
+const MAX_IN_FLIGHT: usize = 32;
 const FULL: &str = "this process has as many acquisitions under way as it sends at once";
 
-/// A process with up to so many streams could not relieve the server, so its timeouts hold nothing back.
-const FEW: usize = 16;
+/// A process with at most this many streams adds too little load to matter, so its timeouts never throttle its acquisitions.
+const FEW_STREAMS: usize = 16;
 
-/// How long a call keeps its slot after the API server has asked for a pause. So refusals slow down the other streams too.
-const REFUSED: Duration = Duration::from_secs(1);
+/// How long a call keeps its slot after a reply with `Retry-After`, so that the other streams slow down too.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 
+/// The priority class of a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
     /// A holder renews its lock.
     Renewal,
-    /// A holder releases its lock. That saves its renewals, and a stream has no leader until it is done.
+    /// A holder releases its lock. This needs no slot, because the stream has no leader until the release is done.
     Handover,
-    /// An acquisition whose caller does not wait for long. It is never held back, because it would be skipped.
+    /// An acquisition whose caller has a deadline. The detector never holds it back, because the caller would then skip its job.
     Job,
-    /// Also a release without a grant, because after an overload, thousands of lost locks are released at once.
+    /// Any other call without a valid grant. This includes the release of a lost lock, because an overload causes thousands at once.
     Acquisition,
 }
 
@@ -49,8 +51,8 @@ pub(super) struct Admission {
     detector: Mutex<Detector>,
     jobs: Arc<Semaphore>,
     acquisitions: Arc<Semaphore>,
-    /// Only the first acquisition asks the detector. Tokio's mutex serves in the order of arrival.
-    first: AsyncMutex<()>,
+    /// Held by the acquisition at the head of the queue, which alone polls the detector. Tokio's mutex is fair, so the queue is FIFO.
+    queue_head: AsyncMutex<()>,
     changed: Notify,
 }
 
@@ -59,40 +61,41 @@ impl Admission {
         Arc::new(Self {
             window: Window::new(),
             detector: Mutex::default(),
-            jobs: Arc::new(Semaphore::new(AT_ONCE)),
-            acquisitions: Arc::new(Semaphore::new(AT_ONCE)),
-            first: AsyncMutex::default(),
+            jobs: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
+            acquisitions: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
+            queue_head: AsyncMutex::default(),
             changed: Notify::new(),
         })
     }
 
-    /// Waits until a call with this time `limit` may begin. `pause` is when the server wants the next request for its Lease.
+    /// Waits until a call with the timeout `limit` may begin. `retry_at` is the end of a `Retry-After` for its Lease, and `streams` is the
+    /// number of streams in this process.
     pub(super) async fn admit(
         self: &Arc<Self>,
         call: Call,
         stream: &StreamName,
         ttl: Ttl,
-        pause: Option<Instant>,
+        retry_at: Option<Instant>,
         mut limit: Duration,
         streams: usize,
     ) -> Result<Permit, LockError> {
-        if pause.is_some() {
+        if retry_at.is_some() {
             log_wait(stream, "the API server has asked for a pause (Retry-After)");
         }
         if call == Call::Renewal {
-            // At that point, an elector cuts off the call for its last try.
+            // At `end`, the elector cancels this call to make its last attempt.
             let end = Instant::now() + limit.saturating_sub(ttl.last_reply_margin());
-            if let Some(pause) = pause {
-                // This long before its deadline, a renewal is sent even during a pause.
+            if let Some(retry_at) = retry_at {
+                // This long before `end`, a renewal ignores `Retry-After`, because one refusal must not cost the leadership.
                 let last_try = Duration::from_secs(1).clamp(ttl.as_duration() / 15, ttl.as_duration() / 4);
-                sleep_until(pause.min(end.checked_sub(last_try).unwrap_or(end))).await;
+                sleep_until(retry_at.min(end.checked_sub(last_try).unwrap_or(end))).await;
             }
             limit = end.saturating_duration_since(Instant::now());
         } else {
-            wait_out(pause, limit).await?;
+            wait_for_retry_after(retry_at, limit).await?;
         }
         let asked = Instant::now();
-        // Only the time of a renewal runs while it waits.
+        // A grant runs out while its renewal waits for a slot. The timeout of an acquisition starts only once it has a slot.
         let (slot, due) = match call {
             Call::Renewal => (self.window.slot(limit).await, asked),
             Call::Handover => (None, asked),
@@ -110,19 +113,22 @@ impl Admission {
             ttl: ttl.as_duration(),
             due,
             // The caller's own timer may end the call a moment before its limit.
-            times_out: (streams > FEW).then(|| due + limit * 9 / 10),
+            times_out: (streams > FEW_STREAMS).then(|| due + limit * 9 / 10),
             slot,
         })
     }
 
-    /// Waits for as long as the queue moves. Fails if acquisitions are held back after `limit`, so that the caller learns why.
+    /// Waits for a slot. Each time `limit` passes, this fails if the detector holds back acquisitions, so that the caller sees the cause.
     async fn acquisition_slot(&self, stream: &StreamName, limit: Duration) -> Result<Slot, LockError> {
-        let holds_back = || lock(&self.detector).holds_back(AT_ONCE - self.acquisitions.available_permits());
-        if let Some(cause) = holds_back().or((self.acquisitions.available_permits() == 0).then_some(FULL)) {
+        let holds_back =
+            || lock(&self.detector).holds_back(MAX_IN_FLIGHT - self.acquisitions.available_permits());
+        if let Some(cause) = holds_back() {
             log_wait(stream, cause);
+        } else if self.acquisitions.available_permits() == 0 {
+            log_wait(stream, FULL);
         }
         let mut slot = pin!(async {
-            let _first = self.first.lock().await;
+            let _head = self.queue_head.lock().await;
             loop {
                 let changed = self.changed.notified();
                 if holds_back().is_none()
@@ -148,7 +154,7 @@ impl Admission {
         lock(&self.detector).is_overloaded()
     }
 
-    /// If a missing reply probably waits in the server's queue, this is the least time that another request would take.
+    /// The least latency to expect of a write while the API server seems to queue requests. `None` if there is no sign of a queue.
     pub(super) fn queue_time(&self) -> Option<Duration> {
         self.window.queue_time(self.is_overloaded())
     }
@@ -160,19 +166,20 @@ pub(super) struct Permit {
     call: Call,
     ttl: Duration,
     due: Instant,
-    /// From then on, a call that ends without an answer has used up its time.
+    /// A call that ends without an answer at or after this time counts as timed out. `None` if it must not count.
     times_out: Option<Instant>,
     slot: Slot,
 }
 
 impl Permit {
-    /// Learns that one request of the call has an answer.
+    /// Reports the latency of one answered request to the window and the detector.
     pub(super) fn answered(&mut self, sent: Instant, has_written: bool) {
         let admission = &self.admission;
-        let (mut due, latency) = (sent, sent.elapsed());
+        let mut due = sent;
+        let latency = sent.elapsed();
         if has_written && self.call == Call::Renewal {
             admission.window.written(&mut self.slot, latency);
-            // The window turns the server's queue into our own.
+            // The window moves the queue from the server into this process, so the wait for a slot counts as latency too.
             due = self.due;
         } else if has_written && self.call != Call::Handover {
             admission.window.written(&mut None, latency);
@@ -181,15 +188,15 @@ impl Permit {
         admission.changed.notify_waiters();
     }
 
-    /// Learns how the call has ended. `is_paused` says that the API server has asked for a pause.
-    pub(super) fn end<T>(mut self, result: &Result<T, LockError>, is_paused: bool) {
+    /// Records the result of the call. `has_retry_after` says whether a `Retry-After` is in force for its Lease.
+    pub(super) fn end<T>(mut self, result: &Result<T, LockError>, has_retry_after: bool) {
         if !matches!(result, Err(LockError::Unknown(_))) {
             self.times_out = None;
-        } else if is_paused {
+        } else if has_retry_after {
             if !lock(&self.admission.detector).refused() {
                 self.times_out = None;
             }
-            return_after(self.slot.take(), REFUSED);
+            return_after(self.slot.take(), REFUSAL_BACKOFF);
         }
     }
 }
@@ -202,9 +209,12 @@ impl Drop for Permit {
     }
 }
 
-/// Waits until a pause has ended. Fails at once if that would take more than half of a call's time `limit`.
-pub(super) async fn wait_out(pause: Option<Instant>, limit: Duration) -> Result<(), LockError> {
-    let Some(end) = pause else { return Ok(()) };
+/// Sleeps until `retry_at`. Fails at once if that would take more than half of the call's timeout `limit`.
+pub(super) async fn wait_for_retry_after(
+    retry_at: Option<Instant>,
+    limit: Duration,
+) -> Result<(), LockError> {
+    let Some(end) = retry_at else { return Ok(()) };
     let rest = end.saturating_duration_since(Instant::now());
     if rest > limit / 2 {
         return Err(LockError::Unknown(format!(
@@ -221,7 +231,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_renewal_has_a_second_before_the_elector_cuts_it_off() {
-        let (begun, left) = (Instant::now(), Duration::from_secs(8));
+        let begun = Instant::now();
+        let left = Duration::from_secs(8);
         let stream = StreamName::new("orders").unwrap();
         Admission::new()
             .admit(Call::Renewal, &stream, Ttl::DEFAULT, Some(begun + left), left, 1)

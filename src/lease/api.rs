@@ -1,8 +1,8 @@
-//! Requests to the API server, and what their replies prove.
+//! Sends requests to the API server, and classifies the replies.
 //!
-//! If a request gets no reply for a while, it is not cancelled. A copy is sent, and the first reply counts. By then, `cluster` has
-//! replaced a silent connection. Each write names a resourceVersion, so the server applies at most one copy. Copies help if a connection
-//! or its server is broken, and do harm if the server is busy, so they have a budget.
+//! A slow request is *hedged*: it stays in flight while the same request is sent again, and the first reply wins. By then, `cluster` has
+//! replaced a silent connection. Each write names a resourceVersion, so the server applies at most one attempt. Hedges help if a connection
+//! or its server is broken, but add load to a busy server, so they have a budget.
 
 use std::{
     pin::pin,
@@ -29,7 +29,7 @@ use tokio::{
 
 use super::{admission::Admission, slow::SlowWrites, wire::Lease};
 use crate::{
-    cluster::Patience,
+    cluster::ReplyTimeout,
     lock::{LockError, chain},
     support::{
         request_log::{RequestLog, Subject},
@@ -41,14 +41,14 @@ use crate::{
 /// The longest body that is read. etcd stores no object beyond 1.5 MiB, so a longer body does not come from an API server.
 const BODY_MAX: usize = 16 << 20;
 
-/// How many copies of one request may wait for a reply.
-const COPIES: usize = 4;
+/// How many hedges of one request may be in flight beside its oldest attempt.
+const MAX_HEDGES: usize = 3;
 
-/// How many requests may have copies at once. If the copies did not help, their request counts for a while longer.
-const COPY_BUDGET: usize = 8;
+/// How many requests may hedge at once. A request whose hedges did not win keeps its permit for up to 10 s after its end.
+const HEDGE_BUDGET: usize = 8;
 
-/// Another copy is sent after this time at the latest.
-const AGAIN_MAX: Duration = Duration::from_secs(10);
+/// The longest wait before the next hedge.
+const HEDGE_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Builds requests for the Leases of a namespace.
 pub(super) fn leases(namespace: &str) -> kube::core::Request {
@@ -63,10 +63,10 @@ pub(super) struct Api {
     pub(super) namespace: String,
     pub(super) slow: Mutex<SlowWrites>,
     pub(super) admission: Arc<Admission>,
-    copy_budget: Arc<Semaphore>,
-    /// Whether the latest reply came from a copy. Then a broken connection makes writes slow, and not a queue.
-    copies_help: AtomicBool,
-    /// By the names of Leases.
+    hedge_budget: Arc<Semaphore>,
+    /// Whether the latest reply came from a hedge. If so, the delay comes from a broken connection, and not from a queue in the server.
+    hedge_won: AtomicBool,
+    /// The `Retry-After` deadlines, keyed by the name of the Lease.
     pub(super) pauses: Pauses,
 }
 
@@ -81,14 +81,15 @@ impl Api {
             namespace: namespace.to_owned(),
             slow: Mutex::default(),
             admission: Admission::new(),
-            copy_budget: Arc::new(Semaphore::new(COPY_BUDGET)),
-            copies_help: AtomicBool::new(false),
+            hedge_budget: Arc::new(Semaphore::new(HEDGE_BUDGET)),
+            hedge_won: AtomicBool::new(false),
             pauses: Pauses::default(),
         }
     }
 
+    /// See [`Admission::queue_time`].
     pub(super) fn queue_time(&self) -> Option<Duration> {
-        if self.copies_help.load(Relaxed) {
+        if self.hedge_won.load(Relaxed) {
             return None;
         }
         self.admission.queue_time()
@@ -99,10 +100,10 @@ impl Api {
         self.send(name, request, limit).await
     }
 
-    /// A read without copies, and without a time limit.
+    /// A read without hedges, and without a timeout.
     pub(super) async fn get_once(&self, name: &str) -> Reply {
         match leases(&self.namespace).get(name, &GetParams::default()) {
-            Ok(request) => self.send_copy(name, &request).await,
+            Ok(request) => self.send_once(name, &request).await,
             Err(error) => unknown(error.to_string()),
         }
     }
@@ -118,8 +119,7 @@ impl Api {
         self.send(name, request, limit).await
     }
 
-    /// Waits for a reply, but not longer than `limit`. After each quarter of that time, it sends another copy, if the budget
-    /// allows it.
+    /// Sends a request, and waits up to `limit` for a reply. Hedges after each quarter of `limit`, if the budget allows it.
     async fn send(
         &self,
         name: &str,
@@ -127,58 +127,60 @@ impl Api {
         limit: Duration,
     ) -> Reply {
         let mut request = request.map_err(|error| LockError::Unknown(error.to_string()))?;
-        let again = (limit / 4).min(AGAIN_MAX);
-        // A little less, so that the connection is overdue when the next copy is sent.
-        request.extensions_mut().insert(Patience(again * 9 / 10));
+        let hedge_delay = (limit / 4).min(HEDGE_DELAY_MAX);
+        // Just below the hedge delay, so that the pool replaces a silent connection when the hedge is sent.
+        request
+            .extensions_mut()
+            .insert(ReplyTimeout(hedge_delay * 9 / 10));
         let send = |is_first: bool| {
             let request = &request;
-            async move { (is_first, self.send_copy(name, request).await) }
+            async move { (is_first, self.send_once(name, request).await) }
         };
-        // Do not leave the first copy to the timer below, because even a sleep of zero takes a millisecond or two.
-        let mut copies = FuturesUnordered::from_iter([send(true)]);
-        let mut next = pin!(sleep(again));
+        // Send the first attempt directly, because even a timer of zero takes a millisecond or two.
+        let mut attempts = FuturesUnordered::from_iter([send(true)]);
+        let mut next = pin!(sleep(hedge_delay));
         let mut end = pin!(sleep(limit));
         let mut budget = pin!(async {
-            sleep(again).await;
-            Arc::clone(&self.copy_budget).acquire_owned().await
+            sleep(hedge_delay).await;
+            Arc::clone(&self.hedge_budget).acquire_owned().await
         });
-        let mut charge = Charge {
+        let mut hedge = HedgePermit {
             permit: None,
-            time: limit.min(AGAIN_MAX),
+            keep_for: limit.min(HEDGE_DELAY_MAX),
         };
         let mut failure = None;
         loop {
             tokio::select! {
                 // The semaphore is never closed.
-                permit = &mut budget, if charge.permit.is_none() => charge.permit = permit.ok(),
-                () = &mut next, if charge.permit.is_some() && copies.len() < COPIES => {
+                permit = &mut budget, if hedge.permit.is_none() => hedge.permit = permit.ok(),
+                () = &mut next, if hedge.permit.is_some() && attempts.len() <= MAX_HEDGES => {
                     if self.pauses.end(name).is_none() && self.queue_time().is_none() {
-                        copies.push(send(false));
+                        attempts.push(send(false));
                     }
-                    next.as_mut().reset(Instant::now() + again);
+                    next.as_mut().reset(Instant::now() + hedge_delay);
                 }
-                Some((is_first, reply)) = copies.next() => match reply.map_err(|error| error.after(failure.take())) {
-                    // Another copy may still succeed. The next one waits until it is due, because quick repetitions would overload a
-                    // busy server.
-                    Err(error) if !copies.is_empty() => failure = Some(error),
+                Some((is_first, reply)) = attempts.next() => match reply.map_err(|error| error.after(failure.take())) {
+                    // Another attempt may still succeed. The next hedge waits for its timer, because quick retries would overload a busy
+                    // server.
+                    Err(error) if !attempts.is_empty() => failure = Some(error),
                     reply => {
-                        self.copies_help.store(!is_first, Relaxed);
+                        self.hedge_won.store(!is_first, Relaxed);
                         if reply.is_ok() && !is_first {
-                            charge.permit = None;
+                            hedge.permit = None;
                         }
                         return reply;
                     }
                 },
                 () = &mut end => {
                     let silence = LockError::Unknown(format!("the API server did not answer within {limit:.1?}"));
-                    // The error of an earlier copy says more. It may name a webhook, for example.
+                    // Prefer the error of an earlier attempt, which may name the cause, such as a webhook.
                     return Err(failure.unwrap_or(silence));
                 }
             }
         }
     }
 
-    async fn send_copy(&self, name: &str, request: &Request<Vec<u8>>) -> Reply {
+    async fn send_once(&self, name: &str, request: &Request<Vec<u8>>) -> Reply {
         let method = request.method();
         let log = RequestLog::begin(Subject::Lease, name, method.as_str());
         let request = request.clone().map(Body::from);
@@ -263,16 +265,16 @@ pub(super) fn how_to_grant(namespace: &str) -> String {
     )
 }
 
-/// A request's part of the [`COPY_BUDGET`]. It stays spent for `time` after the request has ended, even if the caller dropped it.
-struct Charge {
+/// A request's share of the [`HEDGE_BUDGET`]. The permit is returned `keep_for` after the request has ended or was cancelled.
+struct HedgePermit {
     permit: Option<OwnedSemaphorePermit>,
-    time: Duration,
+    keep_for: Duration,
 }
 
-impl Drop for Charge {
+impl Drop for HedgePermit {
     fn drop(&mut self) {
         if let Some(permit) = self.permit.take() {
-            return_after(permit, self.time);
+            return_after(permit, self.keep_for);
         }
     }
 }

@@ -21,16 +21,16 @@ use crate::{
 };
 
 /// The watches share a connection, and an API server allows 100 requests on each.
-const WATCHES: usize = 90;
-/// A standby stops waiting whenever it sends a request, so its watch does not end at once.
+const MAX_WATCHES: usize = 90;
+/// How often an unused watch is looked for and stopped. A standby drops its handle for each request, which should not restart the watch.
 const LINGER: Duration = Duration::from_secs(5);
 const WARN_AGAIN: Duration = Duration::from_secs(3600);
 
 pub(super) struct NamedWatches {
-    /// Only for these watches, so that they never take the place of a renewal on a connection.
+    /// A separate client, so that these watches cannot use up the HTTP/2 streams that renewals need.
     client: kube::Client,
     clock: Arc<dyn Clock>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     pub(super) down_since: Sender<Option<Instant>>,
     warned: Mutex<LastLogged>,
 }
@@ -45,30 +45,29 @@ impl NamedWatches {
             client,
             clock,
             down_since,
-            places: Arc::new(Semaphore::new(WATCHES)),
+            permits: Arc::new(Semaphore::new(MAX_WATCHES)),
             warned: Mutex::default(),
         }
     }
 
-    /// Starts a watch for `stream`, unless it has one. It ends soon after the last result of this call is dropped.
+    /// Starts a watch for `stream`, unless it has one. The watch ends soon after the last returned handle is dropped. `None` if
+    /// [`MAX_WATCHES`] are running.
     pub(super) fn ensure(self: &Arc<Self>, stream: &Arc<StreamState>) -> Option<Arc<AbortOnDropHandle<()>>> {
         let mut task = lock(&stream.named_watch);
         if task.is_some() {
             return task.clone();
         }
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
-            self.warn(format!("at most {WATCHES} Leases are watched by name"));
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            self.warn(format!("at most {MAX_WATCHES} Leases are watched by name"));
             return None;
         };
         stream.is_watched_by_name.store(false, Relaxed);
         // The stream owns the task, so the task must not keep the stream alive.
-        let (this, name, stream) = (
-            Arc::clone(self),
-            Arc::clone(&stream.lease),
-            Arc::downgrade(stream),
-        );
+        let this = Arc::clone(self);
+        let name = Arc::clone(&stream.lease);
+        let stream = Arc::downgrade(stream);
         let watching = self.clock.runtime().spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let apply = |update| {
                 if let Some(stream) = stream.upgrade() {
                     this.apply(&stream, update);

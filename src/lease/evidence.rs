@@ -27,7 +27,8 @@ pub(crate) fn expiry(
     at_age(lease, ttl.saturating_add(ALLOWANCE), date, now, wall)
 }
 
-/// The moment at which the last write is old `enough` by both clocks, without an allowance.
+/// The moment at which the last write reaches the age `enough`, by both the API server's clock and the nodes' clocks. This adds no
+/// allowance for clock skew.
 pub(crate) fn at_age(
     lease: &Lease,
     enough: Duration,

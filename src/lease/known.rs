@@ -17,13 +17,12 @@ use std::time::{Duration, SystemTime};
 
 use super::{
     evidence,
-    mark::MarkHash,
+    instance::InstanceState,
     wire::Lease,
     write::{self, Write},
 };
 use crate::lock::{
     FencingToken, Grant, InstanceId, LockError, LockState, Moment, NotHeld, Operation, StreamName, Ttl,
-    WorkReport,
 };
 
 /// The next step of a call.
@@ -34,98 +33,6 @@ pub(crate) enum Step {
     Write(Box<Write>),
     /// The call is done, with this answer. A release has no grant.
     Done(Result<Option<Grant>, LockError>),
-}
-
-/// The grant of one instance id of this process, and its last write.
-#[derive(Debug, Clone)]
-pub(crate) struct InstanceState {
-    pub(crate) id: InstanceId,
-    /// Stored with each write. It tells two processes apart if they use the same instance id.
-    pub(crate) writer: String,
-    /// Stored with each write, if the instance has asked for crash takeover.
-    pub(crate) container: Option<MarkHash>,
-    /// Stored with each write.
-    pub(crate) report: Option<WorkReport>,
-    /// See [`LockRequest::replaces`](crate::lock::LockRequest::replaces).
-    pub(crate) replaces: Option<FencingToken>,
-    /// The last token of the stream's [other Lease](super::twin). The next one must be higher than that too.
-    pub(crate) last_twin_token: Option<FencingToken>,
-    /// The TTL of the last call.
-    pub(crate) ttl: Ttl,
-    pub(crate) grant: Option<Grant>,
-    /// The last write, until it is confirmed.
-    pub(crate) unconfirmed: Option<Box<Write>>,
-}
-
-impl InstanceState {
-    pub(crate) fn new(id: InstanceId, writer: String) -> Self {
-        Self {
-            id,
-            writer,
-            container: None,
-            report: None,
-            replaces: None,
-            last_twin_token: None,
-            ttl: Ttl::DEFAULT,
-            grant: None,
-            unconfirmed: None,
-        }
-    }
-
-    /// Begins a call. A release has no TTL.
-    pub(crate) fn begin(&mut self, operation: Operation, ttl: Option<Ttl>) {
-        self.ttl = ttl.unwrap_or(self.ttl);
-        if operation == Operation::Release {
-            // The grant ends before the release is sent. When the reply arrives, the next leader may already be at work.
-            self.forget_grant();
-        }
-    }
-
-    /// Remembers a write that is about to be sent, and returns the Lease to send.
-    pub(crate) fn sending(&mut self, write: Box<Write>) -> &Lease {
-        // The write may be applied even if no reply comes, and contenders then wait for the new TTL. So a shorter TTL applies at
-        // once.
-        if let (Some(grant), Some(new)) = (&mut self.grant, &write.grant) {
-            grant.valid_until = grant.valid_until.min(new.valid_until);
-        }
-        &self.unconfirmed.insert(write).body
-    }
-
-    /// Ends a call with this answer.
-    pub(crate) fn end(&mut self, answer: &Result<Option<Grant>, LockError>) {
-        match answer {
-            Ok(Some(grant)) => {
-                self.grant = Some(grant.clone());
-                self.unconfirmed = None;
-            }
-            Err(error) if error.is_definite() => self.forget_grant(),
-            _ => {}
-        }
-    }
-
-    /// The next grant has a new token.
-    fn forget_grant(&mut self) {
-        self.grant = None;
-        if let Some(write) = &mut self.unconfirmed {
-            write.grant = None;
-        }
-    }
-
-    /// Whether this can be forgotten, now that the Lease has this version. That is so if no grant is left, and if the unconfirmed
-    /// write can no longer be applied. A caller that has crashed never releases its lock. So a grant no longer counts once a TTL has
-    /// passed since it ended.
-    pub(crate) fn is_forgettable(&self, now: Moment, version: u64) -> bool {
-        let has_ended = |grant: &Grant| now >= grant.valid_until + self.ttl.as_duration();
-        let is_dead =
-            |write: &Write| write.body.version() < version && write.grant.as_ref().is_none_or(has_ended);
-        self.grant.as_ref().is_none_or(has_ended) && self.unconfirmed.as_deref().is_none_or(is_dead)
-    }
-
-    /// False if another process with the same instance id wrote the Lease. True if nobody can tell, because our annotations were
-    /// removed.
-    fn has_written(&self, lease: &Lease) -> bool {
-        lease.writer().is_none_or(|writer| writer == self.writer)
-    }
 }
 
 /// The holder of a deleted Lease. It may not know about the deletion, and may act until its TTL has passed.
@@ -151,14 +58,14 @@ pub(crate) struct Known {
     proven_expiry: Moment,
     /// When this process last learned a version, or that there is no Lease.
     learned: Option<Moment>,
-    /// Whether clocks may prove the expiry. See [`learn`](Self::learn).
-    clocks_count: bool,
-    /// Set if the Lease may have changed since. Then a call must read it before it can answer.
+    /// Whether wall clocks may prove the expiry. False if this process saw the last renewal happen, and so can time the TTL itself.
+    trusts_clocks: bool,
+    /// Set if `lease` may be out of date. A call must then read the Lease before it decides.
     stale: bool,
     /// The highest resourceVersion seen. Older versions of the Lease are ignored.
     version: u64,
     deleted: Vec<DeletedHolder>,
-    /// See [`releasing`](Self::releasing).
+    /// The holder, token and end of the last grant that this process has begun to release. See [`releasing`](Self::releasing).
     released: Option<(InstanceId, FencingToken, Moment)>,
 }
 
@@ -172,7 +79,7 @@ impl Known {
             observed_expiry: Moment::ORIGIN,
             proven_expiry: Moment::NEVER,
             learned: None,
-            clocks_count: true,
+            trusts_clocks: true,
             stale: true,
             version: 0,
             deleted: Vec::new(),
@@ -212,7 +119,7 @@ impl Known {
         }
         let date = lease.date.take();
         match self.lease.take() {
-            // This is not a renewal. Somebody edited the Lease, for example a label. That must not keep a dead holder's lock alive.
+            // No renewal: the same version again, or an edit such as a new label. Neither may keep a dead holder's lock alive.
             Some(before) if is_same_write(&before, &lease) => {
                 let ttl_before = self.contender_ttl(&before);
                 self.holder_ttl = self.holder_ttl.max(lease.holder_ttl());
@@ -232,17 +139,22 @@ impl Known {
                 self.holder_ttl = lease.holder_ttl();
                 self.observed_expiry = now + self.contender_ttl(&lease);
                 self.proven_expiry = Moment::NEVER;
-                // This process has just seen the holder renew, so it will see the expiry too. Clocks could only do harm: if somebody
-                // corrects one, the last write may seem older than it is.
+                // If the previous version was seen recently, this renewal is recent too, and the monotonic clock can time its expiry. Wall
+                // clocks would only add risk: after a clock correction, the write may seem older than it is.
                 let recent = self.contender_ttl(&lease) + evidence::ALLOWANCE;
-                self.clocks_count = self.learned.is_none_or(|at| now.since(at) >= recent);
+                self.trusts_clocks = self.learned.is_none_or(|at| now.since(at) >= recent);
             }
         }
-        if let Some((date, hold)) = date.zip(lease.minimum_hold()) {
-            // No work runs, so wrong clocks cannot cause a second leader. With an allowance, a new process would skip the next run.
+        if let Some(date) = date
+            && let Some(hold) = lease.minimum_hold()
+        {
+            // No work runs during a minimum hold, so clock skew cannot cause a second leader. An allowance for skew would make a new
+            // process skip the job's next run.
             let proven = evidence::at_age(&lease, hold, date, now, wall);
             self.proven_expiry = proven.unwrap_or(Moment::NEVER);
-        } else if let Some(date) = date.filter(|_| self.clocks_count) {
+        } else if let Some(date) = date
+            && self.trusts_clocks
+        {
             let proven = evidence::expiry(&lease, self.contender_ttl(&lease), date, now, wall);
             self.proven_expiry = proven.unwrap_or(Moment::NEVER);
         }
@@ -292,8 +204,8 @@ impl Known {
         let Some(holder) = lease.holder_who_may_act() else {
             return;
         };
-        // Do this even if the lock seems to have expired, because the holder may have renewed it unseen. Trust a long TTL
-        // only if the holder itself wrote it. So if another tool wrote a wrong duration, deleting the Lease helps.
+        // Remember the holder even if the lock seems expired, because this process may have missed a renewal. Trust a long TTL only if it
+        // comes from `ttl-ms`, so that deleting the Lease ends a huge duration that another tool wrote.
         let other = self.contender_ttl(lease).min(Ttl::DEFAULT.as_duration());
         let until = now + self.holder_ttl.unwrap_or(other);
         let id = holder.to_owned();
@@ -321,8 +233,8 @@ impl Known {
         self.deleted.retain(|deleted| deleted.id != id.as_str());
     }
 
-    /// Whether this can be forgotten without an effect on the next takeover. If the lock expired long ago, the next reply usually
-    /// proves that again.
+    /// Whether this state can be evicted without delaying a takeover. If the lock expired long ago, the timestamps in the next reply
+    /// usually prove the expiry again.
     pub(crate) fn is_forgettable(&self, now: Moment) -> bool {
         let held = self.lease.as_ref().is_some_and(|lease| {
             lease.holder_who_may_act().is_some() && now < self.expires() + self.contender_ttl(lease)
@@ -375,8 +287,8 @@ impl Known {
             if is_same_write(&write.body, lease) {
                 return Step::Done(Ok(Some(grant.clone())));
             }
-            // If a write got no reply, send the same write again, so that at most one copy can be applied. But its grant
-            // counts from the first copy, so an old acquisition is replaced by a new one for the same version.
+            // Retry an unanswered write unchanged, so that the server applies at most one attempt. Its grant counts from the first attempt,
+            // so an old acquisition is replaced by a new write for the same resourceVersion.
             let is_old = operation == Operation::Acquire && now.since(grant.sent) > own.ttl.as_duration() / 5;
             if write.body.version() == self.version && !is_old {
                 return Step::Write(write.clone());
@@ -444,7 +356,8 @@ impl Known {
         })
     }
 
-    /// When `id` may get a different answer than its last one. `held` says whether that one was a grant.
+    /// The earliest time at which another call by `id` could get a different answer. `held` says whether the last answer was a grant.
+    /// `Moment::ORIGIN` means now, and `Moment::NEVER` means not before the Lease changes.
     pub(crate) fn may_change(&self, id: &InstanceId, held: bool) -> Moment {
         if self.stale {
             return Moment::ORIGIN;
@@ -463,7 +376,7 @@ impl Known {
         }
     }
 
-    /// The lock for people to read. `date` is the API server's time, if its reply had one.
+    /// The state of the lock, for display. `date` is the API server's time, if its reply had one.
     pub(crate) fn state(&self, now: Moment, wall: SystemTime, date: Option<SystemTime>) -> Option<LockState> {
         let lease = self.lease.as_ref()?;
         let expires_at = lease.expires_at();
@@ -498,8 +411,8 @@ fn is_same_object(before: &Lease, now: &Lease) -> bool {
     before.metadata.uid == now.metadata.uid
 }
 
-/// Whether both come from the same write: they have the same holder and `renewTime`, and no other write has both. Somebody may have
-/// removed our annotations since.
+/// Whether two versions of a Lease show the same write, which its holder and `renewTime` identify. A missing writer id is no difference,
+/// because somebody may have removed our annotations since.
 fn is_same_write(before: &Lease, now: &Lease) -> bool {
     is_same_object(before, now)
         && before.holder() == now.holder()

@@ -1,4 +1,4 @@
-//! Keeps what a [`LeaseLockService`] knows about each stream: learns from replies and from the watch, and forgets unused streams.
+//! Maintains the cache of a [`LeaseLockService`]: applies replies and watch events to each stream's state, and evicts unused streams.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -10,21 +10,22 @@ use crate::{
     support::{log::emit, mutex::lock, telemetry::LEASE},
 };
 
-/// The log names so many Leases. A program may use millions of streams, one after the other.
+/// The most Leases whose names are logged. This bounds memory, because a program may use millions of streams over time.
 const ANNOUNCED_MAX: usize = 1000;
 
 impl LeaseLockService {
+    /// Returns the state of a stream, and creates it on first use.
     pub(super) fn stream(&self, name: &StreamName) -> Arc<StreamState> {
         let lease = self.lease_name(name);
         let mut streams = lock(&self.streams);
         if let Some(stream) = streams.get(&*lease) {
             return Arc::clone(stream);
         }
-        // Before the map grows, forget the streams that somebody only asked about.
+        // Evict unused streams before the map has to grow.
         if streams.len() == streams.capacity() {
             let now = self.clock.now();
             streams.retain(|_, stream| !is_forgettable(stream, now));
-            // Otherwise a sweep that frees little is repeated at once.
+            // Leave spare capacity, or a sweep that evicts few streams would run again after a few inserts.
             let kept = streams.len();
             streams.reserve(kept);
         }
@@ -35,7 +36,7 @@ impl LeaseLockService {
             Known::new(name.clone()),
             twin,
         ));
-        // A stream with the name of a note must not get that note's changes.
+        // Do not cache a stream with an invalid name. If a note's Lease has that name, the stream would take the note's watch events.
         if self.naming.check(name.as_str()).is_ok() {
             streams.insert(lease, Arc::clone(&stream));
         }
@@ -45,13 +46,15 @@ impl LeaseLockService {
     /// Logs where the first lock is, because a laptop may have another namespace or cluster than the Pods. Also logs each Lease whose name
     /// differs from its stream's, because its user may expect to share it with another library.
     pub(super) fn announce(&self, state: &StreamState) {
-        let (stream, lease) = (state.known().stream().clone(), Arc::clone(&state.lease));
+        let stream = state.known().stream().clone();
+        let lease = Arc::clone(&state.lease);
         let mut announced = lock(&self.announced);
         if stream.as_str() == &*lease && !announced.is_empty() {
             return;
         }
         if announced.len() < ANNOUNCED_MAX && announced.insert(Arc::clone(&lease)) {
-            let (namespace, server) = (self.namespace().to_owned(), Arc::clone(&self.server));
+            let namespace = self.namespace().to_owned();
+            let server = Arc::clone(&self.server);
             emit(
                 move || tracing::info!(target: LEASE, %stream, %lease, "the lock of {stream} is the Lease {lease} in the namespace {namespace} at {server}"),
             );
@@ -85,7 +88,7 @@ impl LeaseLockService {
         is_new
     }
 
-    /// Call this when `id` is no longer used.
+    /// Drops the state of `id` after its release, and evicts the stream if nothing else uses it.
     pub(super) fn forget(&self, stream: Arc<StreamState>, id: &InstanceId) {
         stream.forget(id);
         let lease = Arc::clone(&stream.lease);

@@ -37,12 +37,12 @@ pub(crate) fn hash_in(message: &str) -> Option<MarkHash> {
 /// The hash of this container's mark. If it cannot have one, the first call logs why.
 pub(super) async fn of_this_container() -> Option<MarkHash> {
     // Streams that start together must not add a mark each.
-    static TURN: Mutex<()> = Mutex::const_new(());
+    static MARKING: Mutex<()> = Mutex::const_new(());
     static WARNING: Once = Once::new();
     let marking = async {
-        let turn = TURN.lock().await;
+        let guard = MARKING.lock().await;
         spawn_blocking(move || {
-            let _turn = turn;
+            let _guard = guard;
             let mountinfo = fs::read("/proc/self/mountinfo").unwrap_or_default();
             ensure(Path::new(TERMINATION_LOG), &String::from_utf8_lossy(&mountinfo))
         })
@@ -67,7 +67,7 @@ fn ensure(log: &Path, mountinfo: &str) -> io::Result<MarkHash> {
         ));
     }
     if fs::metadata(log)?.len() == 0 {
-        // Some bits of a UUID are fixed, but in other places of each half.
+        // A UUID has fixed version and variant bits. XOR with a rotated second UUID makes all 128 bits random.
         let random = || uuid::Uuid::new_v4().as_u128();
         let line = format!("{PREFIX}{:0DIGITS$x}\n", random() ^ random().rotate_left(64));
         File::options()
@@ -87,7 +87,9 @@ fn is_from_kubelet(mountinfo: &str) -> bool {
     // The last mount hides earlier ones.
     let source = mountinfo.lines().rev().find_map(|line| {
         let mut fields = line.split(' ').skip(3);
-        fields.next().filter(|_| fields.next() == Some(TERMINATION_LOG))
+        let root = fields.next()?;
+        let mount_point = fields.next()?;
+        (mount_point == TERMINATION_LOG).then_some(root)
     });
     let mut parts = source.unwrap_or_default().rsplit('/');
     parts.next().is_some_and(is_hex) && parts.nth(1) == Some("containers")

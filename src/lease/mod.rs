@@ -5,15 +5,16 @@
 //! Programs in Go can [share these Leases](https://github.com/leasewarden/leasewarden/blob/main/docs/interop.md). [The
 //! protocol](https://github.com/leasewarden/leasewarden/blob/main/docs/dev/protocol.md) describes their fields.
 
-// Start reading at `LeaseLockService::ask` in `service`, the loop of every call. `Known::decide` tells it what to do next. The files, from
-// the outside to the inside:
+// Start reading at `LeaseLockService::run_call` in `service`. A *call* is one acquisition, renewal or release, and may take several HTTP
+// requests. `run_steps` sends them, and `Known::decide` chooses each one. The files, from the outside to the inside:
 //
 // | file | what it does |
 // |---|---|
 // | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
-// | `learn` | passes on what replies and the watch say about each Lease, and forgets unused streams |
+// | `learn` | applies replies and watch events to the cache, and evicts unused streams |
 // | `race` | how long a standby backs off before it races for a free lock |
-// | `known` | remembers what it has seen of a Lease and what was granted, and decides what to do next |
+// | `known` | caches one Lease, and decides the next step of a call |
+// | `instance` | tracks the grant and the unconfirmed write of one instance id |
 // | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
 // | `evidence` | decides whether clocks prove an expiry |
 // | `name`, `time` | names and times as Kubernetes stores them |
@@ -34,6 +35,7 @@ mod builder;
 mod by_name;
 mod error;
 mod evidence;
+mod instance;
 mod known;
 mod learn;
 pub(crate) mod mark;

@@ -26,12 +26,12 @@ const NAME_MAX: usize = 253;
 /// How the Leases of streams are named.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Naming {
-    /// By [`lease_name`].
+    /// [`lease_name`] derives the name from the stream's.
     Derived,
-    /// The same after this DNS label and a dot, so that several applications can share a namespace. Derived names have no dot, so
+    /// The derived name follows this DNS label and a dot, so that several applications can share a namespace. Derived names have no dot, so
     /// Leases with different prefixes never have the same name.
     Prefixed(String),
-    /// As their streams. The notes of the replicas have no prefix.
+    /// Each Lease has exactly its stream's name. The Leases of notes have no prefix.
     Exact,
 }
 
@@ -71,17 +71,15 @@ impl Naming {
 
     /// Fails if `stream` can have no Lease.
     pub(crate) fn check(&self, stream: &str) -> Result<(), InvalidInput> {
-        let problem = if *self != Self::Exact {
+        if *self != Self::Exact {
             return Ok(());
-        } else if stream.len() > NAME_MAX || !stream.split('.').all(|part| is_dns_label(part, NAME_MAX)) {
+        }
+        let prefix = Some(prefix_of(stream)).filter(|prefix| !prefix.is_empty());
+        let is_valid = stream.len() <= NAME_MAX && stream.split('.').all(|part| is_dns_label(part, NAME_MAX));
+        let problem = if !is_valid {
             "cannot be the name of a Lease, which has up to 253 of the characters a-z, 0-9, - and the dot, with a letter or digit at both \
              ends and around each dot"
-        } else if note_slot(
-            Some(prefix_of(stream)).filter(|prefix| !prefix.is_empty()),
-            stream,
-        )
-        .is_some()
-        {
+        } else if note_slot(prefix, stream).is_some() {
             "is reserved for the Leases in which replicas announce themselves"
         } else {
             return Ok(());
@@ -98,7 +96,11 @@ impl Naming {
             Self::Exact => Self::Derived,
             Self::Prefixed(_) => return None,
         };
-        Some(other.lease(stream)).filter(|twin| *twin != self.lease(stream) && other.check(stream).is_ok())
+        let twin = other.lease(stream);
+        if twin == self.lease(stream) || other.check(stream).is_err() {
+            return None;
+        }
+        Some(twin)
     }
 
     /// Whether this derives a name for `stream`, while replicas with exact names would use another Lease.
@@ -107,7 +109,7 @@ impl Naming {
     }
 }
 
-/// The option, for messages that users of the program and of the library read.
+/// How messages name the option, so that users of both the binary and the library recognize it.
 pub(super) const EXACT_NAME: &str = "--exact-name (`exact_name` in Rust)";
 
 /// The name of the Lease that locks `stream`, without a prefix.
@@ -119,7 +121,7 @@ pub(crate) fn lease_name(stream: &str) -> String {
     }
 }
 
-/// No lock has the name of a note: a derived name has at most one dot, and an exact one is checked.
+/// Part of the name of each note's Lease. No lock can collide with it: a derived name has at most one dot, and exact names are checked.
 const NOTE: &str = "leasewarden.replica.";
 
 /// The name of the Lease with a replica's note.

@@ -1,6 +1,7 @@
-//! The notes of replicas, each in an annotation of the Lease `[PREFIX.]leasewarden.replica.N`.
+//! Implements [`Backend`] on Leases, which mainly means storing *notes*: the short-lived messages through which replicas coordinate
+//! placement. Each note is an annotation of the Lease `[PREFIX.]leasewarden.replica.N`, where `N` is its *slot*.
 //!
-//! The watch for the locks brings them too, so reading them costs no request.
+//! The watch for the locks also delivers these Leases, so reading the notes costs no request.
 
 use std::{
     collections::HashMap,
@@ -24,9 +25,9 @@ use crate::lock::{
 };
 
 /// The time limit of a request.
-const LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the first list, which may have thousands of Leases.
-const LIST_LIMIT: Duration = Duration::from_secs(30);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct NoteLeases {
     naming: Naming,
@@ -37,16 +38,16 @@ pub(super) struct NoteLeases {
 
 #[derive(Default)]
 struct Seen {
-    /// `None` before the first answer to the list. The error is why the API server forbids it.
+    /// The result of the list, or `None` before its first reply. The error is the message of a 403.
     listed: Option<Result<(), String>>,
     slots: HashMap<u32, Slot>,
 }
 
 struct Slot {
-    /// Without the note.
+    /// The Lease without the note's annotation, which is in `text`.
     lease: Lease,
     text: Arc<str>,
-    /// Its age at `since`.
+    /// The note's age at the moment `since`.
     age: Duration,
     since: Moment,
 }
@@ -72,7 +73,7 @@ impl NoteLeases {
         let Some(slot) = note_slot(self.naming.prefix(), &lease.metadata.name) else {
             return;
         };
-        // With a wrong clock, a note seems too old until it is written again, or too young for its short life.
+        // Clock skew does little harm here: a note seems too old only until its next write, or too young for at most `NOTE_LIFE`.
         let now = lease.date.unwrap_or_else(|| self.clock.wall());
         let written = lease.metadata.written.or(lease.renew_time());
         let age = now.duration_since(written.unwrap_or(SystemTime::UNIX_EPOCH));
@@ -81,14 +82,18 @@ impl NoteLeases {
         let new = Slot {
             lease,
             text: text.as_str().unwrap_or_default().into(),
-            age: age.ok().filter(|_| !is_new).unwrap_or_default(),
+            age: if is_new {
+                Duration::ZERO
+            } else {
+                age.unwrap_or_default()
+            },
             since: self.clock.now(),
         };
         self.seen.send_modify(|seen| match seen.slots.get_mut(&slot) {
             Some(known)
                 if known.lease.metadata.uid == new.lease.metadata.uid
                     && known.lease.version() >= new.lease.version() => {}
-            // Somebody has only edited it.
+            // An edit of other metadata must not reset the note's age.
             Some(known) if known.lease.spec == new.lease.spec && known.text == new.text => {
                 known.lease = new.lease;
             }
@@ -104,7 +109,7 @@ impl NoteLeases {
 
     async fn read(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError> {
         let mut seen = self.seen.subscribe();
-        let Ok(Ok(seen)) = timeout(LIST_LIMIT, seen.wait_for(|seen| seen.listed.is_some())).await else {
+        let Ok(Ok(seen)) = timeout(LIST_TIMEOUT, seen.wait_for(|seen| seen.listed.is_some())).await else {
             return Err(LockError::Unknown(
                 "the API server has not listed the Leases".to_owned(),
             ));
@@ -129,7 +134,7 @@ impl NoteLeases {
                 "the API server has asked for a pause".to_owned(),
             ));
         }
-        // The second round knows the present version.
+        // After a conflict, retry once with the current resourceVersion.
         for _ in 0..2 {
             let mut lease = match self.seen.borrow().slots.get(&slot) {
                 Some(seen) if seen.lease.holder() != writer && seen.age(self.clock.now()) < NOTE_LIFE => {
@@ -148,8 +153,8 @@ impl NoteLeases {
             lease.spec.lease_duration_seconds = NOTE_LIFE.as_secs().try_into().ok();
             lease.spec.renew_time = time::micro_time(self.clock.wall());
             let written = match lease.metadata.resource_version {
-                Some(_) => api.update(&lease, LIMIT).await?,
-                None => api.create(&lease, LIMIT).await?,
+                Some(_) => api.update(&lease, REQUEST_TIMEOUT).await?,
+                None => api.create(&lease, REQUEST_TIMEOUT).await?,
             };
             if let Some(written) = written {
                 self.learn(&written, true);
@@ -157,7 +162,7 @@ impl NoteLeases {
             }
             // After a restore of etcd, the present version may be lower than the known one.
             self.seen.send_modify(|seen| drop(seen.slots.remove(&slot)));
-            if let Some(present) = api.get(&name, LIMIT).await? {
+            if let Some(present) = api.get(&name, REQUEST_TIMEOUT).await? {
                 self.learn(&present, false);
             }
         }
@@ -174,7 +179,9 @@ impl Backend for LeaseLockService {
     }
 
     async fn write_note(&self, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
-        let (service, writer, text) = (self.clone(), writer.to_owned(), text.to_owned());
+        let service = self.clone();
+        let writer = writer.to_owned();
+        let text = text.to_owned();
         self.spawn(async move { service.notes.write(&service.api, slot, &writer, &text).await })
             .await
     }
@@ -201,9 +208,13 @@ impl Backend for LeaseLockService {
             let expires = {
                 let known = stream.known();
                 let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
-                let holder = holder.filter(|_| self.clock.now() < known.expires());
-                tell(holder);
-                holder.map(|_| known.expires())
+                if holder.is_some() && self.clock.now() < known.expires() {
+                    tell(holder);
+                    Some(known.expires())
+                } else {
+                    tell(None);
+                    None
+                }
             };
             match expires {
                 Some(expires) => tokio::select! {

@@ -45,7 +45,7 @@ struct Verdict {
 }
 
 impl Access<'_> {
-    /// Those of the `verbs` that the user lacks.
+    /// Returns the `verbs` that the user may not use.
     pub(crate) async fn missing(
         &self,
         verbs: &[&'static str],
@@ -77,7 +77,7 @@ impl Access<'_> {
             .create(&PostParams::default(), review.to_string().into_bytes())
             .map_err(kube::Error::BuildRequest)?;
         let Review { status } = self.user.request(request).await?;
-        // An authorization webhook that is down has denied nothing.
+        // An evaluation error, such as an authorization webhook that is down, is not a denial.
         if !status.allowed && !status.denied && !status.evaluation_error.is_empty() {
             return Err(kube::Error::Service(status.evaluation_error.into()));
         }
@@ -103,7 +103,8 @@ impl LeaseLockService {
     pub(super) async fn review(&self, stream: &StreamName) -> Result<(), LockError> {
         // No permission helps if the stream can have no Lease.
         self.naming.check(stream.as_str())?;
-        let (client, namespace) = (self.api.client.clone(), self.namespace().to_owned());
+        let client = self.api.client.clone();
+        let namespace = self.namespace().to_owned();
         let lease = self.lease_name(stream);
         self.spawn(async move {
             let access = Access {
@@ -117,7 +118,7 @@ impl LeaseLockService {
                     missing.join(", "),
                     how_to_grant(&namespace)
                 ))),
-                // This cluster answers no such questions, so asking again would not help.
+                // This cluster forbids or lacks access reviews, so a retry would not help.
                 Ok(Err(error)) if is_forbidden_or_absent(&error) => Ok(()),
                 Ok(Err(error)) => Err(LockError::Unknown(chain(&error))),
                 Err(_) => Err(LockError::Unknown(format!("the API server did not answer within {LIMIT:?}"))),

@@ -1,7 +1,8 @@
 //! How long a standby backs off before it races for a free lock.
 //!
-//! In a crowd, random waits let only a few standbys write. Among a few replicas that take turns, they would leave the lock to the one
-//! that has won before. So the range doubles after a lost race, and shrinks when this process wins or a recent holder leads again.
+//! With many standbys, a random backoff avoids a thundering herd. With a few replicas that lead in rotation, it would starve the losers,
+//! because the last winner does not back off. So the backoff doubles after a lost race, and shrinks when this process wins or a recent
+//! holder leads again.
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -12,8 +13,8 @@ use crate::lock::replica_name;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// So many replicas that take turns are no crowd.
-const FEW: usize = 3;
+/// How many leaders are remembered. If one of them leads again, few replicas seem to compete.
+const RECENT_LEADERS: usize = 3;
 
 #[derive(Default)]
 pub(super) struct Races {
@@ -21,17 +22,17 @@ pub(super) struct Races {
     /// The hash of the latest holder's instance id.
     holder: u64,
     /// The hashes of the last replicas that have led, the latest first.
-    replicas: [u64; FEW],
+    replicas: [u64; RECENT_LEADERS],
 }
 
 impl Races {
-    /// The range of the random wait after `holder` has released the lock.
+    /// Records `holder`, and returns the upper bound of the random backoff after its release.
     pub(super) fn backoff_after(&mut self, holder: &str) -> Duration {
         if !holder.is_empty() && self.holder != hash(holder) {
             self.holder = hash(holder);
             let replica = hash(replica_name(holder));
             let earlier = self.replicas.iter().position(|&other| other == replica);
-            self.replicas[..=earlier.unwrap_or(FEW - 1)].rotate_right(1);
+            self.replicas[..=earlier.unwrap_or(RECENT_LEADERS - 1)].rotate_right(1);
             self.replicas[0] = replica;
             if earlier.is_some() {
                 self.shrink_backoff();

@@ -1,4 +1,4 @@
-//! Reads a Lease.
+//! Interprets the fields of a Lease: its holder, its TTL and its fencing token.
 //!
 //! Other tools change the spec but not our annotations. So the annotations `term` and `ttl-ms` count only while they match the
 //! spec: `leaseTransitions` must be the same as in `term`, and the holder must be the same or empty. Otherwise only the spec
@@ -30,8 +30,8 @@ impl Lease {
     }
 
     pub(super) fn unusable(&self, problem: &str) -> LockError {
-        let (namespace, name) = (&self.metadata.namespace, &self.metadata.name);
-        let namespace = namespace.as_deref().unwrap_or_default();
+        let name = &self.metadata.name;
+        let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
         LockError::ActionRequired(format!("Lease {namespace}/{name} cannot be used: {problem}"))
     }
 
@@ -114,16 +114,16 @@ impl Lease {
             .unwrap_or(Ttl::DEFAULT.as_duration())
     }
 
-    /// How long the lock stays held, if its holder says that no work runs any more. `leaseDurationSeconds` is rounded up.
+    /// The length of the minimum hold, if the holder has announced one. `leaseDurationSeconds` is rounded up, so it counts a second less.
     pub(crate) fn minimum_hold(&self) -> Option<Duration> {
-        let exact = self
-            .holder_ttl()
-            .filter(|_| self.work().is_some_and(|work| work.minimum_hold))?;
+        if !self.work()?.minimum_hold {
+            return None;
+        }
+        let exact = self.holder_ttl()?;
         Some(exact.max(self.contender_ttl().saturating_sub(Duration::from_secs(1))))
     }
 
-    /// Whether `leaseDurationSeconds` is below the holder's TTL. If the lock is held, somebody else did that, and the next renewal
-    /// restores it.
+    /// Whether `leaseDurationSeconds` is below the holder's TTL. On a held lock, that means an edit, which the next renewal reverts.
     pub(crate) fn is_shortened(&self) -> bool {
         self.holder_ttl() > self.duration()
     }
@@ -208,7 +208,8 @@ pub(crate) mod tests {
     #[test]
     fn annotations_count_only_while_they_match_the_spec() {
         let (short, long) = (Duration::from_secs(10), Duration::from_secs(30));
-        let (a, released) = (|| Some(term("a", false)), || Some(term("a", true)));
+        let a = || Some(term("a", false));
+        let released = || Some(term("a", true));
         let table = [
             ("ours", held(a(), "a", 3), Some("a"), long),
             ("another took over", held(a(), "b", 4), Some("b"), short),

@@ -15,10 +15,11 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    admission::{Call, Permit, wait_out},
+    admission::{Call, Permit, wait_for_retry_after},
     api::Api,
     by_name::NamedWatches,
-    known::{InstanceState, Step},
+    instance::InstanceState,
+    known::Step,
     mark,
     name::Naming,
     notes::NoteLeases,
@@ -36,10 +37,10 @@ use crate::{
 };
 
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.
-const STEPS: usize = 16;
+const MAX_STEPS: usize = 16;
 
-/// Asking for a lock's record takes no longer than this.
-const READ_MAX: Duration = Duration::from_secs(10);
+/// The timeout for reading a lock's record.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time limit of a call. Only a renewal may take longer, if the lock is still valid for longer. Without the maximum, and with a
 /// TTL of an hour, a few calls that get no reply could keep all others from acquiring for an hour.
@@ -47,13 +48,13 @@ fn call_limit(ttl: Ttl) -> Duration {
     ttl.holder_share().min(Duration::from_secs(60))
 }
 
-/// How often a standby asks if it has no permission to watch.
+/// How often a standby polls a Lease that no watch covers.
 pub(super) const POLL: Duration = Duration::from_secs(1);
 
-/// A [`LockRequest`] for the task that carries it out.
+/// The owned fields of a [`LockRequest`], which can move into the call's task.
 struct Request {
     operation: Operation,
-    /// A release has none.
+    /// `None` for a release.
     ttl: Option<Ttl>,
     grace_period: Duration,
     crash_takeover: bool,
@@ -85,14 +86,13 @@ pub struct LeaseLockService {
     /// The Leases whose names the log has shown.
     pub(super) announced: Arc<Mutex<HashSet<Arc<str>>>>,
     pub(super) clock: Arc<dyn Clock>,
-    /// By the names of their Leases.
+    /// The state of each stream, keyed by the name of its Lease.
     pub(super) streams: Arc<Mutex<HashMap<Arc<str>, Arc<StreamState>>>>,
     /// True while this process has no permission to watch all Leases.
     pub(super) is_watch_forbidden: Arc<AtomicBool>,
     pub(super) named_watches: Arc<NamedWatches>,
     pub(super) notes: Arc<NoteLeases>,
-    /// The task that watches. It ends when the last clone is dropped. Its own clone has `None`, because otherwise it would keep itself
-    /// alive.
+    /// The watch task, which ends when the last clone of the service is dropped. The task's own clone has `None`, to avoid a cycle.
     pub(super) watch: Option<Arc<AbortOnDropHandle<()>>>,
 }
 
@@ -116,11 +116,9 @@ impl LeaseLockService {
         &self,
         request: &LockRequest<'_>,
     ) -> impl Future<Output = Result<Option<Grant>, LockError>> + use<> {
-        let (service, stream, id) = (
-            self.clone(),
-            self.stream(request.stream),
-            request.instance.clone(),
-        );
+        let service = self.clone();
+        let stream = self.stream(request.stream);
+        let id = request.instance.clone();
         let is_release = request.operation == Operation::Release;
         let call = Request {
             operation: request.operation,
@@ -132,7 +130,7 @@ impl LeaseLockService {
             may_wait: request.may_wait,
         };
         self.spawn(async move {
-            let grant = service.ask(&stream, &id, call).await?;
+            let grant = service.run_call(&stream, &id, call).await?;
             if is_release {
                 service.forget(stream, &id);
             }
@@ -159,11 +157,12 @@ lock_service!(
 
         async fn record(&self, stream: &StreamName) -> Result<Option<LockState>, LockError> {
             self.naming.check(stream.as_str())?;
-            let (service, stream) = (self.clone(), self.stream(stream));
+            let service = self.clone();
+            let stream = self.stream(stream);
             self.spawn(async move { service.read(&stream).await }).await
         }
 
-        /// First checks what is already known, so that it misses no earlier change.
+        /// Checks the cached Lease first, so that a change before this call is not missed.
         ///
         /// After a release, a single standby writes at once. If there are many, a standby that has already lost a race for the lock first
         /// waits for a random time, and writes nothing if another one was quicker.
@@ -178,13 +177,14 @@ lock_service!(
                     (known.may_change(instance, held), known.is_watched())
                 };
                 let by_name = !held && self.is_watch_forbidden.load(Relaxed);
-                let named_watch = by_name.then(|| self.named_watches.ensure(&stream)).flatten();
+                let named_watch = if by_name { self.named_watches.ensure(&stream) } else { None };
                 let has_watch = !by_name || named_watch.is_some() && stream.is_watched_by_name.load(Relaxed);
-                if !(held || is_watched && has_watch) {
+                let gets_events = is_watched && has_watch;
+                if !held && !gets_events {
                     due = due.min(poll);
                 }
-                if let Some(twin) = stream.twin.as_ref().filter(|_| !held) {
-                    due = due.max(twin.next_look());
+                if !held && let Some(twin) = &stream.twin {
+                    due = due.max(twin.next_poll());
                 }
                 if due == Moment::NEVER {
                     changed.await; // a leader needs no timer here, and a timer needs memory
@@ -211,7 +211,7 @@ lock_service!(
 
 impl LeaseLockService {
     /// Makes one call, as soon as it is admitted.
-    async fn ask(
+    async fn run_call(
         &self,
         stream: &StreamState,
         id: &InstanceId,
@@ -236,11 +236,12 @@ impl LeaseLockService {
             own.container = None;
             self.announce(stream);
         }
-        (own.report, own.replaces) = (request.report, request.replaces);
+        own.report = request.report;
+        own.replaces = request.replaces;
         let limit = call_limit(own.ttl);
         let (call, left) = match (operation, held_until) {
             (Operation::Release, Some(_)) => (Call::Handover, limit),
-            // The first try has ended the grant, but the standbys still wait.
+            // A retried release has no grant any more, but is just as urgent while the standbys wait for it.
             (Operation::Release, None) if was_releasing && started < stream.known().expires() => {
                 (Call::Handover, limit)
             }
@@ -251,14 +252,14 @@ impl LeaseLockService {
             (Operation::Acquire, None) if !request.may_wait => (Call::Job, limit),
             (_, None) => (Call::Acquisition, limit),
         };
-        let pause = || self.api.pauses.end(&stream.lease);
+        let retry_at = || self.api.pauses.end(&stream.lease);
         let name = stream.known().stream().clone();
         let streams = lock(&self.streams).len();
         let admission = &self.api.admission;
-        let admitted = admission.admit(call, &name, own.ttl, pause(), left, streams);
+        let admitted = admission.admit(call, &name, own.ttl, retry_at(), left, streams);
         let mut permit = admitted.await?;
         if operation == Operation::Acquire && request.crash_takeover {
-            // Only now, because thousands at once would run into its time limit.
+            // Read the mark after admission. The reads run one at a time, so thousands at once would time out.
             own.container = Box::pin(mark::of_this_container()).await;
         }
         let deadline = match (operation, held_until) {
@@ -267,11 +268,12 @@ impl LeaseLockService {
         };
         // Boxed, because thousands of calls may wait for their permits.
         let answer = Box::pin(self.run_steps(stream, &mut own, operation, deadline, &mut permit)).await;
-        permit.end(&answer, pause().is_some());
+        permit.end(&answer, retry_at().is_some());
         answer
     }
 
-    /// Sends requests until `Known::decide` has an answer, a request fails, or the time is up.
+    /// Sends requests until `Known::decide` has an answer, a request fails, or the time is up. `model/contender.rs` mirrors this loop, so
+    /// add a new branch there too, or list it in `docs/dev/proof.md`.
     async fn run_steps(
         &self,
         stream: &StreamState,
@@ -287,31 +289,37 @@ impl LeaseLockService {
             .grant
             .as_ref()
             .is_some_and(|grant| self.clock.now() < grant.valid_until);
-        let mut unchecked = stream
-            .twin
-            .as_deref()
-            .filter(|_| operation == Operation::Acquire && !is_leader);
+        let mut unchecked_twin = if operation == Operation::Acquire && !is_leader {
+            stream.twin.as_deref()
+        } else {
+            None
+        };
         // A renewal takes two rounds. The first one sends the write, and the reply has the new Lease. In the second one, `decide` finds
         // the write in that Lease, and returns the grant.
-        for _ in 0..STEPS {
+        for _ in 0..MAX_STEPS {
             let (now, wall) = (self.clock.now(), self.clock.wall());
             let limit = deadline.since(now);
             let (step, version) = {
                 let known = stream.known();
                 (known.decide(now, wall, own, operation, is_fresh), known.version())
             };
-            if let Some(twin) = unchecked.take_if(|_| matches!(step, Step::Create | Step::Write(_))) {
+            if matches!(step, Step::Create | Step::Write(_))
+                && let Some(twin) = unchecked_twin.take()
+            {
                 // Boxed, because few calls need it.
                 own.last_twin_token = Box::pin(self.check_twin(twin, &own.id, limit)).await?;
                 continue;
             }
-            let (is_read, is_write) = (matches!(step, Step::Read), matches!(step, Step::Write(_)));
+            let is_read = matches!(step, Step::Read);
+            let is_write = matches!(step, Step::Write(_));
             let sent = Instant::now();
             let reply = match step {
                 Step::Done(answer) => {
                     own.end(&answer);
-                    // The confirmed write may be an earlier one whose reply was lost. No later renewal would carry the outcome.
-                    if matches!(answer, Ok(Some(_))) && std::mem::take(&mut may_lack_outcome) {
+                    // The confirmed write may be an earlier one, whose reply was lost and which lacks the work's outcome. Write once more,
+                    // because no later renewal would store the outcome.
+                    if matches!(answer, Ok(Some(_))) && may_lack_outcome {
+                        may_lack_outcome = false;
                         continue;
                     }
                     if operation == Operation::Acquire && answer.is_ok() {
@@ -325,7 +333,7 @@ impl LeaseLockService {
                     let reply = pin!(self.api.create(&lease, limit));
                     warn_if_slow(&self.api, &stream.lease, reply).await?
                 }
-                // This write would only lengthen the server's queue.
+                // This renewal would be confirmed after the grant has ended, so it would only add load.
                 Step::Write(_) if operation == Operation::Renew && self.api.queue_time() > Some(limit) => {
                     return Err(LockError::Unknown(
                         "the API server needs longer for a write than the lock has left".to_owned(),
@@ -340,7 +348,7 @@ impl LeaseLockService {
             let has_written = is_write && reply.is_some();
             permit.answered(sent, has_written);
             if has_written && operation == Operation::Acquire {
-                // If this write has come too late, the next one needs a whole time limit.
+                // If the reply came too late to grant the lock, the loop acquires again, and needs a full timeout for that.
                 deadline = self.clock.now() + call_limit(own.ttl);
             }
             is_fresh = match reply {
@@ -352,7 +360,7 @@ impl LeaseLockService {
                 None => false, // a conflict
             };
             if !is_fresh {
-                // Another contender or another copy of this write was first. A read shows which.
+                // Another contender or a hedge of this write was first. The next read shows which.
                 stream.known().mark_stale();
                 if operation == Operation::Acquire {
                     stream.races().grow_backoff();
@@ -367,9 +375,9 @@ impl LeaseLockService {
     }
 
     async fn read(&self, stream: &StreamState) -> Result<Option<LockState>, LockError> {
-        wait_out(self.api.pauses.end(&stream.lease), READ_MAX).await?;
+        wait_for_retry_after(self.api.pauses.end(&stream.lease), READ_TIMEOUT).await?;
         let version = stream.known().version();
-        let Some(lease) = self.api.get(&stream.lease, READ_MAX).await? else {
+        let Some(lease) = self.api.get(&stream.lease, READ_TIMEOUT).await? else {
             self.learn_missing(stream, version);
             return Ok(None);
         };

@@ -13,7 +13,7 @@ use crate::support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry:
 
 /// A write that takes longer than this is slow.
 const SLOW: Duration = Duration::from_secs(2);
-/// How often to log it.
+/// The least time between two warnings.
 const EVERY: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
@@ -28,8 +28,11 @@ pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Outp
     let take_quick_read = || lock(&api.slow).quick_read.take_if(|(read, _)| read == lease);
     let mut reply = pin!(reply);
     if let Ok(reply) = timeout(SLOW, &mut reply).await {
-        // A last try that runs out of time early leaves it for the next write.
-        return reply.inspect(|_| drop(take_quick_read()));
+        // Only a quick answer clears the suspicion of a webhook. A quick error may just be the short timeout of a renewal's last attempt.
+        if reply.is_ok() {
+            take_quick_read();
+        }
+        return reply;
     }
     if let Some((lease, took)) = take_quick_read() {
         emit(move || {
@@ -42,7 +45,8 @@ pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Outp
         });
     // An overload has a warning of its own.
     } else if !api.admission.is_overloaded() && lock(&api.slow).warned.is_due((), EVERY) {
-        let (name, began) = (lease.to_owned(), Instant::now());
+        let name = lease.to_owned();
+        let began = Instant::now();
         emit(
             move || tracing::warn!(target: LEASE, lease = name, "the API server has not answered for {SLOW:?}"),
         );

@@ -9,12 +9,7 @@ use std::{
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{
-    known::{InstanceState, Known},
-    race::Races,
-    twin::Twin,
-    wire::Lease,
-};
+use super::{instance::InstanceState, known::Known, race::Races, twin::Twin, wire::Lease};
 use crate::{
     lock::{InstanceId, Moment},
     support::mutex::lock,
@@ -32,7 +27,7 @@ pub(super) struct StreamState {
     races: Mutex<Races>,
     /// The task that watches only this Lease, if this process may not watch all. Each waiting standby has a reference.
     pub(super) named_watch: Mutex<Option<Arc<AbortOnDropHandle<()>>>>,
-    /// Whether the API server has permitted that watch.
+    /// Whether the API server has permitted `named_watch`.
     pub(super) is_watched_by_name: AtomicBool,
     /// Whether the watch has shown the Lease since its latest list began.
     pub(super) is_listed: AtomicBool,
@@ -78,7 +73,7 @@ impl StreamState {
         });
     }
 
-    /// Call this when `id` is no longer used.
+    /// Drops the state of `id` after its release, unless another call with that id is waiting.
     pub(super) fn forget(&self, id: &InstanceId) {
         lock(&self.instances).retain(|other, state| other != id || Arc::strong_count(state) > 1);
         self.known().stopped(id);
@@ -97,7 +92,7 @@ impl StreamState {
         self.changes.notify_waiters();
     }
 
-    /// The range of the random wait after the present holder's release.
+    /// The upper bound of the random backoff after the current holder's release.
     pub(super) fn backoff(&self) -> Duration {
         let known = self.known();
         self.races()
@@ -117,10 +112,8 @@ mod tests {
     #[test]
     fn a_call_that_waits_for_a_release_of_its_id_is_not_forgotten_with_it() {
         let known = Known::new(StreamName::new("orders").unwrap());
-        let (stream, id) = (
-            StreamState::new("orders".into(), known, None),
-            InstanceId::new("a").unwrap(),
-        );
+        let stream = StreamState::new("orders".into(), known, None);
+        let id = InstanceId::new("a").unwrap();
         let waiting = stream.instance(&id, Moment::ORIGIN);
         stream.forget(&id);
         assert!(Arc::ptr_eq(&waiting, &stream.instance(&id, Moment::ORIGIN)));

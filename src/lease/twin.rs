@@ -1,13 +1,15 @@
-//! A stream such as `80807133.example.com` has one Lease with an exact name, and another without. For a replica, the Lease that it does
-//! not use is the twin. It reads the twin before each acquisition, and stands by while that is held.
+//! A stream such as `80807133.example.com` has two possible Leases: one with `--exact-name`, and one without. The *twin* is the Lease that
+//! this replica does not use. The replica reads the twin before each acquisition, and stands by while the twin is held.
 //!
-//! This catches a forgotten option. It is no lock: two replicas may both read before either writes, and earlier releases do not look.
+//! This catches a forgotten option, but does not guarantee mutual exclusion: two replicas may both read before either writes, and releases
+//! up to 0.1.2 do not check.
 
 use std::{sync::Mutex, time::Duration};
 
 use super::{
-    admission::wait_out,
-    known::{InstanceState, Known, Step},
+    admission::wait_for_retry_after,
+    instance::InstanceState,
+    known::{Known, Step},
     name::{EXACT_NAME, Naming},
     service::{LeaseLockService, POLL},
 };
@@ -16,7 +18,7 @@ use crate::{
     support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
-/// The twin counts as held for this long after it was last seen so. If it has standbys of its own, one of them takes over meanwhile.
+/// How long the twin still counts as held after it was last seen held, so that its own standbys can take over first.
 const HEAD_START: Duration = Duration::from_secs(3);
 
 pub(super) struct Twin {
@@ -26,9 +28,9 @@ pub(super) struct Twin {
 
 struct Seen {
     known: Known,
-    /// The answer to acquisitions, and until when it stands.
+    /// The error that acquisitions get because the twin is held, and until when they get it.
     refusal: Option<(LockError, Moment)>,
-    next_look: Moment,
+    next_poll: Moment,
     /// The holder that the log has named.
     warned: LastLogged<String>,
 }
@@ -38,15 +40,15 @@ impl Twin {
         let seen = Mutex::new(Seen {
             known: Known::new(stream.clone()),
             refusal: None,
-            next_look: Moment::ORIGIN,
+            next_poll: Moment::ORIGIN,
             warned: LastLogged::default(),
         });
         Self { lease, seen }
     }
 
-    /// Before this, a standby need not ask again. No watch tells it when the twin is free.
-    pub(super) fn next_look(&self) -> Moment {
-        lock(&self.seen).next_look
+    /// When a standby should read the twin again. It must poll, because watch events do not update the twin.
+    pub(super) fn next_poll(&self) -> Moment {
+        lock(&self.seen).next_poll
     }
 
     pub(super) fn is_forgettable(&self, now: Moment) -> bool {
@@ -57,8 +59,9 @@ impl Twin {
     /// Warns once for each holder.
     fn warn(&self, seen: &mut Seen, holder: &str, problem: &'static str) {
         if seen.warned.is_due(holder.to_owned(), Duration::MAX) {
-            let (stream, lease, holder) =
-                (seen.known.stream().clone(), self.lease.clone(), holder.to_owned());
+            let stream = seen.known.stream().clone();
+            let lease = self.lease.clone();
+            let holder = holder.to_owned();
             emit(
                 move || tracing::warn!(target: LEASE, %stream, lease, holder, "the Lease {lease} is held {problem} {EXACT_NAME}"),
             );
@@ -74,8 +77,9 @@ impl LeaseLockService {
         id: &InstanceId,
         limit: Duration,
     ) -> Result<Option<FencingToken>, LockError> {
-        let (version, deadline) = (lock(&twin.seen).known.version(), self.clock.now() + limit);
-        wait_out(self.api.pauses.end(&twin.lease), limit).await?;
+        let version = lock(&twin.seen).known.version();
+        let deadline = self.clock.now() + limit;
+        wait_for_retry_after(self.api.pauses.end(&twin.lease), limit).await?;
         let reply = match self.api.get(&twin.lease, deadline.since(self.clock.now())).await {
             // A Role may list only the Lease that its programs use.
             Err(LockError::ActionRequired(_)) => None,
@@ -84,10 +88,10 @@ impl LeaseLockService {
         let (now, wall) = (self.clock.now(), self.clock.wall());
         let seen = &mut *lock(&twin.seen);
         match reply {
-            // Leasewarden has never used it, so its name may be a coincidence. That must not stop a stream that has always worked.
+            // Leasewarden has never used this Lease, so its name may be a coincidence. Warn, but do not block the stream.
             Some(lease) if self.naming == Naming::Derived && lease.metadata.annotations.stream.is_none() => {
                 let is_valid = lease.expires_at() > Some(lease.date.unwrap_or(wall));
-                if let Some(holder) = lease.holder_who_may_act().filter(|_| is_valid) {
+                if is_valid && let Some(holder) = lease.holder_who_may_act() {
                     let problem = "by another tool, and this process leads beside it on another Lease. To share the lock, use";
                     twin.warn(seen, holder, problem);
                 }
@@ -100,20 +104,22 @@ impl LeaseLockService {
             None => _ = seen.known.learn_missing(now, version),
         }
         let contender = InstanceState::new(id.clone(), String::new());
-        // Two pauses do no harm.
-        let conflicts = |holder: &str| pause_reason(holder).and(pause_reason(id.as_str())).is_none();
+        // A stream may be paused on both Leases at once, because a pause does no work.
+        let conflicts = |holder: &str| pause_reason(holder).is_none() || pause_reason(id.as_str()).is_none();
         match seen.known.decide(now, wall, &contender, Operation::Acquire, true) {
             Step::Done(Err(ref error @ LockError::Held { ref holder, .. })) if conflicts(holder) => {
                 let problem = "for the same stream, so this process stands by. All replicas must agree on";
                 twin.warn(seen, holder, problem);
                 seen.refusal = Some((error.clone(), now + HEAD_START));
             }
-            // It locks another stream, or its token is unusable.
+            // The twin locks another stream, or its token is unusable.
             Step::Done(Err(LockError::ActionRequired(_))) => return Ok(None),
             _ => {}
         }
-        if let Some((error, _)) = seen.refusal.as_ref().filter(|(_, until)| now < *until) {
-            seen.next_look = now + POLL;
+        if let Some((error, until)) = &seen.refusal
+            && now < *until
+        {
+            seen.next_poll = now + POLL;
             return Err(error.clone());
         }
         let lease = seen.known.lease.as_ref();

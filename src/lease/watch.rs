@@ -37,55 +37,55 @@ pub(super) enum Update {
     Lease(Box<Lease>),
     /// This Lease was deleted, or somebody removed its labels.
     Gone(String),
-    /// A part of the Leases that the watch selects. A list that fails has no last page.
+    /// One page of a list. If the list fails, no page has `is_last`.
     Page {
         leases: Vec<Lease>,
         is_first: bool,
         is_last: bool,
     },
-    /// This process has no permission to list or watch them. The text is the API server's.
+    /// This process may not list or watch the Leases. The string is the API server's message.
     Forbidden(String),
 }
 
-/// Where to go on after an error.
+/// Where to resume after an error.
 #[derive(Default)]
 struct Position {
-    /// During a list.
+    /// The continue token, while a list is in progress.
     next_page: Option<String>,
-    /// After a list.
+    /// The resourceVersion to watch from, once the list is complete.
     version: Option<String>,
 }
 
 /// A namespace may have many thousands of old Leases. In one reply, they would exhaust the memory of a Pod, and delay its renewals.
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// The server ends a watch after this long, which shows that the watch is alive.
 const WATCH_SECONDS: u32 = 40;
 /// After this long without an event or an end, the watch is dead. Standbys may miss a release for so long, whatever the TTL is.
-const SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
-/// hyper does not say that it closed a connection for an unanswered ping, but that takes 6 s of silence. With a long TTL, a healthy watch
-/// is as silent. If that one breaks, a standby's controller lists its objects without need.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 5);
+/// A watch that breaks after this much silence counts as an outage. hyper closes a connection after 6 s without a reply to its pings, but
+/// does not report that cause. With a long TTL, a healthy watch is just as silent. A false alarm only makes a standby's controller list its
+/// objects again.
 const UNANSWERED_PING: Duration = Duration::from_millis(5500);
 /// The time limit of a page, and of the beginning of a watch.
-const ANSWER: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// If a watch lasts longer than this, it has worked. This is longer than [`ANSWER`], so a list that gets no reply does not
-/// count.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// A watch that lasts this long resets the backoff. This exceeds [`REQUEST_TIMEOUT`], so that a list that times out does not.
 const STABLE: Duration = Duration::from_secs(40);
-const FORBIDDEN_PAUSE: Duration = Duration::from_secs(60);
+const FORBIDDEN_BACKOFF: Duration = Duration::from_secs(60);
 
 /// Watches until it is dropped: all Leases, or only the one with this `name`. `down_since` has the start of a present outage.
 pub(super) async fn watch(
     client: Client,
     name: Option<&str>,
     down_since: Sender<Option<Instant>>,
-    tell: impl Fn(Update) + Send + Sync,
+    on_update: impl Fn(Update) + Send + Sync,
 ) {
-    let heard = Mutex::new(Instant::now());
-    let tell = |update| {
-        *lock(&heard) = Instant::now();
+    let last_update = Mutex::new(Instant::now());
+    let on_update = |update| {
+        *lock(&last_update) = Instant::now();
         down_since.send_if_modified(|since| since.take().is_some());
-        tell(update);
+        on_update(update);
     };
     let namespace = client.default_namespace().to_owned();
     let client = obeying_retry_after(client);
@@ -96,28 +96,30 @@ pub(super) async fn watch(
     let mut last_logged = LastLogged::default();
     loop {
         let began = Instant::now();
-        let Err(error) = list_and_watch(&client, &leases, fields.clone(), &mut position, &tell).await;
+        let Err(error) = list_and_watch(&client, &leases, fields.clone(), &mut position, &on_update).await;
         let code = match &error {
             kube::Error::Api(status) => Some(status.code),
             _ => None,
         };
         // A watch that was only closed shows no outage: some proxies close each one.
-        let silent_since =
-            Some(*lock(&heard)).filter(|heard| code.is_none() && heard.elapsed() > UNANSWERED_PING);
-        if silent_since.is_some() || (position.version.is_none() && !matches!(code, Some(403 | 429))) {
-            down_since.send_modify(|since| *since = since.or(silent_since).or(Some(Instant::now())));
+        let updated_at = *lock(&last_update);
+        let was_silent = code.is_none() && updated_at.elapsed() > UNANSWERED_PING;
+        let list_failed = position.version.is_none() && !matches!(code, Some(403 | 429));
+        if was_silent || list_failed {
+            let outage_began = if was_silent { updated_at } else { Instant::now() };
+            down_since.send_modify(|since| *since = since.or(Some(outage_began)));
         }
-        // A list is expensive, so spare a busy server. After any other error, the version may be the cause.
+        // After a 429, resume without an expensive list. After any other error, list again, because the resourceVersion may be the cause.
         if code != Some(429) {
             position = Position::default();
         }
-        // Do not reset this after a successful list, because each watch after it may fail at once.
+        // A successful list does not reset the backoff, because each watch after it may fail at once.
         failures = if began.elapsed() > STABLE { 1 } else { failures + 1 };
         let namespace = namespace.clone();
         match error {
             kube::Error::Api(status) if status.code == 403 => {
-                tell(Update::Forbidden(status.message));
-                sleep(FORBIDDEN_PAUSE).await;
+                on_update(Update::Forbidden(status.message));
+                sleep(FORBIDDEN_BACKOFF).await;
             }
             error => {
                 let error = chain(&error);
@@ -134,7 +136,7 @@ pub(super) async fn watch(
                         tracing::debug!(target: LEASE, namespace, error, "watching leases failed, trying again");
                     }
                 });
-                sleep(backoff(PAUSE, PAUSE_MAX, failures)).await;
+                sleep(backoff(BACKOFF_MIN, BACKOFF_MAX, failures)).await;
             }
         }
     }
@@ -146,19 +148,21 @@ async fn list_and_watch(
     leases: &Request,
     field_selector: Option<String>,
     Position { next_page, version }: &mut Position,
-    tell: &(impl Fn(Update) + Sync),
+    on_update: &(impl Fn(Update) + Sync),
 ) -> kube::Result<Infallible> {
     while version.is_none() {
-        let mut params = ListParams::default().labels(LOCK_AND_NOTE_SELECTOR).limit(PAGE);
+        let mut params = ListParams::default()
+            .labels(LOCK_AND_NOTE_SELECTOR)
+            .limit(PAGE_SIZE);
         params.continue_token.clone_from(next_page);
         params.field_selector.clone_from(&field_selector);
         let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
-        let list = within(ANSWER, client.request::<ObjectList<Lease>>(request));
+        let list = within(REQUEST_TIMEOUT, client.request::<ObjectList<Lease>>(request));
         let list = logged(Subject::Lease, "*", "LIST", list).await?;
         *next_page = list.metadata.continue_.filter(|token| !token.is_empty());
         let is_last = next_page.is_none();
         *version = is_last.then(|| list.metadata.resource_version.unwrap_or_default());
-        tell(Update::Page {
+        on_update(Update::Page {
             leases: list.items,
             is_first: params.continue_token.is_none(),
             is_last,
@@ -174,18 +178,18 @@ async fn list_and_watch(
         let request = leases
             .watch(&params, version.as_deref().unwrap_or_default())
             .map_err(kube::Error::BuildRequest)?;
-        let events = within(ANSWER, client.request_events::<Lease>(request));
+        let events = within(REQUEST_TIMEOUT, client.request_events::<Lease>(request));
         let mut events = std::pin::pin!(logged(Subject::Lease, "*", "WATCH", events).await?);
-        // Silence is an error, so a list follows. The next watch may be silent too, as behind a proxy that buffers replies.
-        while let Some(event) = within(SILENCE, events.try_next()).await? {
+        // An idle timeout leads to a new list. Just watching again would not help behind a proxy that buffers replies.
+        while let Some(event) = within(IDLE_TIMEOUT, events.try_next()).await? {
             match event {
                 WatchEvent::Added(lease) | WatchEvent::Modified(lease) => {
                     *version = lease.metadata.resource_version.clone().or(version.take());
-                    tell(Update::Lease(Box::new(lease)));
+                    on_update(Update::Lease(Box::new(lease)));
                 }
                 WatchEvent::Deleted(lease) => {
                     *version = lease.metadata.resource_version.or(version.take());
-                    tell(Update::Gone(lease.metadata.name));
+                    on_update(Update::Gone(lease.metadata.name));
                 }
                 WatchEvent::Bookmark(bookmark) => *version = Some(bookmark.metadata.resource_version),
                 // This is usually 410: the version is too old, and a new list is needed.
@@ -193,7 +197,7 @@ async fn list_and_watch(
             }
         }
         // If the server closes each watch at once, do not call it in a tight loop.
-        sleep(PAUSE).await;
+        sleep(BACKOFF_MIN).await;
     }
 }
 

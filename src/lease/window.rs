@@ -1,4 +1,4 @@
-//! Limits how many renewals are under way, so that a slow API server does not get slower. This decides only when a call begins.
+//! An adaptive concurrency limit for renewals, so that a slow API server does not get slower. This decides only when a call begins.
 //!
 //! A grant counts from the moment when its write is sent. So if the server has too little capacity, it is better to wait here than in the
 //! server's queue: the renewals come later, but each gains a whole TTL. As TCP's congestion window does, the window grows while writes are
@@ -31,12 +31,12 @@ const TARGET: Duration = Duration::from_secs(1);
 /// How many latencies are remembered.
 const SAMPLES: usize = 16;
 
-/// The window has shrunk, and a queue in the server has drained, after this time.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Enough time for the window to shrink and the server's queue to drain. If writes stay slow for longer, renewals stop waiting.
+const DRAIN_TIME: Duration = Duration::from_secs(10);
 
 const WARN_AGAIN: Duration = Duration::from_secs(300);
 
-/// `None` if a call goes ahead without one.
+/// A concurrency permit, or `None` if the call proceeds without one.
 pub(super) type Slot = Option<OwnedSemaphorePermit>;
 
 pub(super) struct Window {
@@ -66,7 +66,7 @@ impl State {
     fn reserve(&self) -> Duration {
         let most = self.latencies.iter().copied().max().unwrap_or_default();
         let spread = most.saturating_sub(self.least_latency());
-        // The window itself makes the latency vary by less than this.
+        // Ignore a spread of up to `TARGET`, which the resizing of the window causes by itself.
         most * 3 / 2
             + if spread > TARGET {
                 spread * 4
@@ -76,7 +76,7 @@ impl State {
     }
 
     fn may_wait(&self, until: Instant, deadline: Instant) -> bool {
-        self.slow_since.is_none_or(|since| since.elapsed() < PATIENCE) && until + self.reserve() <= deadline
+        self.slow_since.is_none_or(|since| since.elapsed() < DRAIN_TIME) && until + self.reserve() <= deadline
     }
 }
 
@@ -92,7 +92,8 @@ impl Window {
     pub(super) async fn slot(&self, left: Duration) -> Slot {
         let mut slot = pin!(Arc::clone(&self.slots).acquire_owned());
         let end = Instant::now() + left;
-        // The first steps are short, because a webhook may need nearly all of the time.
+        // Check after each step whether waiting still helps. The first steps are short, because behind a slow admission webhook the write
+        // may need nearly all of the remaining time.
         for (n, step) in [16, 16, 8, 8, 8].map(|part| left / part).into_iter().enumerate() {
             let since = Instant::now();
             if !lock(&self.state).may_wait(since + step, end) {
@@ -126,7 +127,7 @@ impl Window {
         (still_answers && (stays_slow || is_overloaded)).then(|| state.least_latency())
     }
 
-    /// Learns of a successful write. To shrink the window, this takes the `slot` of a renewal.
+    /// Records the latency of a successful write, and resizes the window. Shrinking consumes the renewal's `slot`.
     pub(super) fn written(&self, slot: &mut Slot, latency: Duration) {
         let mut state = lock(&self.state);
         state.last_write = Some(Instant::now());
@@ -139,7 +140,9 @@ impl Window {
                 self.slots.add_permits(1);
                 state.grown += 1;
             }
-        } else if let Some(slot) = slot.take_if(|_| state.grown > 0) {
+        } else if state.grown > 0
+            && let Some(slot) = slot.take()
+        {
             slot.forget();
             state.grown -= 1;
         }

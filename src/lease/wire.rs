@@ -1,4 +1,4 @@
-//! A Lease in JSON, with the fields that we do not know.
+//! The JSON form of a Lease, which preserves unknown fields.
 //!
 //! Typed clients drop fields that they do not know, and their next PUT erases these fields. The types here keep them. Times stay
 //! text, because another tool may have written an invalid one.
@@ -26,7 +26,7 @@ pub(crate) const LABEL_SELECTOR: &str =
 pub(crate) const NOTE_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=replica";
 
-/// Selects both, so that one watch is enough.
+/// Selects locks and notes, so that one watch is enough.
 pub(crate) const LOCK_AND_NOTE_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component in (stream-lock,replica)";
 
@@ -54,7 +54,7 @@ pub(crate) struct Metadata {
     pub(crate) uid: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resource_version: Option<String>,
-    /// Not used. But each Lease has it, and `rest` needs much more memory as soon as it has one field.
+    /// Never read. Every Lease has this field, and declaring it keeps `rest` empty, which saves that map's allocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     creation_timestamp: Option<String>,
     #[serde(deserialize_with = "null_as_default")]
@@ -124,14 +124,14 @@ pub(crate) struct Term {
     pub(crate) transitions: i64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) released: bool,
-    /// The holder's container, if the lock may be released when that has ended. This is no annotation of its own, because an older
-    /// version would keep that when it takes over.
+    /// Identifies the holder's container for crash takeover. This is part of `term`, because an older Leasewarden would keep an unknown
+    /// annotation when it takes over, and the hash would then seem to belong to the new holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) container: Option<MarkHash>,
-    /// Why that container ended, if the operator released the lock.
+    /// Why the holder's container ended, if the operator released the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) crash: Option<Box<str>>,
-    /// How the work is doing. An older version drops it when it takes over.
+    /// The record of the leader's work. A Leasewarden that does not know this field drops it when it takes over.
     #[serde(
         default,
         deserialize_with = "WorkRecord::or_none",

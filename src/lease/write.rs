@@ -6,7 +6,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::{
-    known::InstanceState,
+    instance::InstanceState,
     time,
     wire::{Lease, Term},
 };
@@ -82,8 +82,8 @@ pub(crate) fn renewal(
     write
 }
 
-/// Frees the Lease. It is not deleted, because it has the last token, and the next one must be higher. The spec is the same as after
-/// a wipe by client-go, so only `term` tells them apart.
+/// Frees the Lease. It is not deleted, because the next fencing token must exceed the stored one. The spec looks the same as after
+/// client-go has cleared another instance's `holderIdentity`, so only `term` marks this as a release.
 pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> Write {
     let mut body = with_new_renew_time(lease, wall, own, MICROSECOND);
     vacate(&mut body);
@@ -96,15 +96,18 @@ pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> W
     }
 }
 
-/// Frees the Lease as its holder would, if that ran in `container`, which has ended for `reason`. The holder's name proves nothing,
-/// because a restarted container may use it again.
+/// Builds the release for a holder whose `container` has ended for `reason`. `None` if the holder runs in another container. The holder's
+/// name is not compared, because a restarted container may use it again.
 pub(crate) fn release_after_crash(
     lease: &Lease,
     container: &str,
     reason: &str,
     wall: SystemTime,
 ) -> Option<Lease> {
-    let term = lease.term().filter(|_| lease.container() == Some(container))?;
+    if lease.container() != Some(container) {
+        return None;
+    }
+    let term = lease.term()?;
     let holder = InstanceState::new(crate::InstanceId::new(&term.holder).ok()?, term.writer.clone());
     let mut body = release(lease, wall, &holder).body;
     body.metadata.annotations.term.as_mut()?.crash = Some(reason.into());
@@ -112,7 +115,7 @@ pub(crate) fn release_after_crash(
     Some(body)
 }
 
-/// For a release in the name of a holder that is gone.
+/// Records the work as failed, in a release that is written on behalf of a dead holder.
 pub(crate) fn fail_work(release: &mut Lease, why: &str) {
     let term = release.metadata.annotations.term.as_mut();
     if let Some(work) = term.and_then(|term| term.work.as_mut()) {
@@ -143,7 +146,7 @@ fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant, work: Option<
     // Somebody may have raised the stored token by hand, after a restore from a backup. Keep it, so that the next one is higher.
     let stored = body.token().ok().flatten();
     let annotations = &mut body.metadata.annotations;
-    // Standbys remember this TTL. If somebody deleted the Lease of a pause, they would wait for decades.
+    // A pause writes no `ttl-ms`. Standbys wait for that TTL even after the Lease is deleted, and a pause may last for decades.
     let is_pause = pause_reason(own.id.as_str()).is_some();
     annotations.ttl_ms = (!is_pause).then(|| own.ttl.as_millis().to_string());
     if let Some(token) = grant.token.max(stored) {
@@ -178,7 +181,7 @@ fn set_term(body: &mut Lease, own: &InstanceState, released: bool, work: Option<
         holder: own.id.to_string(),
         transitions: body.transitions(),
         released,
-        container: own.container.clone().filter(|_| !released),
+        container: if released { None } else { own.container.clone() },
         crash: None,
         work: work.map(Box::new),
     });
@@ -192,7 +195,8 @@ fn next_token(lease: &Lease, own: &InstanceState) -> Result<FencingToken, LockEr
              that your database has seen"
         ))
     })?;
-    let (stored, version) = (stored.max(own.last_twin_token), lease.version());
+    let stored = stored.max(own.last_twin_token);
+    let version = lease.version();
     i64::try_from(version)
         .ok()
         .map(|version| version.max(stored.map_or(0, FencingToken::get) + 1))

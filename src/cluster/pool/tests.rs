@@ -60,9 +60,9 @@ async fn only_an_answer_from_etcd_makes_up_for_a_request_that_was_dropped() {
     ] {
         let mut client = Client::new();
         drop(client.send(LEASE));
-        sleep(PATIENCE / 2).await;
+        sleep(REPLY_TIMEOUT / 2).await;
         assert_eq!(client.ask(uri, status), 1);
-        sleep(PATIENCE / 2).await;
+        sleep(REPLY_TIMEOUT / 2).await;
         assert_eq!(client.ask(LEASE, 200), next, "{uri} {status}");
     }
 }
@@ -71,7 +71,7 @@ async fn only_an_answer_from_etcd_makes_up_for_a_request_that_was_dropped() {
 async fn a_watch_that_does_not_begin_is_an_unanswered_request() {
     let mut client = Client::new();
     drop(client.send(WATCH));
-    sleep(PATIENCE).await;
+    sleep(REPLY_TIMEOUT).await;
     assert_eq!(client.ask(LEASE, 200), 2);
 }
 
@@ -89,7 +89,7 @@ async fn answers_on_another_connection_do_not_hide_a_silent_one() {
 async fn a_replaced_connection_ends_with_its_last_request_and_its_failure_does_not_count() {
     let mut client = Client::new();
     let old = client.send(LEASE);
-    sleep(PATIENCE).await;
+    sleep(REPLY_TIMEOUT).await;
     assert_eq!(client.ask(LEASE, 200), 2);
     assert_eq!(Arc::strong_count(&old.connection), 1);
     sleep(SECOND * 60).await;

@@ -59,7 +59,8 @@ fn a_holder_whose_clock_was_ahead_delays_the_proof_by_seconds_only() {
 
 #[test]
 fn a_lease_without_its_times_proves_nothing() {
-    let (mut unknown, mut never) = (renewed(), renewed());
+    let mut unknown = renewed();
+    let mut never = renewed();
     unknown.metadata.written = None;
     never.spec.renew_time = None;
     for lease in [unknown, never] {

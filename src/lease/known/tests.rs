@@ -14,12 +14,12 @@ use crate::lease::{
 impl Known {
     /// Whether there is anything to [forget](Self::forget_times).
     pub(crate) fn has_times(&self) -> bool {
-        (self.learned, self.clocks_count) != (None, true)
+        (self.learned, self.trusts_clocks) != (None, true)
     }
 
     /// Forgets what matters only if replies have the server's time.
     pub(crate) fn forget_times(&mut self) {
-        (self.learned, self.clocks_count) = (None, true);
+        (self.learned, self.trusts_clocks) = (None, true);
     }
 }
 

@@ -1,27 +1,23 @@
 //! One call of `lead`, from its first request to its release.
 //!
-//! The request loop does the same as `LeaseLockService::ask`, one step at a time, and calls the same production code for each step.
-//! After an answer, the contender does the same as `election/instance.rs` and `renewal.rs`.
+//! The request loop mirrors `LeaseLockService::run_steps`, one step at a time, and calls the same production code for each step.
+//! `docs/dev/proof.md` lists the branches that it lacks. After an answer, a contender acts as `election::Instance` does.
 
 use super::{
+    bounds::{Bounds, Candidate},
     rules::Rule,
     search::Part,
     server::{Reply, Request},
-    world::{Bounds, Candidate, NO_REVIVAL, PROOF, Stop, World, new_known, ttl},
+    world::{NO_REVIVAL, PROOF, Stop, World, new_known, ttl},
 };
 use crate::{
-    lease::{
-        known::{InstanceState, Step},
-        time::micro_time,
-        wire::Lease,
-        write,
-    },
+    lease::{instance::InstanceState, known::Step, time::micro_time, wire::Lease, write},
     lock::{FencingToken, Grant, InstanceId, LockError, Moment, NotHeld, Operation},
 };
 
 /// The next action of a contender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum Intent {
     Acquire,
     Renew,
     /// Renew with a TTL of 1 s.
@@ -38,13 +34,13 @@ pub(super) struct Contender {
     pub(super) own: InstanceState,
     pub(super) call: Option<Call>,
     pub(super) guard: Option<Guard>,
-    /// It only releases from now on.
+    /// Whether the contender has given up, so that its only remaining action is the release.
     pub(super) leaving: bool,
-    /// How many writes it may still send.
+    /// How many writes the contender may still send.
     pub(super) writes: u8,
     releases: bool,
     holds: bool,
-    /// How often it has released. `left` has the writer ids of these releases.
+    /// How often the contender has released. `left` has the writer ids of these releases.
     lives: u8,
     pub(super) left: Vec<String>,
 }
@@ -98,9 +94,9 @@ impl Contender {
         self.guard.and_then(|guard| guard.token)
     }
 
-    pub(super) fn wishes(&self, valid: bool, raw: bool, faults: u8) -> Vec<Wish> {
-        use Wish::{Acquire, Hold, Leave, Renew, Shorten};
-        let mut wishes = match (&self.call, &self.guard) {
+    pub(super) fn intents(&self, valid: bool, raw: bool, faults: u8) -> Vec<Intent> {
+        use Intent::{Acquire, Hold, Leave, Renew, Shorten};
+        let mut intents = match (&self.call, &self.guard) {
             (Some(_), _) => vec![],
             _ if self.leaving || self.writes == 0 => vec![],
             (None, None) => vec![Acquire],
@@ -115,29 +111,31 @@ impl Contender {
         let may_drop = self.call.is_none() || (faults > 0 && !self.leaving);
         let may_leave =
             may_drop && (self.leaving || (self.releases && !self.own.is_forgettable(Moment::ORIGIN, 0)));
-        wishes.extend(may_leave.then_some(Leave));
-        wishes
+        if may_leave {
+            intents.push(Leave);
+        }
+        intents
     }
 }
 
 impl World {
-    pub(super) fn ask(&mut self, n: usize, wish: Wish) -> Result<(), Stop> {
+    pub(super) fn ask(&mut self, n: usize, intent: Intent) -> Result<(), Stop> {
         let releases = !self.is_off(Rule::DropReleases);
-        let what = match wish {
-            Wish::Acquire => "asks for the lock",
-            Wish::Renew => "renews",
-            Wish::Shorten => "renews with a TTL of 1 s",
-            Wish::Hold => "begins a minimum hold",
-            Wish::Leave if releases => "gives up and begins the release",
-            Wish::Leave => "gives up without a release",
+        let what = match intent {
+            Intent::Acquire => "asks for the lock",
+            Intent::Renew => "renews",
+            Intent::Shorten => "renews with a TTL of 1 s",
+            Intent::Hold => "begins a minimum hold",
+            Intent::Leave if releases => "gives up and begins the release",
+            Intent::Leave => "gives up without a release",
         };
-        self.say(|| format!("{} {what}", self.name(n)));
-        let operation = match wish {
-            Wish::Acquire => Operation::Acquire,
-            Wish::Renew | Wish::Shorten | Wish::Hold => Operation::Renew,
-            Wish::Leave => Operation::Release,
+        self.trace(|| format!("{} {what}", self.name(n)));
+        let operation = match intent {
+            Intent::Acquire => Operation::Acquire,
+            Intent::Renew | Intent::Shorten | Intent::Hold => Operation::Renew,
+            Intent::Leave => Operation::Release,
         };
-        if wish == Wish::Leave {
+        if intent == Intent::Leave {
             self.faults -= u8::from(self.contenders[n].call.is_some());
             self.end_call(n);
             if !releases {
@@ -147,7 +145,7 @@ impl World {
             }
         }
         if self.bounds.holds {
-            self.set_hints(n, wish);
+            self.set_hints(n, intent);
         }
         if operation == Operation::Release {
             let process = self.contenders[n].process;
@@ -157,10 +155,11 @@ impl World {
         let keeps_guard = self.is_off(Rule::ReleaseAfterWork);
         let contender = &mut *self.contenders[n];
         let before = contender.own.grant.clone();
-        contender
-            .own
-            .begin(operation, Some(ttl(if wish == Wish::Shorten { 1 } else { 3 })));
-        if wish == Wish::Leave {
+        contender.own.begin(
+            operation,
+            Some(ttl(if intent == Intent::Shorten { 1 } else { 3 })),
+        );
+        if intent == Intent::Leave {
             contender.leaving = true;
             if !keeps_guard {
                 contender.guard = contender.guard.map(|guard| Guard { ended: true, ..guard });
@@ -173,11 +172,11 @@ impl World {
             operation,
             is_fresh: false,
         });
-        self.go_on(n)
+        self.step(n)
     }
 
     /// The next step of a call.
-    fn go_on(&mut self, n: usize) -> Result<(), Stop> {
+    fn step(&mut self, n: usize) -> Result<(), Stop> {
         self.break_before_deciding(n);
         let contender = &self.contenders[n];
         let (now, wall) = (self.now(contender.process), self.wall(contender.process));
@@ -188,12 +187,12 @@ impl World {
         match known.decide(now, wall, &contender.own, operation, is_fresh) {
             Step::Read => self.send(n, Request::Get),
             Step::Create => {
-                self.say(|| format!("{} creates a free Lease", self.name(n)));
+                self.trace(|| format!("{} creates a free Lease", self.name(n)));
                 let lease = write::free("orders", "ns", known.stream(), wall);
                 self.send(n, Request::Create(Part::new(lease)))
             }
             Step::Write(mut write) => {
-                self.say(|| {
+                self.trace(|| {
                     format!(
                         "{} sends a write based on version {}",
                         self.name(n),
@@ -201,10 +200,8 @@ impl World {
                     )
                 });
                 let one_renew_time = self.is_off(Rule::OwnRenewTime);
-                let (no_limit, no_shorter) = (
-                    self.is_off(Rule::LateRenewalGrantsNothing),
-                    self.is_off(Rule::ShorterTtlCountsAtOnce),
-                );
+                let no_limit = self.is_off(Rule::LateRenewalGrantsNothing);
+                let no_shorter = self.is_off(Rule::ShorterTtlCountsAtOnce);
                 let raw = self.bounds.raw;
                 let contender = &mut *self.contenders[n];
                 if operation != Operation::Release {
@@ -222,7 +219,10 @@ impl World {
                     contender.own.grant = before;
                 }
                 // A program that calls the lock service itself must apply a shorter TTL as soon as it calls.
-                if let (true, Some(guard), Some(grant)) = (raw, &mut contender.guard, &contender.own.grant) {
+                if raw
+                    && let Some(guard) = &mut contender.guard
+                    && let Some(grant) = &contender.own.grant
+                {
                     guard.until = guard.until.min(grant.valid_until);
                 }
                 let mut body = write.body;
@@ -238,6 +238,7 @@ impl World {
         }
     }
 
+    /// Alters the input of `Known::decide` to simulate a rule that is switched off.
     fn break_before_deciding(&mut self, n: usize) {
         let is_release = self.contenders[n]
             .call
@@ -263,7 +264,7 @@ impl World {
         let message = self.messages.remove(at);
         let n = message.from;
         let process = self.contenders[n].process;
-        // Nobody waits for the other copies any more.
+        // The first reply wins, so the call no longer waits for its other attempts.
         self.messages
             .iter_mut()
             .filter(|other| other.from == n)
@@ -292,7 +293,7 @@ impl World {
         if let Some(call) = &mut self.contenders[n].call {
             call.is_fresh = is_fresh;
         }
-        self.go_on(n)
+        self.step(n)
     }
 
     /// Drops a call. Its requests may still arrive.
@@ -312,12 +313,12 @@ impl World {
             Ok(Some(grant)) => self.granted(n, now, grant),
             Ok(None) => {
                 self.reached.push("a release");
-                self.say(|| format!("{} has released the lock", self.name(n)));
+                self.trace(|| format!("{} has released the lock", self.name(n)));
                 self.left(n);
                 Ok(())
             }
             Err(error) if error.is_definite() => {
-                self.say(|| format!("{} is told: {}", self.name(n), brief(&error)));
+                self.trace(|| format!("{} is told: {}", self.name(n), brief(&error)));
                 let contender = &mut *self.contenders[n];
                 let was_valid = contender.is_valid(now);
                 if let Some(guard) = &mut contender.guard {
@@ -342,7 +343,7 @@ impl World {
         }
         let until = grant.valid_until.since_origin().as_millis() - 1_000_000;
         let token = grant.token.map_or(0, FencingToken::get);
-        self.say(|| {
+        self.trace(|| {
             format!(
                 "{} holds the lock with token {token} until its clock shows {until} ms",
                 self.name(n)
@@ -355,8 +356,9 @@ impl World {
             .any(|(other, c)| other != n && c.guard.is_some());
         // A crash leaves no guard behind.
         let follows_crash = self.bounds.crashes && n != 0;
-        self.reached
-            .extend((others || follows_crash).then_some("a second leader"));
+        if others || follows_crash {
+            self.reached.push("a second leader");
+        }
         let raw = self.bounds.raw;
         let contender = &mut *self.contenders[n];
         contender.own.grant = Some(grant.clone());
@@ -388,7 +390,8 @@ impl World {
         contender.left.push(contender.own.writer.clone());
         contender.lives += 1;
         let times = contender.lives;
-        (contender.leaving, contender.call) = (false, None);
+        contender.leaving = false;
+        contender.call = None;
         let id = contender.own.id.clone();
         let mut next = id.clone();
         if !raw {

@@ -8,7 +8,7 @@ use super::{
     server::{Reply, Request, wall},
     world::{World, new_known},
 };
-use crate::lease::{known::InstanceState, wire::Lease, write::release_after_crash};
+use crate::lease::{instance::InstanceState, wire::Lease, write::release_after_crash};
 
 /// The hash of the container that crashes.
 pub(super) const CONTAINER: &str = "first";
@@ -36,19 +36,20 @@ impl World {
                 } else {
                     "applies"
                 };
-                self.say(|| format!("the server {verb} the operator's release"));
+                self.trace(|| format!("the server {verb} the operator's release"));
                 Crash::Happened
             }
         });
     }
 
     fn restart(&mut self) -> Crash {
-        self.say(|| format!("{} crashes, and restarts with the same id", self.name(0)));
+        self.trace(|| format!("{} crashes, and restarts with the same id", self.name(0)));
         self.end_call(0);
         let contender = &mut *self.contenders[0];
         contender.own = InstanceState::new(contender.own.id.clone(), "restarted".to_owned());
         contender.own.container = Some("second".into());
-        (contender.guard, contender.writes) = (None, 1);
+        contender.guard = None;
+        contender.writes = 1;
         self.known[contender.process] = new_known();
         Crash::Happened
     }
@@ -59,7 +60,7 @@ impl World {
         let container = if by_name { lease.container()? } else { CONTAINER };
         let mut release =
             release_after_crash(lease, container, "Error", wall(Duration::from_millis(self.time)))?;
-        self.say(|| {
+        self.trace(|| {
             format!(
                 "the operator sends a release based on version {}",
                 lease.version()

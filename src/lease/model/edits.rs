@@ -37,7 +37,8 @@ impl World {
         };
         let time = std::time::Duration::from_millis(self.time);
         let mut lease = Lease::clone(&found);
-        let (spec, annotations) = (&mut lease.spec, &mut lease.metadata.annotations);
+        let spec = &mut lease.spec;
+        let annotations = &mut lease.metadata.annotations;
         let what = match edit {
             Edit::Label => {
                 let time = time.as_millis().to_string();
@@ -61,7 +62,7 @@ impl World {
             }
             Edit::Delete => "deletes the Lease",
         };
-        self.say(|| format!("somebody {what}"));
+        self.trace(|| format!("somebody {what}"));
         if let Some(holder) = found.holder_who_may_act() {
             let from = self.hidden_from(edit, holder, &found, &lease);
             if edit == Edit::Delete || !from.is_empty() {
@@ -107,7 +108,7 @@ impl World {
 /// Makes a holder that another tool removed look as if it had released.
 pub(super) fn forgive_wiping(lease: &mut Lease) {
     let is_wiped = lease.holder().is_empty();
-    if let Some(term) = lease.metadata.annotations.term.as_mut().filter(|_| is_wiped) {
+    if is_wiped && let Some(term) = &mut lease.metadata.annotations.term {
         term.released = true;
     }
 }

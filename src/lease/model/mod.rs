@@ -6,8 +6,9 @@
 //! | file | what it does |
 //! |---|---|
 //! | `server` | the API server, compared with a real one |
+//! | `bounds` | the parameters of a search |
 //! | `world` | the whole state of the simulation, and everything that can happen next |
-//! | `contender` | one call of `lead`, from its first request to its release, and the request loop of `LeaseLockService::ask` |
+//! | `contender` | one call of `lead`, from its first request to its release, and the request loop of `LeaseLockService::run_steps` |
 //! | `edits` | edits of the Lease by other people and tools |
 //! | `crash` | a holder's crash, and the operator's release |
 //! | `hold` | a minimum hold, and a pause that takes the lock from it |
@@ -18,6 +19,7 @@
 //!
 //! `docs/dev/proof.md` says what this proves.
 
+mod bounds;
 mod contender;
 mod crash;
 mod edits;

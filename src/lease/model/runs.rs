@@ -3,10 +3,11 @@
 use std::{rc::Rc, time::Instant};
 
 use super::{
+    bounds::{Bounds, Candidate, Clocks, FAST, SLOW},
     edits::EDITS,
     rules::Rule,
     search::search,
-    world::{Bounds, Candidate, Clocks, FAST, FREE, NO_REVIVAL, ONE_LEADER, PROOF, SLOW, TOKENS},
+    world::{FREE, NO_REVIVAL, ONE_LEADER, PROOF, TOKENS},
 };
 
 pub(super) fn writes(process: usize, writes: u8) -> Candidate {

@@ -8,7 +8,10 @@ use std::{
     rc::Rc,
 };
 
-use super::world::{Action, Bounds, Stop, World};
+use super::{
+    bounds::Bounds,
+    world::{Action, Stop, World},
+};
 
 /// A part of the world. It is copied only when it changes. Parts are compared by a digest of their `Debug` text, so production
 /// types need neither `Hash` nor `Eq`.

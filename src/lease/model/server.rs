@@ -23,7 +23,7 @@ pub(super) enum Request {
 
 #[derive(Debug, Clone)]
 pub(super) enum Reply {
-    /// With the `Date` header.
+    /// The stored Lease, and the reply's `Date` header.
     Lease(Part<Lease>, SystemTime),
     Missing,
     Conflict,
@@ -136,7 +136,10 @@ impl Server {
     }
 
     fn check_token(&mut self, lease: &Lease) {
-        let Some(token) = lease.shown_token().filter(|_| !lease.holder().is_empty()) else {
+        if lease.holder().is_empty() {
+            return;
+        }
+        let Some(token) = lease.shown_token() else {
             return;
         };
         let (uid, transitions, last) = &self.acquisition;

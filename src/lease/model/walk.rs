@@ -3,11 +3,12 @@
 use std::rc::Rc;
 
 use super::{
-    contender::Wish,
+    bounds::{Bounds, Clocks, FAST, SLOW},
+    contender::Intent,
     edits::EDITS,
     runs::writes,
     search::Part,
-    world::{Action, Bounds, Clocks, FAST, SLOW, SOMEBODY, Stop, World},
+    world::{Action, SOMEBODY, Stop, World},
 };
 
 const WALKS: u64 = 4_000;
@@ -63,19 +64,19 @@ impl World {
             4 if random.one_in(10) => Action::Pass(3000),
             5..9 => {
                 let valid = contender.is_valid(self.now(contender.process));
-                let wishes = contender.wishes(valid, self.bounds.raw, 1);
-                let wish = *wishes.get(random.below(wishes.len().max(1)))?;
-                if wish == Wish::Leave && !contender.leaving && !random.one_in(6) {
+                let intents = contender.intents(valid, self.bounds.raw, 1);
+                let intent = *intents.get(random.below(intents.len().max(1)))?;
+                if intent == Intent::Leave && !contender.leaving && !random.one_in(6) {
                     return None;
                 }
-                Action::Ask(n, wish)
+                Action::Ask(n, intent)
             }
             9 if contender.call.is_some() && random.one_in(3) => Action::Fail(n),
             10..18 if !self.messages.is_empty() => {
                 let at = random.below(self.messages.len());
                 match &self.messages[at].reply {
                     Some(_) => Action::Deliver(at),
-                    None if self.messages[at].awaited && random.one_in(6) => Action::Copy(at),
+                    None if self.messages[at].awaited && random.one_in(6) => Action::Hedge(at),
                     None => Action::Serve(at),
                 }
             }
@@ -86,7 +87,7 @@ impl World {
                 } else {
                     random.below(last + 1)
                 };
-                Action::Hear(random.below(self.known.len()), version)
+                Action::WatchEvent(random.below(self.known.len()), version)
             }
             19 if edits && random.one_in(8) && self.server.lease.is_some() => {
                 Action::Edit(EDITS[random.below(EDITS.len())])
@@ -112,19 +113,19 @@ impl World {
                 let contender = &self.contenders[n];
                 let now = self.now(contender.process);
                 let known = &self.known[contender.process];
-                let wish = match contender.guard {
-                    _ if contender.leaving => Wish::Leave,
+                let intent = match contender.guard {
+                    _ if contender.leaving => Intent::Leave,
                     Some(guard) if contender.is_valid(now) => {
                         if guard.until.since(now).as_millis() > 1700 {
                             continue;
                         }
-                        Wish::Renew
+                        Intent::Renew
                     }
-                    Some(_) if !self.bounds.raw => Wish::Leave,
-                    _ if known.may_change(&contender.own.id, false) <= now => Wish::Acquire,
+                    Some(_) if !self.bounds.raw => Intent::Leave,
+                    _ if known.may_change(&contender.own.id, false) <= now => Intent::Acquire,
                     _ => continue,
                 };
-                self.ask(n, wish)?;
+                self.ask(n, intent)?;
                 self.answer_all()?;
             }
         }
@@ -156,22 +157,26 @@ fn walk(bounds: &Rc<Bounds>, seed: u64, log: bool) -> (World, Result<(), Stop>) 
     (world, end)
 }
 
-#[test]
-fn random_schedules_break_nothing() {
-    let walks = std::env::var("WALKS").map_or(WALKS, |walks| walks.parse().unwrap());
-    let mut with_two_leaders = 0;
-    for seed in 1..=walks {
-        let bounds = Rc::new(bounds(seed));
-        let (world, end) = walk(&bounds, seed, false);
-        with_two_leaders += u64::from(world.reached.contains(&"a second leader"));
-        if let Err(Stop::Broken(property)) = end {
-            let (world, _) = walk(&bounds, seed, true);
-            let log = world.log.unwrap_or_default().into_inner();
-            panic!("walk {seed} breaks \"{property}\":\n{}", log.join("\n"));
+mod long {
+    use super::*;
+
+    #[test]
+    fn random_schedules_break_nothing() {
+        let walks = std::env::var("WALKS").map_or(WALKS, |walks| walks.parse().unwrap());
+        let mut with_two_leaders = 0;
+        for seed in 1..=walks {
+            let bounds = Rc::new(bounds(seed));
+            let (world, end) = walk(&bounds, seed, false);
+            with_two_leaders += u64::from(world.reached.contains(&"a second leader"));
+            if let Err(Stop::Broken(property)) = end {
+                let (world, _) = walk(&bounds, seed, true);
+                let log = world.log.unwrap_or_default().into_inner();
+                panic!("walk {seed} breaks \"{property}\":\n{}", log.join("\n"));
+            }
         }
+        assert!(
+            with_two_leaders > walks / 2,
+            "only {with_two_leaders} schedules have a second leader"
+        );
     }
-    assert!(
-        with_two_leaders > walks / 2,
-        "only {with_two_leaders} schedules have a second leader"
-    );
 }

@@ -8,7 +8,8 @@ use std::{
 };
 
 use super::{
-    contender::{Contender, Wish},
+    bounds::{Bounds, Clocks},
+    contender::{Contender, Intent},
     crash::{CONTAINER, Crash},
     edits::{Edit, Hidden},
     rules::Rule,
@@ -28,82 +29,20 @@ pub(super) const PROOF: &str =
 pub(super) const SOMEBODY: &str = "without further faults, somebody leads soon";
 pub(super) const NO_REVIVAL: &str = "a leadership that has ended stays ended";
 
-/// A process: its clocks, and the API server that it talks to.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Clocks {
-    /// Milliseconds that its clock counts in a second.
-    pub(super) rate: u64,
-    /// The same for its wall clock.
-    pub(super) wall_rate: u64,
-    /// Milliseconds by which its wall clock is ahead.
-    pub(super) wall_ahead: u64,
-    /// Milliseconds by which its API server's clock is ahead. `None` if the replies have no `Date` header.
-    pub(super) server_ahead: Option<u64>,
-}
-
-pub(super) const SLOW: Clocks = Clocks {
-    rate: 950,
-    wall_rate: 1000,
-    wall_ahead: 0,
-    server_ahead: None,
-};
-pub(super) const FAST: Clocks = Clocks { rate: 1050, ..SLOW };
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Candidate {
-    pub(super) process: usize,
-    /// How many writes it may send, apart from releases.
-    pub(super) writes: u8,
-    pub(super) releases: bool,
-}
-
-/// The contenders of a schedule, and how much may go wrong.
-#[derive(Debug, Clone)]
-#[allow(clippy::struct_excessive_bools)]
-pub(super) struct Bounds {
-    pub(super) name: &'static str,
-    pub(super) processes: Vec<Clocks>,
-    pub(super) contenders: Vec<Candidate>,
-    /// Whether contenders call the lock service themselves, and always use the same id. Programs with their own elector do that.
-    pub(super) raw: bool,
-    /// Whether all contenders use the same id.
-    pub(super) one_id: bool,
-    /// Whether the first contender leads at the beginning, and the others have seen it.
-    pub(super) led: bool,
-    pub(super) seen: bool,
-    /// How far time moves in one step, in milliseconds.
-    pub(super) tick: u64,
-    pub(super) end: u64,
-    /// How many requests may be copied, and calls may fail. The requests of a failed call may arrive later, or never.
-    pub(super) faults: u8,
-    /// How many versions the watch may deliver. They may be new or old.
-    pub(super) watch_events: u8,
-    pub(super) edits: u8,
-    pub(super) editor: &'static [Edit],
-    /// Whether reads and conflicts take time too. A complete search does not need that, because a call learns nothing while it
-    /// waits for them.
-    pub(super) slow_reads: bool,
-    /// Whether the first contender may crash.
-    pub(super) crashes: bool,
-    /// Whether the first contender may begin a minimum hold, and the last one is a pause.
-    pub(super) holds: bool,
-    pub(super) off: Option<Rule>,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Pass(u64),
-    Ask(usize, Wish),
+    Ask(usize, Intent),
     /// The server handles a request.
     Serve(usize),
     /// A request is sent once more.
-    Copy(usize),
+    Hedge(usize),
     /// A reply arrives.
     Deliver(usize),
     /// A contender's call fails: no reply in time, or an error.
     Fail(usize),
     /// The watch delivers a version to a process.
-    Hear(usize, usize),
+    WatchEvent(usize, usize),
     Edit(Edit),
     /// The next step of the [`Crash`].
     Crash,
@@ -113,7 +52,7 @@ pub(super) enum Action {
 pub(super) enum Stop {
     /// The schedule exceeds the bounds, so the search ignores it.
     OutOfBounds,
-    /// It breaks this property.
+    /// The schedule violates this property.
     Broken(&'static str),
 }
 
@@ -184,7 +123,7 @@ impl World {
         world.contenders[0].own.container = bounds.crashes.then(|| CONTAINER.into());
         if bounds.led {
             world.contenders[0].writes += 1;
-            world.ask(0, Wish::Acquire).unwrap();
+            world.ask(0, Intent::Acquire).unwrap();
             world.answer_all().unwrap();
         }
         if bounds.led && bounds.seen {
@@ -219,19 +158,19 @@ impl World {
                 continue;
             }
             actions.push(Action::Serve(at));
-            let copies = self
+            let in_flight = self
                 .messages
                 .iter()
                 .filter(|other| other.from == message.from)
                 .count();
-            if self.faults > 0 && message.awaited && copies < 3 {
-                actions.push(Action::Copy(at));
+            if self.faults > 0 && message.awaited && in_flight < 3 {
+                actions.push(Action::Hedge(at));
             }
         }
         for (at, contender) in self.contenders.iter().enumerate() {
             let valid = contender.is_valid(self.now(contender.process));
-            let wishes = contender.wishes(valid, self.bounds.raw, self.faults);
-            actions.extend(wishes.into_iter().map(|wish| Action::Ask(at, wish)));
+            let intents = contender.intents(valid, self.bounds.raw, self.faults);
+            actions.extend(intents.into_iter().map(|intent| Action::Ask(at, intent)));
             if self.faults > 0 && contender.call.is_some() {
                 actions.push(Action::Fail(at));
             }
@@ -239,12 +178,14 @@ impl World {
         if self.watch_events > 0 {
             let versions = 0..self.server.history.len();
             let all = (0..self.known.len()).flat_map(|process| versions.clone().map(move |v| (process, v)));
-            actions.extend(all.map(|(process, version)| Action::Hear(process, version)));
+            actions.extend(all.map(|(process, version)| Action::WatchEvent(process, version)));
         }
         if self.edits > 0 && self.server.lease.is_some() {
             actions.extend(self.bounds.editor.iter().map(|&edit| Action::Edit(edit)));
         }
-        actions.extend(self.crash.is_some().then_some(Action::Crash));
+        if self.crash.is_some() {
+            actions.push(Action::Crash);
+        }
         actions
     }
 
@@ -252,7 +193,7 @@ impl World {
         match action {
             Action::Pass(millis) => {
                 self.time += millis;
-                self.say(|| format!("{:?} passes", Duration::from_millis(millis)));
+                self.trace(|| format!("{:?} passes", Duration::from_millis(millis)));
                 for contender in &mut self.contenders {
                     let now = now(&self.bounds.processes[contender.process], self.time);
                     if contender.guard.is_some_and(|guard| !guard.ended)
@@ -263,28 +204,28 @@ impl World {
                     }
                 }
             }
-            Action::Ask(contender, wish) => self.ask(contender, wish)?,
+            Action::Ask(contender, intent) => self.ask(contender, intent)?,
             Action::Serve(at) => self.serve(at)?,
-            Action::Copy(at) => {
+            Action::Hedge(at) => {
                 self.faults -= 1;
-                let copy = self.messages[at].clone();
-                self.say(|| format!("{} sends it again", self.name(copy.from)));
-                self.messages.push(copy);
+                let hedge = self.messages[at].clone();
+                self.trace(|| format!("{} sends it again", self.name(hedge.from)));
+                self.messages.push(hedge);
             }
             Action::Deliver(at) => self.deliver(at)?,
             Action::Fail(at) => {
                 self.faults -= 1;
-                self.say(|| format!("{}'s call fails", self.name(at)));
+                self.trace(|| format!("{}'s call fails", self.name(at)));
                 self.end_call(at);
                 // A program may acquire again although its release has failed.
                 let raw = self.bounds.raw;
                 self.contenders[at].leaving &= !raw;
             }
-            Action::Hear(process, version) => {
+            Action::WatchEvent(process, version) => {
                 self.watch_events -= 1;
                 let version = self.server.history[version].clone();
                 let number = version.version();
-                self.say(|| format!("a watch brings {} version {number}", self.names(process)));
+                self.trace(|| format!("a watch brings {} version {number}", self.names(process)));
                 self.learn(process, &version, None);
             }
             Action::Crash => self.advance_crash(),
@@ -302,7 +243,7 @@ impl World {
         Ok(())
     }
 
-    /// Forgets everything that can no longer make a difference. So there are fewer different states.
+    /// Clears state that can no longer affect a schedule, so that the search merges equivalent states.
     fn forget(&mut self) {
         if self.watch_events == 0
             && !self.server.history.is_empty()
@@ -361,15 +302,17 @@ impl World {
             let late = if message.awaited { "" } else { " late" };
             match &reply {
                 Reply::Lease(..) => {
-                    self.say(|| {
+                    self.trace(|| {
                         format!(
                             "the server applies {from}'s write{late}: version {}",
                             self.server.version
                         )
                     });
-                    self.reached.extend((!message.awaited).then_some("a late write"));
+                    if !message.awaited {
+                        self.reached.push("a late write");
+                    }
                 }
-                _ => self.say(|| format!("the server refuses {from}'s write{late}")),
+                _ => self.trace(|| format!("the server refuses {from}'s write{late}")),
             }
         }
         let is_conflict = matches!(reply, Reply::Conflict);
@@ -402,13 +345,13 @@ impl World {
             super::edits::forgive_wiping(&mut lease);
         }
         let has_date = self.bounds.processes[process].server_ahead.is_some();
-        let date = date.filter(|_| has_date).map(|date| {
-            if self.is_off(Rule::NodeClocksProveNothing) {
-                wall
-            } else {
-                date
-            }
-        });
+        let date = if !has_date {
+            None
+        } else if date.is_some() && self.is_off(Rule::NodeClocksProveNothing) {
+            Some(wall)
+        } else {
+            date
+        };
         let wall = match date {
             Some(date) if self.is_off(Rule::ServerClockProvesNothing) => date,
             _ => wall,
@@ -446,7 +389,7 @@ impl World {
         self.bounds.off == Some(rule)
     }
 
-    pub(super) fn say(&self, what: impl FnOnce() -> String) {
+    pub(super) fn trace(&self, what: impl FnOnce() -> String) {
         if let Some(log) = &self.log {
             log.borrow_mut().push(what());
         }

@@ -67,7 +67,8 @@ async fn a_slow_webhook_causes_few_new_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_is_behind_with_its_queue_causes_few_new_connections() {
-    let (a, began) = (Process::new(&Server::new(), "a"), Instant::now());
+    let a = Process::new(&Server::new(), "a");
+    let began = Instant::now();
     let names: Vec<_> = (0..60).map(|n| format!("s{n}")).collect();
     // It answers two requests a second.
     let mut queued = 0;

@@ -109,7 +109,8 @@ async fn a_pause_on_the_other_lease_keeps_out_work_but_no_second_pause() {
 #[tokio::test(start_paused = true)]
 async fn only_a_denial_excuses_the_read_of_the_other_lease() {
     for (code, leads) in [(403, true), (503, false)] {
-        let (a, mut reads) = (Process::with_naming(&Server::new(), "a", Naming::Exact), 0..);
+        let a = Process::with_naming(&Server::new(), "a", Naming::Exact);
+        let mut reads = 0..;
         a.disturb(move |sent| {
             (sent.verb == "get" && reads.next() == Some(1)).then_some(Fault::Refuse(code, 0))
         });

@@ -83,7 +83,8 @@ impl Process {
     pub(super) fn with_naming(server: &Server, id: &str, naming: Naming) -> Self {
         let network = Arc::<Mutex<Network>>::default();
         let clients = std::array::from_fn(|_| {
-            let (server, network) = (server.clone(), Arc::clone(&network));
+            let server = server.clone();
+            let network = Arc::clone(&network);
             let pool = Arc::new(Mutex::new(Pool::new()));
             let send = move |request| send(server.clone(), Arc::clone(&network), Arc::clone(&pool), request);
             kube::Client::new(tower::service_fn(send), "ns")
@@ -182,10 +183,8 @@ async fn send(
     });
     let (head, body) = request.into_parts();
     let body: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap_or_default();
-    let (last, query) = (
-        head.uri.path().rsplit('/').next().unwrap(),
-        head.uri.query().unwrap_or_default(),
-    );
+    let last = head.uri.path().rsplit('/').next().unwrap();
+    let query = head.uri.query().unwrap_or_default();
     let name = body["metadata"]["name"].as_str().unwrap_or(last).to_owned();
     let verb = match head.method.as_str() {
         "PUT" => "update",
@@ -203,7 +202,9 @@ async fn send(
     lock(&network).sent.push(sent);
     let fault = lock(&network).faults.as_mut().and_then(|faults| faults(sent));
     let is_cut = move || sent.connection < lock(&network).cut;
-    let (mut late, mut slow, mut reply) = (0, 0, Response::builder());
+    let mut late = 0;
+    let mut slow = 0;
+    let mut reply = Response::builder();
     match fault {
         Some(Fault::Late(seconds) | Fault::FailAfter(_, seconds)) => late = seconds,
         Some(Fault::SlowBody(seconds)) => slow = seconds,

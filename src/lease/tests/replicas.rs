@@ -90,7 +90,9 @@ struct Stage {
 impl Stage {
     fn start_replica(&self) {
         let process = Process::new(&self.server, "replica");
-        let (story, board, began) = (self.story.clone(), Arc::clone(&self.board), self.began);
+        let story = self.story.clone();
+        let board = Arc::clone(&self.board);
+        let began = self.began;
         process.disturb(move |sent| {
             let mut board = lock(&board);
             board.requests += 1;
@@ -99,9 +101,11 @@ impl Stage {
                 _ => story.fault(board.requests, sent.at - began),
             })
         });
-        let (elector, stop) = (LeaderElector::new(process.locks), CancellationToken::new());
+        let elector = LeaderElector::new(process.locks);
+        let stop = CancellationToken::new();
         for (n, ttl) in (0..self.story.streams).zip(self.story.ttls.iter().cycle()) {
-            let (name, board) = (format!("s{n}"), Arc::clone(&self.board));
+            let name = format!("s{n}");
+            let board = Arc::clone(&self.board);
             lock(&board).wanted.entry(name.clone()).or_insert(began);
             let elector = elector.clone().ttl(Ttl::new(*ttl).unwrap());
             lock(&self.tasks).spawn(compete(

@@ -29,14 +29,15 @@ async fn streams_that_were_only_asked_about_are_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_failed_is_sent_again_while_another_has_no_reply() {
-    let (a, mut faults) = (process(), [SILENT, UNAVAILABLE, UNAVAILABLE].into_iter());
+async fn a_hedge_that_failed_is_sent_again_while_another_has_no_reply() {
+    let a = process();
+    let mut faults = [SILENT, UNAVAILABLE, UNAVAILABLE].into_iter();
     a.disturb(move |sent| (sent.verb == "get").then(|| faults.next()?)?);
     a.acquire("orders", 6).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_fails_again_and_again_does_not_keep_the_last_connection_unused() {
+async fn a_hedge_that_fails_again_and_again_does_not_keep_the_last_connection_unused() {
     let a = process();
     a.disturb(|sent| [SILENT, UNAVAILABLE, None][sent.connection.min(2)]);
     a.acquire("orders", 6).await.unwrap();
@@ -45,20 +46,21 @@ async fn a_copy_that_fails_again_and_again_does_not_keep_the_last_connection_unu
 #[tokio::test(start_paused = true)]
 async fn after_a_failure_the_next_call_uses_another_connection() {
     let a = process();
-    a.disturb(|sent| UNAVAILABLE.filter(|_| sent.connection == 0));
+    a.disturb(|sent| if sent.connection == 0 { UNAVAILABLE } else { None });
     assert!(!a.acquire("orders", 15).await.unwrap_err().is_definite());
     a.acquire("orders", 15).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_does_not_answer_gets_each_renewal_but_few_copies() {
-    let (a, names) = (process(), (0..40).map(|n| format!("s{n}")).collect::<Vec<_>>());
+async fn a_server_that_does_not_answer_gets_each_renewal_but_few_hedges() {
+    let a = process();
+    let names = (0..40).map(|n| format!("s{n}")).collect::<Vec<_>>();
     try_join_all(names.iter().map(|name| a.acquire(name, 60)))
         .await
         .unwrap();
-    // A copy is due after 10 s.
+    // A hedge is due after 10 s.
     let end = Instant::now() + SECOND * 15;
-    a.disturb(move |sent| SILENT.filter(|_| sent.at < end));
+    a.disturb(move |sent| if sent.at < end { SILENT } else { None });
     try_join_all(names.iter().map(|name| a.renew(name, 60)))
         .await
         .unwrap();
@@ -75,7 +77,8 @@ async fn requests_obey_retry_after_and_nothing_is_listed_again() {
         ("update", 1),
         ("update", 2),
     ] {
-        let (a, mut numbers) = (process(), 0..);
+        let a = process();
+        let mut numbers = 0..;
         a.disturb(move |sent| {
             (sent.verb == verb && numbers.next() == Some(nth)).then_some(Fault::Refuse(429, 3))
         });
@@ -90,7 +93,8 @@ async fn requests_obey_retry_after_and_nothing_is_listed_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_pause_fails_a_call_at_once_and_delays_no_other_stream() {
-    let (a, began) = (process(), Instant::now());
+    let a = process();
+    let began = Instant::now();
     a.fail("get", 1, Fault::Refuse(429, 60));
     for reason in ["429", "Retry-After"] {
         let error = a.acquire("other", 30).await.unwrap_err();
@@ -142,7 +146,8 @@ async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
 
 #[tokio::test(start_paused = true)]
 async fn work_does_not_begin_on_a_grant_that_a_stall_has_nearly_used_up() {
-    let (a, mut first) = (process(), Some(SECOND * 23 / 2));
+    let a = process();
+    let mut first = Some(SECOND * 23 / 2);
     a.disturb(move |sent| (sent.verb == "update").then(|| Fault::Queued(first.take().unwrap_or(SECOND * 3))));
     let leadership = a.lead(15).await.unwrap();
     sleep(SECOND * 60).await;
@@ -161,7 +166,7 @@ async fn slow_writes_repeat_an_acquisition_only_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_error_of_a_dead_webhook_is_reported_although_later_copies_have_no_answer_yet() {
+async fn the_error_of_a_dead_webhook_is_reported_although_later_hedges_have_no_answer_yet() {
     let a = process();
     a.fail("update", 4, Fault::FailAfter(500, 10));
     let error = a.acquire("orders", 15).await.unwrap_err().to_string();

@@ -39,7 +39,8 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn new() -> Self {
         fastrand::seed(1);
-        let (clock, events) = (TokioClock::new(), watch::Sender::default());
+        let clock = TokioClock::new();
+        let events = watch::Sender::default();
         Self {
             clock,
             events,
@@ -78,10 +79,8 @@ impl Server {
         let version = |lease: &Value| lease["metadata"]["resourceVersion"].as_str().map(str::to_owned);
         match (verb, self.get(name)) {
             ("review", _) => {
-                let (verdicts, asked) = (
-                    self.verdicts.borrow(),
-                    &sent["spec"]["resourceAttributes"]["verb"],
-                );
+                let verdicts = self.verdicts.borrow();
+                let asked = &sent["spec"]["resourceAttributes"]["verb"];
                 let verdict = verdicts.iter().find(|(verb, _)| asked == verb);
                 let status = verdict.map_or(json!({"allowed": true}), |(_, status)| status.clone());
                 (201, json!({"status": status}))
@@ -98,13 +97,12 @@ impl Server {
 
     /// The page that the `query` asks for.
     pub(super) fn list(&self, query: &str) -> Value {
-        let (leases, first) = (lock(&self.leases), number(query, "continue=").unwrap_or(0));
+        let leases = lock(&self.leases);
+        let first = number(query, "continue=").unwrap_or(0);
         let end = first + number(query, "limit=").unwrap_or(leases.len());
         let items: Vec<_> = leases.values().take(end).skip(first).collect();
-        let (version, next) = (
-            self.events.borrow().len(),
-            (end < leases.len()).then(|| end.to_string()),
-        );
+        let version = self.events.borrow().len();
+        let next = (end < leases.len()).then(|| end.to_string());
         json!({"metadata": {"resourceVersion": version.to_string(), "continue": next}, "items": items})
     }
 

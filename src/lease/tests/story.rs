@@ -22,7 +22,7 @@ pub(super) struct Story {
     pub(super) plain_locks: usize,
     /// This long after the last outage, the replicas are replaced one by one.
     pub(super) rolling_update: Option<Duration>,
-    /// Once all streams are led again, requests take the second time, for the first.
+    /// The length of a latency spike, and the latency during it. The spike begins once all streams are led again.
     pub(super) spike: Option<(Duration, Duration)>,
     /// A leader that cannot renew stops and releases this long before its grant ends, as `run` and the clients of `serve` do.
     pub(super) grace_period: Duration,
@@ -33,9 +33,9 @@ pub(super) struct Outage {
     pub(super) kind: Kind,
     pub(super) begin: Duration,
     pub(super) end: Duration,
-    /// For how long requests are quick after it.
+    /// For how long requests are quick after the outage.
     pub(super) quick: Duration,
-    /// The least and the longest time of a request after that.
+    /// The range of latencies once `quick` has passed.
     pub(super) latency: (Duration, Duration),
 }
 
@@ -103,7 +103,7 @@ impl Story {
         }
     }
 
-    /// The same, but one of its outages is a slow spell.
+    /// Like [`random`](Self::random), but one of the outages is a slow spell.
     pub(super) fn with_slow_spell(seed: u64, longest: Duration) -> Self {
         let mut story = Self::random(seed, longest);
         let nth = usize::try_from(seed).unwrap() % story.outages.len();

@@ -30,7 +30,8 @@ async fn scenario_26_a_standby_notices_a_release_although_its_watches_end_fail_o
         let leadership = a.lead(HOUR).await.unwrap();
         let standby = b.lead(HOUR);
         sleep(SECOND * 100).await;
-        let (listed, read) = (b.sent("list").len(), b.sent("get").len());
+        let listed = b.sent("list").len();
+        let read = b.sent("get").len();
         assert!(
             lists.contains(&listed) && read <= 2,
             "{fault:?}: {listed} lists, {read} reads"
@@ -112,7 +113,8 @@ async fn scenario_07_of_two_replicas_with_the_same_name_only_one_leads() {
     let (server, a, _) = two();
     for twin in [&a, &Process::new(&server, "a")] {
         let leadership = a.lead(15).await.unwrap();
-        let (standby, token) = (twin.lead(15), leadership.token());
+        let standby = twin.lead(15);
+        let token = leadership.token();
         sleep(SECOND * 30).await;
         assert!(leadership.is_valid() && !standby.is_finished());
         leadership.release().await;

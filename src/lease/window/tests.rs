@@ -27,7 +27,8 @@ struct Simulation {
 impl Simulation {
     /// Returns when the write was sent, if it has succeeded within the `limit`.
     async fn write(&self, call: Call, limit: Duration) -> Option<Instant> {
-        let (stream, due) = (StreamName::new("s").unwrap(), Instant::now());
+        let stream = StreamName::new("s").unwrap();
+        let due = Instant::now();
         let admitted = self
             .admission
             .admit(call, &stream, Ttl::DEFAULT, None, limit, usize::MAX);
@@ -48,7 +49,8 @@ impl Simulation {
     }
 
     async fn stream(self: Arc<Self>) {
-        let (ttl, share) = (Ttl::DEFAULT.as_duration(), Ttl::DEFAULT.holder_share());
+        let ttl = Ttl::DEFAULT.as_duration();
+        let share = Ttl::DEFAULT.holder_share();
         loop {
             let mut renewed = self.write(Call::Acquisition, share).await;
             if renewed.is_none() {
@@ -102,7 +104,7 @@ async fn streams_that_need_one_and_a_half_times_the_capacity_are_all_kept() {
 #[tokio::test(start_paused = true)]
 async fn with_a_third_of_the_capacity_as_many_streams_as_fit_stay_led() {
     let busy = (50, 5, 5);
-    // A start on a busy server loses locks once, because only that tells it from a slow one.
+    // A start on a busy server loses locks once, because only timeouts distinguish a busy server from a slow one.
     for servers in [&[busy; 5][..], &[HEALTHY, busy, busy, busy, busy, busy]] {
         let (led, lost) = led_and_lost(servers).await;
         assert!(led >= 250 && lost == 0, "{servers:?}: {led} led, {lost} lost");

@@ -144,7 +144,8 @@ pub(super) fn free(namespace: &str) -> Lease {
 
 /// Runs a script on the simulated server.
 fn simulated(script: &[Op]) -> Vec<Outcome> {
-    let (mut server, mut seen) = (Server::new(), Seen::default());
+    let mut server = Server::new();
+    let mut seen = Seen::default();
     let mut outcomes = Vec::new();
     for (nth, op) in script.iter().enumerate() {
         let time = Duration::from_secs(nth as u64);
@@ -228,7 +229,8 @@ impl Real {
 
     /// Runs a script.
     async fn runs(&self, script: &[Op]) -> Vec<Outcome> {
-        let (mut seen, mut outcomes) = (Seen::default(), Vec::new());
+        let mut seen = Seen::default();
+        let mut outcomes = Vec::new();
         let one = format!("/{NAME}");
         for (nth, op) in script.iter().enumerate() {
             let reply = match op {
