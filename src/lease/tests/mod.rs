@@ -7,6 +7,7 @@ mod permissions;
 mod process;
 mod recovery;
 mod replicas;
+mod request_loop;
 mod requests;
 mod server;
 mod story;
