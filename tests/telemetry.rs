@@ -13,7 +13,10 @@ use std::{
     },
 };
 
-use leasewarden::{LeaderElector, LeaseLockService, LockService, StreamName, Ttl, lock::InMemoryLockService};
+use leasewarden::{
+    LeaderElector, LeaseLockService, LockService, StreamName, Ttl,
+    lock::{InMemoryLockService, ManualClock},
+};
 use leasewarden_harness::eventually;
 use tracing::{Event, Subscriber, field::Field, field::Visit};
 use tracing_subscriber::{
@@ -134,15 +137,17 @@ async fn a_subscriber_that_blocks_delays_no_renewal() {
     let capture = &*CAPTURE;
     let (unblock, blocked) = channel();
     *capture.blocked.lock().unwrap() = Some(blocked);
-    let ttl = Ttl::from_secs(4).unwrap();
-    let elector = LeaderElector::new(InMemoryLockService::new()).ttl(ttl);
+    let (ttl, clock) = (Ttl::from_secs(3600).unwrap(), ManualClock::new());
+    let elector = LeaderElector::new(InMemoryLockService::with_clock(clock.clone())).ttl(ttl);
     let leadership = elector.lead("blocks").await.unwrap();
     eventually("the log hangs", async || {
         capture.blocked.lock().unwrap().is_none()
     })
     .await;
-    // Without renewals it would end by then.
-    tokio::time::sleep(2 * ttl.as_duration()).await;
+    for _ in 0..4 {
+        clock.advance(ttl.as_duration() / 2);
+        eventually("it renews", async || leadership.remaining() == ttl.holder_share()).await;
+    }
     assert!(leadership.is_valid());
     drop(unblock);
 }

@@ -7,6 +7,7 @@ mod log;
 mod outcomes;
 mod outlives;
 mod probe;
+mod recorder;
 mod signals;
 mod stopping;
 mod terminal;
@@ -21,8 +22,9 @@ mod long {
 
 use std::{
     os::unix::process::ExitStatusExt,
+    pin::pin,
     process::{Command, Stdio},
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use http::{Method, StatusCode};
@@ -33,6 +35,12 @@ use serde_json::{Value, json};
 use crate::support::*;
 
 const METRICS: [&str; 2] = ["--metrics-bind-address=127.0.0.1:0", "--log-format=json"];
+
+/// The option for a test that waits for a renewal, or for the end of the TTL. `run` renews earlier because of its grace period, so a
+/// renewal has about as much time as without one.
+fn steady_ttl() -> String {
+    format!("--ttl={STEADY_TTL}s")
+}
 
 /// A namespace, and the files that commands write into its folder.
 struct Place {
@@ -45,11 +53,12 @@ impl Place {
         Self { ns }
     }
 
-    /// `leasewarden run` in this namespace, with these options and this command.
+    /// `leasewarden run` in this namespace, with these options and this command. The TTL is an hour, unless an option sets it.
     fn command(&self, line: &[&str]) -> Command {
         // Whoever started the tests may ignore some signals, as `nohup` does.
         let mut run = command("env");
         run.arg("--default-signal").arg(built("leasewarden"));
+        run.env("LEASEWARDEN_TTL", "1h");
         self.ns.configure(run.args(["run", "orders"]).args(line));
         run
     }
@@ -120,6 +129,25 @@ async fn counts(run: &Process, metric: &str, value: u32) {
     .await;
 }
 
+/// Awaits `future`, and also returns whether the machine stood still in the last seconds before its end.
+///
+/// After a standstill, all timers that are due fire at once. So a fixed timeout of `run` can end a request that has had no time.
+pub(crate) async fn notice_standstill<T>(future: impl Future<Output = T>) -> (T, bool) {
+    let mut future = pin!(future);
+    let (mut last_tick, mut resumed) = (Instant::now(), None);
+    loop {
+        let result = tokio::time::timeout(Duration::from_millis(50), &mut future).await;
+        let now = Instant::now();
+        if now - last_tick > Duration::from_millis(750) {
+            resumed = Some(now);
+        }
+        last_tick = now;
+        if let Ok(value) = result {
+            return (value, resumed.is_some_and(|at| now - at < Duration::from_secs(2)));
+        }
+    }
+}
+
 async fn is_gone(pid: &str) {
     eventually((pid, "is gone"), async || !is_alive(pid)).await;
 }
@@ -147,8 +175,11 @@ async fn only_one_instance_runs_the_command_and_it_learns_about_its_lock() {
         let token: i64 = token.parse().unwrap();
         assert!(token > last, "{line}");
         last = token;
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
-        assert!(expires.parse::<u64>().unwrap().abs_diff(now) < 120, "{line}");
+        let expected = SystemTime::UNIX_EPOCH.elapsed().unwrap() + secs(3600).holder_share();
+        assert!(
+            expires.parse::<u64>().unwrap().abs_diff(expected.as_secs()) < 120,
+            "{line}"
+        );
     }
     assert!(place.ns.is_free("orders").await);
 }
@@ -237,23 +268,25 @@ async fn with_restart_another_instance_gets_a_turn_after_each_end() {
         (log.contains('a') && log.contains('b')).then_some(())
     })
     .await;
+    let mut may_be_held = false;
     for run in &mut runs {
-        run.signal(Signal::TERM);
+        let (status, stood_still) = notice_standstill(run.ends_after(Signal::TERM)).await;
         // The signal may have reached the command, or the pause after it.
-        let code = run.code().await;
-        assert!(code == Some(143) || code == Some(1), "{code:?}");
+        assert!(matches!(status.code(), Some(143 | 1)), "{status}");
+        // After a signal between two runs, it waits only 2 s for the release.
+        may_be_held |= stood_still;
     }
-    assert!(place.ns.is_free("orders").await);
+    assert!(place.ns.is_free("orders").await || may_be_held);
 }
 
 #[tokio::test]
 async fn with_min_hold_a_job_that_was_quick_is_not_run_again_elsewhere() {
     let place = Place::new("run-hold").await;
-    let options = ["--no-wait", "--min-hold=10m"];
+    let options = ["--no-wait", "--min-hold=2h"];
     assert_eq!(place.script(&options, "echo ran >> log").code().await, Some(0));
     assert_eq!(place.script(&options, "echo ran >> log").code().await, Some(75));
     assert_eq!(place.text("log"), "ran\n");
     let lease = place.ns.lease("orders").await;
     let seconds = lease["spec"]["leaseDurationSeconds"].as_i64().unwrap();
-    assert!((500..=600).contains(&seconds), "{lease}");
+    assert!((7100..=7200).contains(&seconds), "{lease}");
 }

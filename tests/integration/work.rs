@@ -8,16 +8,19 @@ use std::{
 };
 
 use leasewarden::{
-    LeaderElector, Leadership,
+    LeaderElector, Leadership, LeaseLockService,
     election::{DeploymentMode, LeaderElectionCoordinator, Role, TokenChecker, WorkEnd},
+    lock::ManualClock,
 };
 use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::{happens_within, within};
 use serde_json::{Value, json};
+use tokio::sync::Notify;
 
 use crate::support::{LIMIT, Namespace, Replica, STEADY_TTL, eventually, stream};
 
 const TERM: &str = "leasewarden.dev/term";
+const MINUTE: Duration = Duration::from_secs(60);
 
 async fn term(ns: &Namespace) -> Value {
     let lease = ns.lease_if_any("orders").await.unwrap_or_default();
@@ -28,6 +31,16 @@ async fn term(ns: &Namespace) -> Value {
 fn watched(ns: &Namespace, ttl: u64) -> LeaderElector {
     let replica = Replica::new(ns.locks(), "a", ttl);
     replica.elector.watchdog(Duration::from_secs(2)).unwrap()
+}
+
+/// An elector with a TTL of an hour and a watchdog of 30 minutes, for work that must not stall before the test advances the clock.
+fn watched_by_hand(ns: &Namespace, config: kube::Config) -> (LeaderElector, ManualClock) {
+    let clock = ManualClock::new();
+    let locks = LeaseLockService::builder(config)
+        .namespace(ns.name())
+        .clock(clock.clone());
+    let replica = Replica::new(locks.build().unwrap(), "a", 3600);
+    (replica.elector.watchdog(30 * MINUTE).unwrap(), clock)
 }
 
 fn coordinate<F>(elector: LeaderElector, work: fn(Leadership) -> F) -> LeaderElectionCoordinator
@@ -100,11 +113,16 @@ async fn a_blocked_thread_keeps_its_lock_until_that_expires_and_is_fenced_when_i
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_coordinator_whose_work_blocks_no_longer_says_that_it_leads() {
+    static BEGUN: Notify = Notify::const_new();
     static WAKE: Barrier = Barrier::new(2);
     let ns = Namespace::new("blocked-role").await;
-    let coordinator = coordinate(watched(&ns, 3600), |_| async {
+    let (elector, clock) = watched_by_hand(&ns, ns.config.clone());
+    let coordinator = coordinate(elector, |_| async {
+        BEGUN.notify_one();
         tokio::task::block_in_place(|| WAKE.wait());
     });
+    within("the work begins", BEGUN.notified()).await;
+    clock.advance(30 * MINUTE);
     let has_stalled = happens_within(LIMIT, async || {
         let status = coordinator.status("orders").unwrap();
         status.role == Role::Standby
@@ -121,15 +139,17 @@ async fn a_coordinator_whose_work_blocks_no_longer_says_that_it_leads() {
 async fn a_stall_is_reported_although_the_renewal_before_it_has_no_reply() {
     let ns = Namespace::new("stall-unconfirmed").await;
     let proxy = ns.proxy();
-    let elector = Replica::new(ns.locks_behind(&proxy), "a", 30).elector;
-    let leadership = elector.watchdog(Duration::from_millis(500)).unwrap();
-    let leadership = leadership.lead("orders").await.unwrap();
+    let (elector, clock) = watched_by_hand(&ns, proxy.kube_config(&ns.config));
+    let leadership = elector.lead("orders").await.unwrap();
+    let renewed = async || ns.lease("orders").await["spec"]["renewTime"].take();
+    let before = renewed().await;
     let held = proxy.rule(Match::put(ns.path("orders")).nth(1), Fault::HoldReply);
+    clock.advance(25 * MINUTE);
     eventually("a renewal is applied", async || {
-        leadership.progress();
-        held.fired() == 1 || !leadership.is_valid()
+        held.fired() == 1 && renewed().await != before
     })
     .await;
+    clock.advance(5 * MINUTE);
     assert!(within("it stalls", leadership.lost()).await.is_stall());
     eventually("the Lease says so", async || {
         term(&ns).await["work"]["outcome"] == "stalled"

@@ -173,3 +173,6 @@ fn create(folder: &Path, file: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

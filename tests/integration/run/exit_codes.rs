@@ -34,7 +34,7 @@ async fn exit_codes_tell_what_happened() {
     }
     assert!(place.ns.is_free("orders").await);
 
-    let held = granted(&place.ns.locks(), "orders", "other", secs(60)).await;
+    let held = granted(&place.ns.locks(), "orders", "other", secs(3600)).await;
     assert!(held.token.is_some());
     for (options, code) in [
         (&["--no-wait"][..], 75),
@@ -86,12 +86,18 @@ async fn without_permission_or_with_expired_credentials_it_says_so() {
     let mut config: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
     config["users"][0]["user"] = json!({"token": "expired"});
     std::fs::write(&expired, config.to_string()).unwrap();
-    for (kubeconfig, says) in [
+    let runs = [
         (nobody, "missing permission"),
         (expired, "rejected this program's credentials"),
-    ] {
+    ]
+    .map(|(kubeconfig, says)| {
         place.ns.kubeconfig = kubeconfig;
-        let mut run = place.start(&["--no-wait", "--ttl=5s", "--", "touch", "ran"]);
+        (
+            place.start(&["--no-wait", &steady_ttl(), "--", "touch", "ran"]),
+            says,
+        )
+    });
+    for (mut run, says) in runs {
         assert_eq!(run.code().await, Some(69));
         let said = run.stderr();
         assert!(said.contains(says), "{said}");
@@ -107,7 +113,7 @@ async fn without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_l
     plane
         .write_kubeconfig_for_user(&place.ns.kubeconfig, "nobody", &[])
         .unwrap();
-    let mut run = place.start(&["--ttl=5s", "--", "true"]);
+    let mut run = place.start(&[&steady_ttl(), "--", "true"]);
     assert_eq!(run.code().await, Some(69));
     let said = run.stderr();
     let first = said
@@ -122,16 +128,19 @@ async fn without_a_role_the_first_problem_in_the_log_is_the_permission_for_the_l
 
 #[tokio::test]
 async fn a_refusal_is_named_among_closed_connections() {
-    for (wait, closed_before) in [("--no-wait", 0), ("--no-wait", 2), ("--wait=2s", 1)] {
+    let check = async |wait: &str, closed_before| {
         let mut place = Place::new("run-closed").await;
         let proxy = place.ns.behind_proxy();
         refuse_once(&proxy, Match::get(place.ns.path("orders")), closed_before);
-        let mut run = place.start(&[wait, "--ttl=2s", "--", "true"]);
+        let mut run = place.start(&[wait, &steady_ttl(), "--", "true"]);
         assert_eq!(run.code().await, Some(69));
         let said = run.stderr();
         assert!(
             said.contains("cannot lead orders: the API server rejected"),
             "{said}"
         );
-    }
+    };
+    // The only refusal must arrive before its request times out, and before the wait ends.
+    let wait = format!("--wait={STEADY_TTL}s");
+    tokio::join!(check("--no-wait", 0), check("--no-wait", 2), check(&wait, 1));
 }

@@ -1,6 +1,9 @@
 //! Nothing that the command started outlives the lock.
 
-use leasewarden::lock::{Clock, SystemClock};
+use leasewarden::{
+    Leadership,
+    lock::{Clock, SystemClock},
+};
 use rustix::process::kill_process;
 
 use super::*;
@@ -33,13 +36,17 @@ impl Place {
     }
 
     /// Waits until another instance leads, and checks that nothing of the first one is left by then.
-    async fn takes_over(&self, old: &[String]) {
-        let replica = Replica::new(self.ns.locks(), "next", 600);
-        let leadership = replica.leads().await;
+    pub(super) async fn takes_over(&self, old: &[String]) -> Leadership {
+        let replica = Replica::new(self.ns.locks(), "next", 3600);
+        let (leadership, stood_still) = notice_standstill(replica.leads()).await;
         for pid in old {
+            // Nobody can kill a process while the machine stands still. Afterwards, the kill and the takeover are both due.
+            if stood_still {
+                is_gone(pid).await;
+            }
             assert!(!is_alive(pid), "{pid} has outlived the lock");
         }
-        leadership.release().await;
+        leadership
     }
 }
 
@@ -63,10 +70,10 @@ async fn supervisor_of(run: &Process) -> Pid {
 async fn nothing_outlives_a_lock_that_cannot_be_renewed() {
     let mut place = Place::new("run-lost").await;
     let proxy = place.ns.behind_proxy();
-    let mut run = place.script(&["--ttl=9s"], STUBBORN);
+    let mut run = place.script(&[&steady_ttl()], STUBBORN);
     let old = place.stubborn().await;
     let _refused = proxy.rule(Match::put("/leases/"), Fault::Cut);
-    place.takes_over(&old).await;
+    place.takes_over(&old).await.release().await;
     assert_eq!(run.code().await, Some(76));
 }
 
@@ -84,10 +91,10 @@ async fn nothing_outlives_a_lock_that_somebody_took_away() {
 async fn nothing_outlives_the_lock_if_leasewarden_itself_is_killed_or_stopped() {
     let place = Place::new("run-killed").await;
     for signal in [Signal::KILL, Signal::STOP] {
-        let mut run = place.script(&["--ttl=9s"], STUBBORN);
+        let mut run = place.script(&[&steady_ttl()], STUBBORN);
         let old = place.stubborn().await;
         run.signal(signal);
-        place.takes_over(&old).await;
+        place.takes_over(&old).await.release().await;
         if signal == Signal::STOP {
             run.signal(Signal::CONT);
             assert_eq!(run.code().await, Some(76));
@@ -102,7 +109,7 @@ async fn nothing_outlives_the_lock_if_leasewarden_itself_is_killed_or_stopped() 
 async fn nothing_outlives_the_lock_if_the_supervisor_is_killed_or_stopped() {
     let place = Place::new("run-supervisor").await;
     for signal in [Signal::KILL, Signal::STOP] {
-        let mut run = place.script(&["--ttl=9s"], STUBBORN);
+        let mut run = place.script(&[&steady_ttl()], STUBBORN);
         let old = place.stubborn().await;
         kill_process(supervisor_of(&run).await, signal).unwrap();
         if signal == Signal::STOP {
@@ -156,7 +163,7 @@ async fn a_daemon_that_the_command_leaves_behind_ends_before_the_lock_is_release
     let place = Place::new("run-daemon").await;
     let script = "setsid sh -c 'echo $$ > daemon; exec sleep 600' > /dev/null 2>&1 &
         while ! [ -s daemon ]; do sleep 0.05; done; exit 5";
-    let mut run = place.script(&["--ttl=60s"], script);
+    let mut run = place.script(&[], script);
     assert_eq!(run.code().await, Some(5));
     is_gone(&place.written("daemon", 1).await[0]).await;
     assert!(place.ns.is_free("orders").await);

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    watchdog::{SHORT_WATCHDOG, WATCHDOG},
+    watchdog::{AWAIT_PROGRESS, observe_progress},
     *,
 };
 
@@ -34,18 +34,18 @@ fn port() -> (TcpSocket, String) {
     (socket, address)
 }
 
-/// Answers the nth request with the status that `answer` returns, or never.
-fn serve(listener: TcpListener, answer: fn(usize) -> Option<&'static str>) -> Requests {
+/// Answers each request with this status, or never.
+fn serve(listener: TcpListener, answer: Option<&'static str>) -> Requests {
     let requests = Requests::default();
     let seen = Arc::clone(&requests);
     tokio::spawn(async move {
         let mut unanswered = Vec::new();
-        for nth in 0.. {
+        loop {
             let mut connection = BufReader::new(listener.accept().await.unwrap().0);
             let mut head = String::new();
             while connection.read_line(&mut head).await.unwrap_or(0) > 2 {}
             seen.lock().unwrap().push(head);
-            match answer(nth) {
+            match answer {
                 Some(status) => {
                     let length = usize::from(status == WITHOUT_ITS_BODY);
                     let reply =
@@ -61,19 +61,16 @@ fn serve(listener: TcpListener, answer: fn(usize) -> Option<&'static str>) -> Re
 }
 
 #[tokio::test]
-async fn a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
+async fn the_answer_of_a_server_that_starts_late_counts_as_progress() {
     let place = Place::new("run-probe").await;
     let ((socket, address), (_proxy, proxy)) = (port(), port());
     let probe = format!("--probe=http://me:secret@{address}/healthz?deep=1");
-    let script = "echo > ready; sleep 9";
-    let mut run = place.command(&["--watchdog=5s", &probe, "--log=trace", "--", "sh", "-c", script]);
+    let script = format!("echo > ready; {AWAIT_PROGRESS}");
+    let mut run = place.command(&["--watchdog=1h", &probe, "--log=trace", "--", "sh", "-c", &script]);
+    let _outer = observe_progress(&mut run);
     let mut run = Process::start(run.env("HTTP_PROXY", format!("http://{proxy}")));
     place.written("ready", 1).await;
-    let requests = serve(socket.listen(8).unwrap(), |nth| match nth {
-        1 => None,
-        3 => Some("503 Service Unavailable"),
-        _ => Some("204 No Content"),
-    });
+    let requests = serve(socket.listen(8).unwrap(), Some("204 No Content"));
     let said = run.output().await;
     assert!(!said.stderr.contains("secret"), "{said}");
     said.success();
@@ -97,32 +94,46 @@ async fn a_server_with_a_certificate_of_its_own_is_probed_without_a_warning() {
     let routes = Router::new().fallback(async || "well").into_make_service();
     tokio::spawn(server.acceptor(RustlsAcceptor::new(tls.unwrap())).serve(routes));
     let probe = format!("--probe=https://{address}/");
-    let line = [SHORT_WATCHDOG, &probe, "--log=warn", "--", "sleep", "7"];
-    let said = output(&mut place.command(&line)).await;
-    assert!(said.status.success() && said.stderr.is_empty(), "{said}");
+    let mut run = place.command(&[
+        "--watchdog=1h",
+        &probe,
+        "--log=warn",
+        "--",
+        "sh",
+        "-c",
+        AWAIT_PROGRESS,
+    ]);
+    let _outer = observe_progress(&mut run);
+    let said = output(&mut run).await;
+    let is_slow_write = |line: &str| line.contains("the API server has not answered for");
+    assert!(
+        said.status.success() && said.stderr.lines().all(is_slow_write),
+        "{said}"
+    );
 }
 
 #[tokio::test]
 async fn at_a_stall_the_log_has_the_last_error_of_the_probe_and_no_password() {
-    let check = async |answer: Option<fn(usize) -> Option<&'static str>>, error: &str| {
+    let check = async |answer: Option<Option<&'static str>>, error: &str| {
         let place = Place::new("run-probe-fails").await;
         let (socket, address) = port();
         let _closed = match answer {
             Some(answer) => Err(serve(socket.listen(8).unwrap(), answer)),
             None => Ok(socket),
         };
-        let mut run = place.command(&[WATCHDOG, "--", "sleep", "600"]);
+        // A probe times out after half of this. If a standstill of the machine outlasted that, it would change the last error.
+        let mut run = place.command(&["--watchdog=10s", "--", "sleep", "600"]);
         let said = output(run.env("LEASEWARDEN_PROBE", format!("http://me:secret@{address}/"))).await;
         assert!(said.stderr.contains("The last probe failed: "), "{said}");
         assert!(!said.stderr.contains("secret"), "{said}");
         said.assert(124, error);
-        assert_eq!(place.work().await["failure"], "stalled: no progress for 5s");
+        assert_eq!(place.work().await["failure"], "stalled: no progress for 10s");
     };
     tokio::join!(
         check(None, "Connection refused"),
-        check(Some(|_| None), "no answer within 2.5s"),
-        check(Some(|_| Some(WITHOUT_ITS_BODY)), "no answer within 2.5s"),
-        check(Some(|_| Some("500 Oops")), "500 Internal Server Error"),
-        check(Some(|_| Some("302 Found")), "Redirects are not followed"),
+        check(Some(None), "no answer within 5s"),
+        check(Some(Some(WITHOUT_ITS_BODY)), "no answer within 5s"),
+        check(Some(Some("500 Oops")), "500 Internal Server Error"),
+        check(Some(Some("302 Found")), "Redirects are not followed"),
     );
 }

@@ -58,21 +58,25 @@ const ENDS: [(Signal, i32); 4] = [
 
 #[tokio::test]
 async fn a_signal_at_any_moment_leaves_neither_a_process_nor_a_lock() {
-    let place = Place::new("run-any-moment").await;
+    let mut place = Place::new("run-any-moment").await;
     for (moment, (signal, code)) in (0..24).zip(ENDS.into_iter().cycle()) {
         let mut run = place.script(&["--ttl=1h"], "echo $$ >> pids; exec sleep 600");
         tokio::time::sleep(Duration::from_millis(moment * 15)).await;
-        run.signal(signal);
-        let status = run.ends().await;
+        let (status, stood_still) = notice_standstill(run.ends_after(signal)).await;
         // Before it handles signals, it ends as any program does.
         assert!(
             status.signal() == Some(code - 128) || status.code() == Some(code),
             "{status}"
         );
-        assert!(!place.ns.is_held("orders").await, "after {moment}");
-    }
-    for pid in place.text("pids").lines() {
-        assert!(!is_alive(pid), "{pid}");
+        for pid in place.text("pids").lines() {
+            assert!(!is_alive(pid), "{pid}");
+        }
+        if stood_still {
+            // A standby waits only 2 s for the release of a lock that it was just acquiring. Then it leaves that lock to expire.
+            place = Place::new("run-any-moment").await;
+        } else {
+            assert!(!place.ns.is_held("orders").await, "after {moment}");
+        }
     }
 }
 
@@ -99,7 +103,8 @@ async fn a_command_may_close_its_files_or_stop_itself() {
     let place = Place::new("run-odd").await;
     let mut run = place.script(&[], "exec <&- >&- 2>&-; sleep 0.2; exit 3");
     assert_eq!(run.code().await, Some(3));
-    let mut run = place.script(&[], "echo $$ > pid; kill -STOP $$; exit 4");
+    // It stops again if `run` passes a SIGCONT on to it.
+    let mut run = place.script(&[], "echo $$ > pid; while :; do kill -STOP $$; done");
     let pid = place.written("pid", 1).await.remove(0);
     eventually("it has stopped itself", async || is_stopped(&pid)).await;
     run.signal(Signal::TERM);

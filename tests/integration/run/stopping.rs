@@ -1,34 +1,35 @@
 //! The processes that are left when the command has ended.
 
-use super::*;
+use super::{recorder::Recorder, *};
 
 /// Sends SIGTERM to a shell, which ends at once and leaves the recorder behind.
-async fn stop_shell(place: &Place, options: &[&str]) -> (Process, Vec<String>) {
-    place.compile_recorder().await;
+async fn stop_shell<'a>(place: &'a Place, options: &[&str]) -> (Process, Recorder<'a>) {
+    let recorder = Recorder::compile(place).await;
     let run = place.script(options, "./recorder; echo end");
-    let pids = place.recorder().await;
+    recorder.pids().await;
     run.signal(Signal::TERM);
-    place.written("parent", 2).await;
+    recorder.has_got("parent", &[15]).await;
     run.logs("left behind").await;
-    (run, pids)
+    (run, recorder)
 }
 
 #[tokio::test]
 async fn after_a_requested_stop_a_worker_gets_one_sigterm_and_all_the_time_it_needs() {
     let check = async |option, child: &[i32]| {
         let place = Place::new("run-drain").await;
-        let (mut run, pids) = stop_shell(&place, &["--grace-period=1ms", option]).await;
+        let (mut run, recorder) = stop_shell(&place, &[&steady_ttl(), "--grace-period=1ms", option]).await;
+        let pids = recorder.pids().await;
         let renewed = async || place.ns.lease("orders").await["spec"]["renewTime"].clone();
         let before = renewed().await;
         eventually("it renews", async || renewed().await != before).await;
         assert!(pids.iter().all(is_alive) && !place.ns.is_free("orders").await);
         run.signal(Signal::INT);
-        place.written("parent", 3).await;
-        place.written("child", 1 + child.len()).await;
+        recorder.has_got("parent", &[15, 2]).await;
+        recorder.has_got("child", child).await;
         place.write("end", "");
         assert_eq!(run.code().await, Some(143));
-        assert_eq!(place.recorded("parent"), [15, 2]);
-        assert_eq!(place.recorded("child"), child);
+        recorder.has_got("parent", &[15, 2]).await;
+        recorder.has_got("child", child).await;
         assert!(place.ns.is_free("orders").await);
     };
     tokio::join!(check("--restart", &[]), check("--signal-group", &[15, 2]));
@@ -37,11 +38,10 @@ async fn after_a_requested_stop_a_worker_gets_one_sigterm_and_all_the_time_it_ne
 #[tokio::test]
 async fn a_worker_that_takes_its_time_does_not_outlive_the_lock() {
     let place = Place::new("run-drain-lost").await;
-    let (mut run, pids) = stop_shell(&place, &["--ttl=8s"]).await;
+    let (mut run, recorder) = stop_shell(&place, &[&steady_ttl()]).await;
     // Now nobody renews, and only the supervisor can end the worker.
     run.signal(Signal::STOP);
-    let _next = Replica::new(place.ns.locks(), "next", 15).leads().await;
-    assert!(pids.iter().all(|pid| !is_alive(pid)));
+    let _next = place.takes_over(&recorder.pids().await).await;
     run.signal(Signal::CONT);
     assert_eq!(run.code().await, Some(76));
 }

@@ -5,7 +5,10 @@ use std::os::unix::process::CommandExt;
 use super::*;
 
 /// An interactive shell with English messages. Whoever started the tests may ignore some signals, and its jobs would inherit that.
-pub(super) const SHELL: &str = "env --default-signal LC_ALL=C bash --norc -i";
+///
+/// With `exit`, the outer shell remains the owner of the terminal. `hack/with-pauses.py` does not stop the owner, and bash would see its
+/// job stop.
+pub(super) const SHELL: &str = "env --default-signal LC_ALL=C bash --norc -i; exit";
 
 #[tokio::test]
 async fn its_standard_streams_are_those_of_the_command() {
@@ -18,7 +21,10 @@ async fn its_standard_streams_are_those_of_the_command() {
 
     // The reader goes away after one line. That ends `yes` with SIGPIPE, as without us.
     let mut bash = command("bash");
-    bash.args(["-c", r#"set -o pipefail; "$0" run orders -- yes | head -1"#]);
+    bash.args([
+        "-c",
+        r#"set -o pipefail; "$0" run orders --ttl 1h -- yes | head -1"#,
+    ]);
     let pipeline = output(place.ns.configure(&mut bash).arg(built("leasewarden"))).await;
     assert_eq!(pipeline.assert(141, ""), "y\n");
 }
@@ -38,7 +44,7 @@ pub(super) fn on_terminal(place: &Place, shell: &str) -> Process {
 #[tokio::test]
 async fn on_a_terminal_the_command_reads_the_keyboard_and_gets_ctrl_c() {
     let place = Place::new("run-terminal").await;
-    let shell = "$LEASEWARDEN run orders -- sh -c 'echo > ready; read line; echo $line > read; exec sleep 600'; echo $? > code; \
+    let shell = "$LEASEWARDEN run orders --ttl 1h -- sh -c 'echo > ready; read line; echo $line > read; exec sleep 600'; echo $? > code; \
                  read line; echo $line > after";
     let mut terminal = on_terminal(&place, shell);
     place.written("ready", 1).await;

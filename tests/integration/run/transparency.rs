@@ -2,7 +2,7 @@
 
 use rustix_libc_wrappers::process::SignalExt;
 
-use super::*;
+use super::{recorder::Recorder, *};
 
 impl Place {
     /// The command, with or without `run`. A shell first runs `setup`.
@@ -40,29 +40,6 @@ impl Place {
         assert_eq!(with.stdout, without.stdout, "{setup} {line:?}");
         with.stderr
     }
-
-    /// Puts the program `recorder` into the folder.
-    pub(super) async fn compile_recorder(&self) {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/run/recorder.c");
-        let mut cc = command("cc");
-        output(cc.args([source, "-o", "recorder"]).current_dir(self.ns.folder()))
-            .await
-            .success();
-    }
-
-    /// The signals that a process of the recorder has got.
-    pub(super) fn recorded(&self, process: &str) -> Vec<i32> {
-        self.text(process)
-            .lines()
-            .skip(1)
-            .map(|line| line.parse().unwrap())
-            .collect()
-    }
-
-    /// Waits until the recorder runs, and returns its two process ids.
-    pub(super) async fn recorder(&self) -> Vec<String> {
-        [self.written("parent", 1).await, self.written("child", 1).await].concat()
-    }
 }
 
 #[tokio::test]
@@ -89,17 +66,17 @@ async fn the_command_gets_each_signal_once_and_its_child_gets_none() {
     for setup in ["", "trap '' HUP INT QUIT"] {
         for under_run in [false, true] {
             let place = Place::new("run-same-signals").await;
-            place.compile_recorder().await;
+            let recorder = Recorder::compile(&place).await;
             let mut run = Process::start(&mut place.either_way(under_run, setup, &["./recorder"]));
-            place.recorder().await;
+            recorder.pids().await;
             for (sent, signal) in signals.iter().enumerate() {
                 run.signal(*signal);
-                place.written("parent", sent + 2).await;
+                recorder.has_got("parent", &numbers[..=sent]).await;
             }
             place.write("end", "");
             assert_eq!(run.code().await, Some(0));
-            assert_eq!(place.recorded("parent"), numbers, "{setup} {under_run}");
-            assert_eq!(place.recorded("child"), [0; 0], "{setup} {under_run}");
+            recorder.has_got("parent", &numbers).await;
+            recorder.has_got("child", &[]).await;
         }
     }
 }

@@ -1,20 +1,32 @@
-//! `--watchdog`, and the progress file.
+//! `--watchdog`, and the progress file. That progress keeps the watchdog from elapsing is tested on paused time, in `run::progress`.
 
 use std::path::Path;
 
+use tempfile::NamedTempFile;
+
 use super::*;
 
-/// Long enough for a busy machine to start the supervisor and a shell.
-pub(super) const WATCHDOG: &str = "--watchdog=5s";
-
-/// For work that has to outlast its watchdog by far, which would otherwise take too long.
-pub(super) const SHORT_WATCHDOG: &str = "--watchdog=4s";
+/// For a watchdog that has to elapse. Until then, the command must have started, even if the machine stands still for 4 s.
+const WATCHDOG: &str = "--watchdog=6s";
 
 const TOUCH: &str = r#"touch "$LEASEWARDEN_PROGRESS_FILE""#;
 
-/// A script that takes more than twice as long as [`SHORT_WATCHDOG`] allows, and does `step` all the while.
-fn slow(step: &str) -> String {
-    format!("for _ in $(seq 41); do {step} || exit 9; sleep 0.2; done")
+/// A script that waits until `run` has noticed new progress. It needs [`observe_progress`].
+pub(super) const AWAIT_PROGRESS: &str =
+    r#"while [ "$(stat -c %Y "${OUTER:?}")" = 0 ]; do sleep 0.1; done; touch -c -d @0 "$OUTER""#;
+
+/// Gives `run` the progress file of an outer `run`. It touches that file whenever it reports progress to its own watchdog.
+pub(super) fn observe_progress(run: &mut Command) -> NamedTempFile {
+    let outer = NamedTempFile::new().unwrap();
+    outer.as_file().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    run.env("LEASEWARDEN_PROGRESS_FILE", outer.path())
+        .env("OUTER", outer.path());
+    outer
+}
+
+/// A script that ends only if `step` counts as progress, also when it is repeated.
+fn shows_progress(step: &str) -> String {
+    format!("for _ in 1 2 3; do {step} || exit 9; {AWAIT_PROGRESS}; done")
 }
 
 /// The standby notes which processes of the leader are still alive when it starts.
@@ -65,14 +77,14 @@ async fn without_any_progress_it_limits_the_time_of_a_job_which_may_clean_up() {
     let script =
         "trap 'echo > cleaned; exit 0' TERM; echo $LEASEWARDEN_PROGRESS_FILE > file; sleep 600 & wait";
     let mut run = place.command(&["--ttl=1h", "--crash-takeover", "--", "sh", "-c", script]);
-    let said = output(run.env("LEASEWARDEN_WATCHDOG", "5s")).await;
+    let said = output(run.env("LEASEWARDEN_WATCHDOG", "6s")).await;
     assert_eq!(said.code(), Some(124), "{said}");
     assert!(!said.stderr.contains("could not renew"), "{said}");
     assert_eq!(place.text("cleaned"), "\n");
     assert!(place.ns.is_free("orders").await);
     let work = place.work().await;
     assert!(work["outcome"] == "stalled" && work["failures"] == 1, "{work}");
-    assert_eq!(work["failure"], "stalled: no progress for 5s");
+    assert_eq!(work["failure"], "stalled: no progress for 6s");
 }
 
 #[tokio::test]
@@ -90,10 +102,7 @@ async fn with_restart_a_stalled_instance_leads_again_after_the_others_and_has_lo
     let place = Place::new("run-stall-restart").await;
     let script =
         format!("echo first >> log; until [ -e hang ]; do {TOUCH}; sleep 0.1; done; rm hang; exec sleep 600");
-    let run = place.script(
-        &[&["--restart", "--ttl=9s", WATCHDOG], &METRICS[..]].concat(),
-        &script,
-    );
+    let run = place.script(&[&["--restart", WATCHDOG], &METRICS[..]].concat(), &script);
     place.written("log", 1).await;
     let standby = place.script(&[], "echo standby >> log");
     standby.logs("standing by").await;
@@ -111,11 +120,12 @@ async fn with_restart_a_stalled_instance_leads_again_after_the_others_and_has_lo
 }
 
 #[tokio::test]
-async fn slow_work_is_never_stopped_however_it_changes_the_file() {
+async fn any_change_of_the_file_counts_as_progress() {
     let check = async |step: &str, temporary: &str| {
         let place = Place::new("run-slow").await;
-        let script = format!("cd /; F=$LEASEWARDEN_PROGRESS_FILE; {}", slow(step));
-        let mut run = place.command(&[SHORT_WATCHDOG, "--", "sh", "-c", &script]);
+        let script = format!("cd /; F=$LEASEWARDEN_PROGRESS_FILE; {}", shows_progress(step));
+        let mut run = place.command(&["--watchdog=1h", "--", "sh", "-c", &script]);
+        let _outer = observe_progress(&mut run);
         output(run.env("TMPDIR", temporary)).await.success();
         let left = std::fs::read_dir(place.ns.folder()).unwrap().count();
         assert_eq!(left, 0, "{step}");
@@ -132,13 +142,15 @@ async fn slow_work_is_never_stopped_however_it_changes_the_file() {
 }
 
 #[tokio::test]
-async fn a_long_drain_that_shows_progress_is_never_stopped() {
+async fn progress_still_counts_during_a_drain() {
     let place = Place::new("run-slow-drain").await;
     let script = format!(
-        "trap 'stop=1' TERM; echo > ready; until [ $stop ]; do {TOUCH}; sleep 0.1; done; {}",
-        slow(TOUCH)
+        "trap 'stop=1' TERM; echo > ready; until [ $stop ]; do sleep 0.1; done; {}",
+        shows_progress(TOUCH)
     );
-    let mut run = place.script(&[SHORT_WATCHDOG], &script);
+    let mut run = place.command(&["--watchdog=1h", "--", "sh", "-c", &script]);
+    let _outer = observe_progress(&mut run);
+    let mut run = Process::start(&mut run);
     place.written("ready", 1).await;
     assert_eq!(run.ends_after(Signal::TERM).await.code(), Some(0));
     assert_eq!(place.work().await["outcome"], "stopped");
@@ -147,7 +159,7 @@ async fn a_long_drain_that_shows_progress_is_never_stopped() {
 #[tokio::test]
 async fn progress_under_a_nested_run_counts_for_the_outer_watchdog() {
     let place = Place::new("run-slow-nested").await;
-    let (inner, script) = (built("leasewarden"), slow(TOUCH));
+    let (inner, script) = (built("leasewarden"), shows_progress(TOUCH));
     let inner = [
         inner.to_str().unwrap(),
         "run",
@@ -157,9 +169,9 @@ async fn progress_under_a_nested_run_counts_for_the_outer_watchdog() {
         "-c",
         &script,
     ];
-    // The inner one needs time to start, and has no watchdog, so it checks its file only once a second.
-    let line = [&["--watchdog=7s", "--"], &inner[..]].concat();
-    output(&mut place.command(&line)).await.success();
+    let mut run = place.command(&[&["--watchdog=1h", "--"], &inner[..]].concat());
+    let _outer = observe_progress(&mut run);
+    output(&mut run).await.success();
 }
 
 #[tokio::test]
@@ -195,7 +207,7 @@ async fn ignores_a_pause(place: &Place, options: &[&str]) -> (Process, Process) 
 #[tokio::test]
 async fn a_command_that_blocks_a_move_is_reported_and_keeps_its_lock() {
     let place = Place::new("run-blocks").await;
-    let (mut run, _pause) = ignores_a_pause(&place, &["--ttl=8s"]).await;
+    let (mut run, _pause) = ignores_a_pause(&place, &[&steady_ttl()]).await;
     let work = place.reports(|work| work["problem"].is_string()).await;
     assert!(
         work["problem"]
@@ -212,7 +224,7 @@ async fn a_watchdog_ends_a_command_that_blocks_a_move() {
     let (mut run, mut pause) = ignores_a_pause(&place, &["--grace-period=200ms", WATCHDOG]).await;
     assert_eq!(run.code().await, Some(124));
     pause.output().await.success();
-    assert_eq!(place.work().await["failure"], "stalled: no progress for 5s");
+    assert_eq!(place.work().await["failure"], "stalled: no progress for 6s");
 }
 
 #[tokio::test]

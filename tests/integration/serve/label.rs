@@ -38,7 +38,7 @@ async fn the_pod_is_labelled_only_while_it_leads() {
     command.env("POD_NAME", "shop").env("POD_NAMESPACE", ns.name());
     let mut server = Server::run(&mut command).await;
     has(&[]).await;
-    let mut caller = server.lead("orders", 15_000).await;
+    let mut caller = server.lead("orders", 3_600_000).await;
     caller.hears("leading").await;
     has(&[LABEL]).await;
     drop(caller);

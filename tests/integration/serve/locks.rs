@@ -9,13 +9,13 @@ async fn a_lock_is_taken_extended_and_freed() {
     // The names: orders, a/b, "100 % ü" and "..".
     for stream in ["orders", "a%2Fb", "100%20%25%20%C3%BC", "%2E%2E"] {
         let path = |action: &str| format!("/v1/streams/{stream}/{action}");
-        let a = json!({"instance": "a", "ttl_ms": 60_000});
-        let b = json!({"instance": "b"});
+        let a = json!({"instance": "a", "ttl_ms": 3_600_000});
+        let b = json!({"instance": "b", "ttl_ms": 3_600_000});
         let (code, first) = server.call("POST", &path("acquire"), a.clone()).await;
         assert_eq!(code, 200, "{first}");
         let valid = first["valid_ms"].as_u64().unwrap();
         assert!(
-            valid <= 60_000 * 19 / 21 && first["token"].as_i64() >= Some(1),
+            valid <= 3_600_000 * 19 / 21 && first["token"].as_i64() >= Some(1),
             "{first}"
         );
 

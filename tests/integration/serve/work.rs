@@ -53,16 +53,16 @@ async fn a_close_is_a_failure_only_after_an_announcement_and_under_work_that_sho
     assert!(plain.hears("leading").await.get("instance").is_none());
     assert!(work_after_close(&ns, plain).await.is_null());
 
-    let (never_began, _) = server.lead_with_reports(json!({})).await;
+    let (never_began, _) = server.lead_with_reports(json!({"ttl_ms": LONG})).await;
     assert_eq!(work_after_close(&ns, never_began).await, stopped);
 
-    let (crashes, instance) = server.lead_with_reports(json!({})).await;
+    let (crashes, instance) = server.lead_with_reports(json!({"ttl_ms": LONG})).await;
     server.report("progress", json!({"instance": instance})).await;
     let failure = "closed its connection without an outcome";
     let failed = json!({"outcome": "failed", "failures": 1, "failure": failure});
     assert_eq!(work_after_close(&ns, crashes).await, failed);
 
-    let (mut obeys, instance) = server.lead_with_reports(json!({})).await;
+    let (mut obeys, instance) = server.lead_with_reports(json!({"ttl_ms": LONG})).await;
     server.report("progress", json!({"instance": instance})).await;
     server.process.signal(Signal::TERM);
     obeys.hears("stopping").await;
@@ -119,7 +119,8 @@ async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
         request.send().await.status == 200
     };
     assert!(acquires("a").await);
-    let end = json!({"instance": "a", "outcome": "finished", "hold_ms": 3000});
+    // The hold is also the timeout of the request that saves it.
+    let end = json!({"instance": "a", "outcome": "finished", "hold_ms": 6000});
     let ended = Instant::now();
     server.report("end", end).await;
     assert_eq!(
@@ -132,7 +133,7 @@ async fn a_minimum_hold_that_runs_out_is_a_finished_run() {
     assert!(status.stdout.contains("Idle"), "{status}");
 
     eventually("the hold runs out", async || acquires("b").await).await;
-    assert!(ended.elapsed() >= Duration::from_secs(3));
+    assert!(ended.elapsed() >= Duration::from_secs(6));
     assert_eq!(work(&ns).await, json!({"finished": 1}));
 
     let end = json!({"instance": "b", "outcome": "failed", "message": "no\ndisk"});
@@ -178,8 +179,9 @@ async fn after_a_stall_the_lock_stays_for_the_promised_time_and_another_replica_
     let ns = Namespace::new("http-stall").await;
     let (server, other) = (Server::start(&ns, &[]).await, Server::start(&ns, &[]).await);
     let asked = Instant::now();
+    // The server sends only its latest line, so the watchdog must not elapse before `leading` is out.
     let (mut hangs, _) = server
-        .lead_with_reports(json!({"ttl_ms": 9000, "watchdog_ms": 3000}))
+        .lead_with_reports(json!({"ttl_ms": STEADY_TTL * 1000, "watchdog_ms": 5000}))
         .await;
     let mut standby = other.lead("orders", LONG).await;
     let mut promised = Duration::ZERO;
