@@ -114,4 +114,17 @@ mod tests {
         let taken = locks.extend_lock(&key, &ours, lease).await.unwrap_err();
         assert!(matches!(taken, LockError::Held { holder, .. } if holder == "theirs"));
     }
+
+    #[tokio::test]
+    async fn release_lock_frees_only_the_owners_lock() {
+        let locks = Flamingock::new(InMemoryLockService::with_clock(ManualClock::new()));
+        let key = StreamName::new("migrations").unwrap();
+        let [ours, theirs] = ["ours", "theirs"].map(|id| InstanceId::new(id).unwrap());
+        locks.upsert(&key, &ours, Ttl::DEFAULT).await.unwrap();
+
+        locks.release_lock(&key, &theirs).await;
+        assert_eq!(locks.lock_info(&key).await.unwrap().unwrap().holder, "ours");
+        locks.release_lock(&key, &ours).await;
+        assert_eq!(locks.lock_info(&key).await.unwrap(), None);
+    }
 }

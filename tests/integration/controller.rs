@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::ConfigMap;
 use leasewarden::{LeaderElector, election::ControllerError, lock::InMemoryLockService};
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::{command, is_stopped, log};
+use leasewarden_harness::{blocking, command, is_stopped, log};
 use serde_json::json;
 
 use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, release, secs};
@@ -90,9 +90,10 @@ async fn a_standby_lists_its_objects_and_a_leader_without_them_releases_at_once(
 
     release(&locks, "controller", "other").await;
     prints(&replica, "this process leads", 1).await;
-    let (began, drain_timeout) = (Instant::now(), Duration::from_secs(15));
     assert!(replica.ends_after(Signal::TERM).await.success());
-    assert!(began.elapsed() < drain_timeout && ns.is_free("controller").await);
+    assert!(ns.is_free("controller").await);
+    // A drain that times out logs a warning which names this setting.
+    assert_eq!(count(&replica, "drain_timeout"), 0);
 }
 
 #[tokio::test]
@@ -158,7 +159,10 @@ async fn work_that_a_shutdown_cancels_is_logged() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         election.resign(Duration::from_secs(limit)).await.unwrap();
         assert_eq!(work.await.unwrap(), None);
-        assert_eq!(log::lines(&["WARN", stream, warnings, "drain_timeout"]).len(), 1);
+        // Another thread writes the log, in real time.
+        let logged = || log::lines(&["WARN", stream, warnings, "drain_timeout"]);
+        blocking::eventually("the warning", || !logged().is_empty());
+        assert_eq!(logged().len(), 1);
     }
 }
 

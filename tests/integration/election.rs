@@ -17,8 +17,8 @@ use serde_json::json;
 use tokio::time;
 
 use crate::support::{
-    LIMIT, Namespace, Replica, STEADY_TTL, Store, acquire, granted, instance, is_watch, is_write, refused_by,
-    release, secs, stream, within,
+    LIMIT, Namespace, Replica, STEADY_TTL, Store, acquire, eventually, granted, instance, is_watch, is_write,
+    refused_by, release, secs, stream, within,
 };
 
 /// A TTL that is longer than any test. If a test had to wait for it, it would fail.
@@ -37,16 +37,26 @@ async fn an_idle_standby_sends_nothing_and_a_renewal_is_one_request() {
     let standby = Replica::new(ns.locks_behind(&of_standby), "b", HOUR)
         .stands_by()
         .await;
+    eventually("both have listed the Leases, and watch them", async || {
+        of_leader.count(is_watch) > 0 && of_standby.count(is_watch) > 0
+    })
+    .await;
     leader.renews(1).await;
-    of_leader.forget_seen();
+    let before = requests(&of_leader);
     of_standby.forget_seen();
     // For longer than a TTL.
     leader.renews(5).await;
-    let sent = requests(&of_leader);
+    let sent = requests(&of_leader) - before;
     // A slow renewal is sent up to twice more, and then needs a read to learn which copy was applied.
     let slow = leader
         .told(|event| matches!(event, ElectionEvent::Request { duration, .. } if duration.as_secs() >= 1));
-    assert!((5..=6 + 3 * slow).contains(&sent), "{:?}", of_leader.seen());
+    assert!(sent <= 6 + 3 * slow, "{:?}", of_leader.seen());
+    // The acquisition and six renewals. This counts from the start, because `before` may include a renewal that was still in flight.
+    assert!(
+        of_leader.count(|seen| seen.method == "PUT") >= 7,
+        "{:?}",
+        of_leader.seen()
+    );
     assert_eq!(requests(&of_standby), 0, "{:?}", of_standby.seen());
 
     // It is the only standby, so it writes at once, based on the version that the watch brought.
@@ -189,7 +199,7 @@ async fn one_watch_serves_all_streams_of_a_process() {
         );
     }
     let watches = proxy.count(is_watch);
-    // On a busy machine, a watch may be cut and opened again.
+    // The API server ends each watch after 40 s, and the process opens the next one.
     assert!((1..=3).contains(&watches), "{watches}");
 }
 

@@ -8,7 +8,7 @@ use leasewarden::{
     lock::InMemoryLockService,
 };
 use leasewarden_faultproxy::{Fault, Match};
-use leasewarden_harness::log;
+use leasewarden_harness::{blocking, log};
 use tokio::time::sleep;
 
 use crate::support::{LIMIT, Namespace, Replica};
@@ -45,5 +45,8 @@ async fn a_release_that_waits_for_a_clone_logs_why() {
     sleep(Duration::from_secs(6)).await;
     drop(leadership);
     released.await.unwrap();
-    assert_eq!(log::lines(&["forgotten-clone", "waits for a clone"]).len(), 1);
+    // Another thread writes the log, in real time.
+    let logged = || log::lines(&["forgotten-clone", "waits for a clone"]);
+    blocking::eventually("it is logged", || !logged().is_empty());
+    assert_eq!(logged().len(), 1);
 }

@@ -27,7 +27,7 @@ async fn two_processes_with_one_id_have_two_tokens() {
     let (stream, id, ttl) = (
         StreamName::new("orders").unwrap(),
         InstanceId::new("same").unwrap(),
-        Ttl::DEFAULT,
+        Ttl::from_secs(3600).unwrap(),
     );
     let first = one.try_acquire(&stream, &id, ttl).await.unwrap();
     let second = another.try_acquire(&stream, &id, ttl).await.unwrap();

@@ -16,17 +16,17 @@ use crate::support::{
 #[tokio::test]
 async fn other_tools_can_read_an_acquired_lease() {
     let ns = Namespace::new("wire").await;
-    let grant = granted(&ns.locks(), "orders", "host:app:1", secs(15)).await;
+    let grant = granted(&ns.locks(), "orders", "host:app:1", secs(3600)).await;
     let lease = ns.lease("orders").await;
     let (meta, spec) = (&lease["metadata"], &lease["spec"]);
     assert_eq!(spec["holderIdentity"], "host:app:1");
-    assert_eq!(spec["leaseDurationSeconds"], 15);
+    assert_eq!(spec["leaseDurationSeconds"], 3600);
     assert_eq!(spec["leaseTransitions"], 1);
     assert_eq!(spec["acquireTime"], spec["renewTime"]);
     assert_eq!(meta["labels"]["app.kubernetes.io/managed-by"], "leasewarden");
     assert_eq!(meta["labels"]["app.kubernetes.io/component"], "stream-lock");
     assert_eq!(meta["annotations"]["leasewarden.dev/stream"], "orders");
-    assert_eq!(meta["annotations"]["leasewarden.dev/ttl-ms"], "15000");
+    assert_eq!(meta["annotations"]["leasewarden.dev/ttl-ms"], "3600000");
     assert_eq!(
         meta["annotations"]["leasewarden.dev/fencing-token"],
         grant.token.unwrap().to_string()
@@ -39,9 +39,9 @@ async fn other_tools_can_read_an_acquired_lease() {
 async fn a_renewal_changes_only_the_renew_time() {
     let ns = Namespace::new("renew").await;
     let locks = ns.locks();
-    granted(&locks, "orders", "a", secs(15)).await;
+    granted(&locks, "orders", "a", secs(3600)).await;
     let before = ns.lease("orders").await;
-    renew(&locks, "orders", "a", secs(15)).await.unwrap();
+    renew(&locks, "orders", "a", secs(3600)).await.unwrap();
     let after = ns.lease("orders").await;
     assert_ne!(before["spec"]["renewTime"], after["spec"]["renewTime"]);
     let mut expected = before.clone();
@@ -59,9 +59,9 @@ async fn a_renewal_changes_only_the_renew_time() {
 async fn scenario_21_the_same_owner_acquires_again_and_keeps_time_transitions_and_token() {
     let ns = Namespace::new("again").await;
     let locks = ns.locks();
-    let first = granted(&locks, "orders", "a", secs(15)).await;
+    let first = granted(&locks, "orders", "a", secs(3600)).await;
     let before = ns.lease("orders").await;
-    let second = granted(&locks, "orders", "a", secs(15)).await;
+    let second = granted(&locks, "orders", "a", secs(3600)).await;
     let after = ns.lease("orders").await;
     assert_eq!(first.token, second.token);
     for field in ["acquireTime", "leaseTransitions"] {
@@ -74,9 +74,9 @@ async fn scenario_21_the_same_owner_acquires_again_and_keeps_time_transitions_an
 async fn a_release_keeps_the_lease_and_the_next_holder_gets_a_higher_token() {
     let ns = Namespace::new("release").await;
     let (a, b) = (ns.locks(), ns.locks());
-    let first = granted(&a, "orders", "a", secs(15)).await;
+    let first = granted(&a, "orders", "a", secs(3600)).await;
     let uid = ns.lease("orders").await["metadata"]["uid"].clone();
-    assert_eq!(refused_by(&b, "orders", "b", secs(15)).await, "a");
+    assert_eq!(refused_by(&b, "orders", "b", secs(3600)).await, "a");
     release(&a, "orders", "a").await;
     let free = ns.lease("orders").await;
     assert_eq!(free["spec"]["holderIdentity"], "");
@@ -88,7 +88,7 @@ async fn a_release_keeps_the_lease_and_the_next_holder_gets_a_higher_token() {
             .contains(r#""released":true"#)
     );
     assert_eq!(b.lock_state(&stream("orders")).await.unwrap(), None);
-    let second = granted(&b, "orders", "b", secs(15)).await;
+    let second = granted(&b, "orders", "b", secs(3600)).await;
     assert!(second.token > first.token);
     assert_eq!(ns.lease("orders").await["metadata"]["uid"], uid);
     assert_eq!(ns.lease("orders").await["spec"]["leaseTransitions"], 2);
@@ -106,8 +106,8 @@ async fn fields_of_others_in_a_lease_are_kept() {
     .await;
     ns.patch("orders", body).await;
     let locks = ns.locks();
-    granted(&locks, "orders", "a", secs(15)).await;
-    renew(&locks, "orders", "a", secs(15)).await.unwrap();
+    granted(&locks, "orders", "a", secs(3600)).await;
+    renew(&locks, "orders", "a", secs(3600)).await.unwrap();
     release(&locks, "orders", "a").await;
     let lease = ns.lease("orders").await;
     assert_eq!(lease["metadata"]["annotations"]["team"], "payments");
@@ -153,8 +153,8 @@ async fn fields_that_a_client_library_may_not_know_are_kept() {
         .namespace("default")
         .build()
         .unwrap();
-    granted(&locks, "orders", "a", secs(15)).await;
-    renew(&locks, "orders", "a", secs(15)).await.unwrap();
+    granted(&locks, "orders", "a", secs(3600)).await;
+    renew(&locks, "orders", "a", secs(3600)).await.unwrap();
     let get = http::Request::get(format!("{uri}/orders"))
         .body(Vec::new())
         .unwrap();
@@ -169,9 +169,9 @@ async fn fields_that_a_client_library_may_not_know_are_kept() {
 async fn labels_that_somebody_removed_are_put_back_by_the_next_write() {
     let ns = Namespace::new("labels").await;
     let locks = ns.locks();
-    granted(&locks, "orders", "a", secs(15)).await;
+    granted(&locks, "orders", "a", secs(3600)).await;
     ns.patch("orders", json!({"metadata": {"labels": null}})).await;
-    renew(&locks, "orders", "a", secs(15)).await.unwrap();
+    renew(&locks, "orders", "a", secs(3600)).await.unwrap();
     assert_eq!(
         ns.lease("orders").await["metadata"]["labels"]["app.kubernetes.io/component"],
         "stream-lock"
@@ -198,12 +198,12 @@ async fn scenario_25_two_renewals_within_a_millisecond_both_succeed() {
 async fn a_deletion_ends_the_grant_and_the_next_token_is_higher() {
     let ns = Namespace::new("deleted").await;
     let (a, b) = (ns.locks(), ns.locks());
-    let first = granted(&a, "orders", "a", secs(15)).await;
+    let first = granted(&a, "orders", "a", secs(3600)).await;
     ns.delete("orders").await;
-    let error = renew(&a, "orders", "a", secs(15)).await.unwrap_err();
+    let error = renew(&a, "orders", "a", secs(3600)).await.unwrap_err();
     assert_eq!(error, LockError::NotHeld(NotHeld::Deleted));
     // `b` never saw that `a` held the lock, so it may acquire it at once. The higher token protects the data.
-    let second = granted(&b, "orders", "b", secs(15)).await;
+    let second = granted(&b, "orders", "b", secs(3600)).await;
     assert!(second.token > first.token);
 }
 
@@ -211,7 +211,7 @@ async fn a_deletion_ends_the_grant_and_the_next_token_is_higher() {
 async fn a_release_of_a_deleted_lease_does_not_create_it() {
     let ns = Namespace::new("no-create").await;
     let a = ns.locks();
-    granted(&a, "orders", "a", secs(15)).await;
+    granted(&a, "orders", "a", secs(3600)).await;
     ns.delete("orders").await;
     release(&a, "orders", "a").await;
     assert_eq!(ns.lease_if_any("orders").await, None);
@@ -226,9 +226,9 @@ async fn an_expired_lock_cannot_be_renewed_and_its_next_token_is_higher() {
         locks.clock().now() >= first.valid_until
     })
     .await;
-    let error = renew(&locks, "orders", "a", secs(15)).await.unwrap_err();
+    let error = renew(&locks, "orders", "a", secs(3600)).await.unwrap_err();
     assert_eq!(error, LockError::NotHeld(NotHeld::Expired));
-    let again = granted(&locks, "orders", "a", secs(15)).await;
+    let again = granted(&locks, "orders", "a", secs(3600)).await;
     assert!(again.token > first.token);
 }
 

@@ -2,7 +2,7 @@
 //! requests fail without an answer.
 
 use http::StatusCode;
-use leasewarden::LockError;
+use leasewarden::{LockError, election::ElectionEvent};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match, Rule};
 use leasewarden_harness::{log, within};
 
@@ -13,6 +13,16 @@ const MANY: u64 = 40;
 
 fn unauthorized() -> Fault {
     Fault::Respond(Canned::status(StatusCode::UNAUTHORIZED, "Unauthorized"))
+}
+
+fn is_refusal(event: &ElectionEvent) -> bool {
+    matches!(
+        event,
+        ElectionEvent::Request {
+            error: Some(LockError::ActionRequired(_)),
+            ..
+        }
+    )
 }
 
 /// Answers one of the requests with 401. The returned rule closes the connections of all later ones.
@@ -29,20 +39,23 @@ async fn a_standby_logs_a_refusal_outlasts_an_outage_and_gives_up_at_the_next_re
     let proxy = ns.proxy();
     let reads = Match::get(ns.path(stream));
     let outage = refuse_once(&proxy, reads.clone(), 1);
-    let elector = Replica::of(stream, ns.locks_behind(&proxy), "a", 1)
-        .elector
-        .clone();
+    let replica = Replica::of(stream, ns.locks_behind(&proxy), "a", 1);
+    let elector = replica.elector.clone();
     let leading = tokio::spawn(async move { elector.lead(stream).await });
     outage.wait_fired(MANY, LIMIT).await.unwrap();
     assert!(!leading.is_finished());
-    // Single refusals, of which a busy machine may read some too late.
-    for _ in 0..5 {
+    // A call can time out before it has read its refusal. If that was the first one, the next ones must go on for a TTL.
+    let has_read_the_first = replica.told(is_refusal) == 1;
+    for _ in 0..MANY {
         proxy.rule(reads.clone().times(1), unauthorized());
         proxy.rule(reads.clone().times(3), Fault::Cut);
     }
     outage.remove();
     let answer = within("it gives up", leading).await.unwrap();
     assert!(matches!(answer, Err(LockError::ActionRequired(_))), "{answer:?}");
+    if has_read_the_first {
+        assert_eq!(replica.told(is_refusal), 2, "{:?}", replica.events());
+    }
     eventually("the warning", async || {
         log::lines(&["WARN", stream, "(401)"]).pop()
     })

@@ -13,8 +13,10 @@ pub use leasewarden_harness::{
 };
 use serde_json::json;
 
-/// The TTL in seconds of a leader that must keep its lock, in a test that also waits for renewals or an expiry. It leaves 5 s for each
-/// renewal. On a busy machine, one request can take 2 s.
+/// The TTL in seconds of a leader that must keep its lock, in a test that also waits for renewals or an expiry.
+///
+/// A renewal is due after at most 3.3 s, and the grant ends after 8.1 s. So a pause of 3 s (`make test-loaded`) leaves 1.8 s for the
+/// request. A test that also delays a renewal, or sets a grace period, needs a longer TTL.
 pub const STEADY_TTL: u64 = 9;
 
 /// A store that leaders write to. It panics if two lead at once.

@@ -44,8 +44,11 @@ impl Contender {
             .await
     }
 
+    /// Makes the same call as [`Flamingock::release_lock`], but retries it after a timeout. That method only logs the error, so a case
+    /// would go on while the lock may still be held.
     async fn release_lock(&self) {
-        self.flamingock().release_lock(&self.stream, &self.id).await;
+        let release = || self.service().release(&self.stream, &self.id);
+        let _ = self.ask("releaseLock", release).await;
     }
 }
 

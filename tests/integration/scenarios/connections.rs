@@ -26,10 +26,17 @@ const SLOW: Duration = Duration::from_millis(60);
 async fn outlives(name: &str, fault: Fault) {
     let ns = Namespace::new(name).await;
     let proxy = ns.proxy();
-    let replica = Replica::new(ns.locks_behind(&proxy), "a", 9);
+    // This TTL leaves the hedge 4.8 s, which is as long as `STEADY_TTL` leaves a renewal.
+    let replica = Replica::new(ns.locks_behind(&proxy), "a", 12);
     let leadership = replica.leads().await;
-    let fault = proxy.rule(Match::put(ns.path("orders")).nth(1), fault);
+    let renewals = Match::put(ns.path("orders"));
+    let fault = match fault {
+        // This fault happens only when the connection is used again. After a slow reply, the leader replaces it instead.
+        Fault::TurnDeaf => proxy.rule(renewals, fault),
+        _ => proxy.rule(renewals.nth(1), fault),
+    };
     fault.wait_fired(1, LIMIT).await.unwrap();
+    fault.remove();
     replica.renews(2).await;
     assert!(leadership.is_valid(), "{name}: {:?}", replica.events());
 }
@@ -126,7 +133,8 @@ async fn scenario_03_frozen_http2_connections_delay_neither_a_renewal_nor_the_ne
     let wire = Wire::new(address_of(ControlPlane::shared().await)).await;
     let config = wire.config(ns.config.clone());
 
-    let leader = Replica::of("renewed", ns.locks_with(config.clone()), "a", 9);
+    // If a pause has delayed the last reply, only the second hedge gets a new connection, and the next pause can delay that hedge.
+    let leader = Replica::of("renewed", ns.locks_with(config.clone()), "a", 15);
     let renewed = leader.leads().await;
     // The test is over long before this TTL.
     let released = Replica::new(ns.locks(), "a", 3600).leads().await;

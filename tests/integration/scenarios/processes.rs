@@ -15,16 +15,17 @@ use leasewarden::{
 use leasewarden_harness::{Pid, command, is_stopped, now};
 use rustix::process::kill_process;
 
-use crate::support::{Namespace, Process, Replica, Signal, eventually, secs};
+use crate::support::{Namespace, Process, Replica, STEADY_TTL, Signal, eventually, secs};
 
-const TTL: u64 = 3;
+/// Too short for a starved process to complete a renewal.
+const STARVED_TTL: u64 = 3;
 
 /// The environment variable that makes this process a replica. It has the namespace and the kubeconfig.
 const NODE: &str = "LEASEWARDEN_TEST_NODE";
 
 /// In a process that [`Node::start`] started, this leads again and again until its input ends. Its threads write as long as they
 /// may. In any other process, it only returns false.
-async fn is_node() -> bool {
+async fn is_node(ttl: u64) -> bool {
     let Ok(part) = std::env::var(NODE) else {
         return false;
     };
@@ -35,7 +36,7 @@ async fn is_node() -> bool {
         .namespace(namespace)
         .build()
         .unwrap();
-    let elector = LeaderElector::new(locks).name("node").unwrap().ttl(secs(TTL));
+    let elector = LeaderElector::new(locks).name("node").unwrap().ttl(secs(ttl));
     let work = async {
         loop {
             let leadership = elector.lead("orders").await.unwrap();
@@ -110,19 +111,19 @@ impl Node {
         .await
     }
 
-    /// Checks that it wrote nothing with this token after that time.
-    fn wrote_nothing(&self, token: FencingToken, after: u64) {
+    /// Checks that it wrote nothing after that time with a lower token than its successor's.
+    fn wrote_nothing(&self, successor: FencingToken, after: u64) {
         let said = self.said();
         let late = said
             .iter()
-            .find(|said| said.what == "write" && said.token == token && said.at > after);
+            .find(|said| said.what == "write" && said.token < successor && said.at > after);
         assert_eq!(late, None);
     }
 }
 
 #[tokio::test]
 async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_and_its_token_is_refused() {
-    if is_node().await {
+    if is_node(STEADY_TTL).await {
         return;
     }
     let ns = Namespace::new("stopped").await;
@@ -134,7 +135,7 @@ async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_
     eventually("it stands still", async || is_stopped(node.0.id())).await;
     let stopped = now();
     let successor = Replica::new(ns.locks(), "b", 600).leads().await;
-    tokio::time::sleep(Duration::from_secs(TTL)).await;
+    tokio::time::sleep(Duration::from_secs(STEADY_TTL)).await;
     node.0.signal(Signal::CONT);
     node.says("invalid", |said| said.token == old && said.at > stopped)
         .await;
@@ -147,7 +148,7 @@ async fn scenario_09_a_process_that_was_paused_for_two_ttls_writes_nothing_more_
     let token = successor.token().unwrap();
     successor.release().await;
     node.says("write", |said| said.token > token).await;
-    node.wrote_nothing(old, stopped);
+    node.wrote_nothing(token, stopped);
 }
 
 /// Starves a process of CPU, as a CPU quota does, but with signals, because a quota needs root. All its threads run for a moment,
@@ -156,7 +157,8 @@ fn starve(pid: Pid, ended: &mpsc::Receiver<()>) {
     let mut ran = Duration::ZERO;
     loop {
         kill_process(pid, Signal::STOP).unwrap();
-        let still = Duration::from_millis(1500).max(ran * 100);
+        // `ran` is several seconds if this thread was paused too. The maximum keeps that from stopping the process for minutes.
+        let still = (ran * 100).clamp(Duration::from_millis(1500), Duration::from_secs(2 * STARVED_TTL));
         let over = ended.recv_timeout(still) != Err(mpsc::RecvTimeoutError::Timeout);
         kill_process(pid, Signal::CONT).unwrap();
         if over {
@@ -170,18 +172,17 @@ fn starve(pid: Pid, ended: &mpsc::Receiver<()>) {
 
 #[tokio::test]
 async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later() {
-    if is_node().await {
+    if is_node(STARVED_TTL).await {
         return;
     }
     let ns = Namespace::new("starved").await;
     let test = "a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_and_leads_again_later";
     let node = Node::start(test, &ns);
     let old = node.says("write", |_| true).await.token;
-    let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
     let (end, ended) = mpsc::channel::<()>();
     let pid = node.0.pid();
     let starving = thread::spawn(move || starve(pid, &ended));
-    let successor = standby.leads().await;
+    let successor = Replica::new(ns.locks(), "b", 600).leads().await;
     let leads = SystemClock.now().since_origin().as_nanos();
     // The process still runs a little, so it notices the loss by itself.
     node.says("invalid", |said| said.token == old).await;
@@ -191,5 +192,5 @@ async fn a_process_that_is_starved_of_cpu_writes_nothing_beside_its_successor_an
     let token = successor.token().unwrap();
     successor.release().await;
     node.says("write", |said| said.token > token).await;
-    node.wrote_nothing(old, u64::try_from(leads).unwrap());
+    node.wrote_nothing(token, u64::try_from(leads).unwrap());
 }

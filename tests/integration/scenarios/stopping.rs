@@ -90,7 +90,8 @@ async fn scenario_13_work_that_returns_or_panics_releases_at_once_and_competes_a
         status(&coordinator, |status| status.role == Role::Leader).await;
         let standby = Replica::new(ns.locks(), "b", 600).stands_by().await;
         end.send_replace(true);
-        drop(standby.leads().await);
+        // It keeps the lock, so that the coordinator remains a standby.
+        let _successor = standby.leads().await;
         let status = status(&coordinator, |status| status.role == Role::Standby).await;
         let panicked = WorkEnd::Panicked("on purpose".to_owned());
         assert_eq!(

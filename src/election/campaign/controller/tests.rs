@@ -183,6 +183,17 @@ async fn a_controller_that_ends_or_panics_is_an_error_and_frees_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_shutdown_does_not_wait_for_a_controller_that_has_no_reconciles() {
+    let store = Store::new();
+    let began = Instant::now();
+    let election = store.elector(15).campaign("orders").unwrap();
+    let signal = sleep(secs(1.0)).map(Ok);
+    election.run_until(signal, pending(), pending).await.unwrap();
+    assert_took(began, 1.0);
+    assert_eq!(store.end().0, Some(Outcome::Stopped));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_second_ctrl_c_cancels_the_reconciles() {
     let store = Store::new();
     let began = Instant::now();
