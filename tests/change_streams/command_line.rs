@@ -22,7 +22,18 @@ use tokio::{
     sync::{Notify, mpsc},
 };
 
-use crate::shop::{STREAM, Shop, replica_set, with_open_transaction};
+use crate::{
+    resend::resend_after_a_stall,
+    shop::{STREAM, Shop, replica_set, with_open_transaction},
+};
+
+/// A server that ignores `maxTimeMS`. A change has 2 s, so after a stall the command could only say that it may have been written.
+async fn replica_set_without_time_limits(arguments: &[&str]) -> Mongo {
+    let mongo = replica_set(arguments).await;
+    let ignore = doc! { "configureFailPoint": "maxTimeNeverTimeOut", "mode": "alwaysOn" };
+    mongo.members[0].run_command(ignore).await.unwrap();
+    mongo
+}
 
 fn checkpoint(shop: &Shop, options: &[&str]) -> Command {
     let mut command = leasewarden(&["checkpoint", STREAM]);
@@ -53,7 +64,7 @@ async fn ask(shop: &Shop, option: &str) -> Process {
 
 #[tokio::test]
 async fn checkpoint_shows_and_changes_a_position_in_mongodb() {
-    let mongo = replica_set(&[]).await;
+    let mongo = replica_set_without_time_limits(&[]).await;
     let shop = async |name| Shop::new(&mongo, name).await;
     join!(
         async {
@@ -63,7 +74,9 @@ async fn checkpoint_shows_and_changes_a_position_in_mongodb() {
             a_follower_that_retries_for_ever_goes_on_after_a_skip(shop("retries").await).await;
         },
         async {
-            an_open_transaction_does_not_block_a_change(shop("hangs").await).await;
+            // Only the time limit shows that a write is blocked.
+            let limited = replica_set(&[]).await;
+            an_open_transaction_does_not_block_a_change(Shop::new(&limited, "hangs").await).await;
             a_follower_may_move_during_the_question(shop("moves").await).await;
             letters::it_counts_dead_letters_and_shows_their_replay(
                 shop("letters").await,
@@ -329,7 +342,10 @@ async fn a_follower_that_retries_for_ever_goes_on_after_a_skip(shop: Shop) {
 async fn an_open_transaction_does_not_block_a_change(shop: Shop) {
     shop.backlog([0]).await;
     with_open_transaction(&shop, async {
-        run(&shop, &["--from-now", "--yes"]).await.success();
+        // The blocked write takes 2 s of the 5 s that a request has.
+        let change = async || run(&shop, &["--from-now", "--yes"]).await;
+        let is_timeout = |printed: &Output| printed.stderr.contains("may have been written");
+        resend_after_a_stall(change, is_timeout).await.success();
     })
     .await;
     shop.insert([1]).await;

@@ -15,6 +15,8 @@ mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
 mod reports;
+#[path = "../stores/resend.rs"]
+mod resend;
 mod scenarios;
 mod shop;
 mod watchdog;

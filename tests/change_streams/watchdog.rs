@@ -12,7 +12,7 @@ use crate::{
     shop::{STREAM, Shop, replica_set, request_stop},
 };
 
-/// Opening a stream can take seconds on a busy machine.
+/// A quiet stream shows progress once a second, so this outlasts a stall of 4 s.
 const WATCHDOG: Duration = Duration::from_secs(8);
 
 #[tokio::test]
@@ -26,6 +26,7 @@ async fn a_watchdog_spares_a_quiet_stream_of_mongodb_and_ends_a_handler_that_han
 async fn a_failed_batch_is_progress(shop: Shop) {
     shop.backlog(0..2).await;
     let elector = LeaderElector::new(shop.locks.peer())
+        .ttl(Ttl::from_secs(3600).unwrap())
         .watchdog(2 * WATCHDOG)
         .unwrap();
     let (leadership, (follower, skipped)) = (elector.lead(STREAM).await.unwrap(), skipping(shop.orders()));
@@ -43,7 +44,10 @@ async fn a_failed_batch_is_progress(shop: Shop) {
 
 async fn only_a_hang_stalls(shop: Shop) {
     shop.follow(shop.orders()).await.stop().await;
-    let elector = LeaderElector::new(shop.locks.peer()).watchdog(WATCHDOG).unwrap();
+    let elector = LeaderElector::new(shop.locks.peer())
+        .ttl(Ttl::from_secs(3600).unwrap())
+        .watchdog(WATCHDOG)
+        .unwrap();
     let (leadership, follower) = (elector.lead(STREAM).await.unwrap(), shop.orders());
     let mut following = Box::pin(follower.run(&leadership, |_| pending()));
     let quiet = async {

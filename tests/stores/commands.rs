@@ -7,7 +7,11 @@ use leasewarden_harness::{Process, Store, built, http::Request, leasewarden, out
 use serde_json::Value;
 use tokio::time::sleep;
 
-use crate::{Redis, instance};
+use crate::{
+    Redis, call, instance, output_with_redis,
+    redis::{has_timed_out, start_watch},
+    resend::resend_after_a_stall,
+};
 
 const HOUR: u64 = 3600;
 
@@ -45,19 +49,19 @@ impl User {
     /// Returns the token.
     async fn acquire(&self, stream: &str, holder: &str, ttl: u64) -> i64 {
         let (stream, ttl) = (StreamName::new(stream).unwrap(), Ttl::from_secs(ttl).unwrap());
-        let grant = self.locks.try_acquire(&stream, &instance(holder), ttl).await;
+        let grant = call(async || self.locks.try_acquire(&stream, &instance(holder), ttl).await).await;
         grant.unwrap().token.unwrap().get()
     }
 
     async fn release(&self, stream: &str, holder: &str) {
-        self.locks
-            .release(&stream.parse().unwrap(), &instance(holder))
+        let stream = StreamName::new(stream).unwrap();
+        call(async || self.locks.release(&stream, &instance(holder)).await)
             .await
             .unwrap();
     }
 
-    fn watch(&self) -> Watch {
-        Watch(Process::start(&mut self.command("status --watch -owide")))
+    async fn watch(&self) -> Watch {
+        Watch(start_watch(&mut self.command("status --watch -owide")).await)
     }
 }
 
@@ -123,7 +127,7 @@ async fn status_has_all_formats(user: &User, pointer: &str) {
 
 async fn a_watch_shows_each_change(user: &User) {
     user.acquire("orders", "a", HOUR).await;
-    let mut watch = user.watch();
+    let mut watch = user.watch().await;
     for line in ["STREAM HOLDER", "orders a", "payments p"] {
         assert_eq!(watch.next().await, line);
     }
@@ -251,7 +255,7 @@ async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
     for job in &jobs {
         user.acquire(job, "a", HOUR).await;
     }
-    let mut watch = user.watch();
+    let mut watch = user.watch().await;
     for _ in 0..=jobs.len() {
         watch.next().await;
     }
@@ -278,11 +282,21 @@ async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
     output(user.command("run orders --no-wait").args(["--", "true"]))
         .await
         .assert(75, "held by a");
-    user.says("status -ojson", 0, r#""holder": "a""#).await;
+    output_with_redis(&mut user.command("status -ojson"))
+        .await
+        .assert(0, r#""holder": "a""#);
 
     // The watch outlasts a fault, and has not reported that orders is free.
     assert!(server.ask::<usize>(&["CLIENT", "KILL", "TYPE", "pubsub"]).await > 0);
-    user.says("release payments --yes --force", 0, "released").await;
+    let mut tries = 0;
+    let release = async || {
+        tries += 1;
+        output(&mut user.command("release payments --yes --force")).await
+    };
+    let released = resend_after_a_stall(release, has_timed_out).await;
+    // A release that has timed out may have been applied.
+    let was_applied = tries > 1 && released.to_string().contains("nothing to release");
+    released.assert(0, if was_applied { "" } else { "released" });
     assert_eq!(watch.next().await, "payments <none>");
 }
 

@@ -20,6 +20,8 @@ mod placement;
 mod program;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(any(feature = "mongodb", feature = "redis"))]
+mod resend;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
 #[cfg(feature = "sqlite")]
@@ -38,7 +40,7 @@ mod long {
     mod moving;
 }
 
-use leasewarden::{InstanceId, StreamName};
+use leasewarden::{InstanceId, StreamName, Ttl};
 use leasewarden_harness::{LIMIT, Mongo, Redis, eventually};
 
 fn orders() -> StreamName {
@@ -47,6 +49,29 @@ fn orders() -> StreamName {
 
 fn instance(name: &str) -> InstanceId {
     InstanceId::new(name).unwrap()
+}
+
+/// A TTL that no test outlasts.
+fn hour() -> Ttl {
+    Ttl::from_secs(3600).unwrap()
+}
+
+/// One call of a lock service whose server works.
+#[cfg(any(feature = "mongodb", feature = "redis"))]
+async fn call<T>(
+    request: impl AsyncFnMut() -> Result<T, leasewarden::LockError>,
+) -> Result<T, leasewarden::LockError> {
+    resend::resend_after_a_stall(request, |answer| {
+        matches!(answer, Err(leasewarden::LockError::Unknown(_)))
+    })
+    .await
+}
+
+/// Runs a command that may use Redis. Running it twice must do no harm.
+#[cfg(feature = "cli")]
+async fn output_with_redis(command: &mut std::process::Command) -> leasewarden_harness::Output {
+    let run = async || leasewarden_harness::output(command).await;
+    resend::resend_after_a_stall(run, redis::has_timed_out).await
 }
 
 /// Calls again while there is no usable answer, as the elector does. Only for the time after a test has broken a server.

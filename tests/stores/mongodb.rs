@@ -16,7 +16,7 @@ use mongodb::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    LIMIT, Mongo, eventually, instance,
+    LIMIT, Mongo, call, eventually, hour, instance,
     network::{Network, keeps_its_lock_after_a_late_release},
     orders, stays_the_leader,
 };
@@ -42,8 +42,7 @@ async fn a_replica_set_tells_a_standby_of_a_release() {
     let mongo = Mongo::replica_set().await;
     let (locks, standby) = (locks_in(&mongo), locks_in(&mongo));
     let (stream, a, b) = (orders(), instance("a"), instance("b"));
-    locks
-        .try_acquire(&stream, &a, Ttl::from_secs(3600).unwrap())
+    call(async || locks.try_acquire(&stream, &a, hour()).await)
         .await
         .unwrap();
     let client = Client::with_uri_str(&mongo.url).await.unwrap();
@@ -93,7 +92,7 @@ async fn keeps_the_contract(mongo: &Mongo) {
 #[tokio::test]
 async fn a_leader_is_replaced_after_a_release() {
     let mongo = Mongo::start().await;
-    let elector = |locks| LeaderElector::new(locks);
+    let elector = |locks| LeaderElector::new(locks).ttl(hour());
     let first = elector(locks_in(&mongo)).lead("orders").await.unwrap();
     let second = elector(locks_in(&mongo));
     let second = tokio::spawn(async move { second.lead("orders").await });
@@ -112,17 +111,21 @@ async fn a_leader_is_replaced_after_a_release() {
 async fn a_former_holder_that_draws_its_token_late_does_not_change_that_of_the_leader() {
     let mongo = Mongo::start().await;
     let (locks, a, b) = (locks_in(&mongo), instance("a"), instance("b"));
-    let first = locks.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let first = call(async || locks.try_acquire(&orders(), &a, hour()).await)
+        .await
+        .unwrap();
     let late = first.token.unwrap().get() + 1000;
     let tokens = mongo.collection("_leasewarden_tokens").await;
     let replaced = tokens
         .replace_one(doc! { "_id": "orders" }, doc! { "token": late })
         .await;
     assert_eq!(replaced.unwrap().matched_count, 1);
-    let renewed = locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let renewed = locks.renew(&orders(), &a, hour()).await.unwrap();
     assert_eq!(renewed.token, first.token);
     locks.release(&orders(), &a).await.unwrap();
-    let next = locks.try_acquire(&orders(), &b, Ttl::DEFAULT).await.unwrap();
+    let next = call(async || locks.try_acquire(&orders(), &b, hour()).await)
+        .await
+        .unwrap();
     assert!(next.token.unwrap().get() > late);
 }
 
@@ -168,7 +171,9 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
     let mongo = Mongo::start_with(&[]).await;
     let locks = MongoLockService::new(&format!("{}?maxPoolSize=1", mongo.url)).unwrap();
     let (leader, ttl) = (instance("leader"), Ttl::from_secs(3600).unwrap());
-    locks.try_acquire(&orders(), &leader, ttl).await.unwrap();
+    call(async || locks.try_acquire(&orders(), &leader, ttl).await)
+        .await
+        .unwrap();
     let slow_down = async |millis: i32| {
         let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": millis };
         let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
@@ -195,7 +200,8 @@ async fn many_calls_at_once_succeed_on_a_slow_server_and_do_not_prolong_an_outag
     assert!(last.unwrap().valid_until > first.unwrap().valid_until + Duration::from_millis(300));
 
     // One after the other, they would need five minutes.
-    slow_down(6000).await;
+    // The server must still be silent if a stall delays their timeout of 5 s.
+    slow_down(9000).await;
     let renew = async || locks.renew(&orders(), &leader, ttl).await;
     let calls = join(standbys(), join_all((0..300).map(|_| renew())));
     let (acquisitions, renewals) = timeout(LIMIT, calls).await.unwrap();
@@ -218,7 +224,7 @@ async fn a_release_does_not_overtake_a_cancelled_acquisition() {
     server.run_command(busy).await.unwrap();
     let arrives = doc! { "waitForFailPoint": "failCommand", "timesEntered": 1, "maxTimeMS": 60_000 };
     tokio::select! {
-        _ = locks.try_acquire(&stream, &a, Ttl::DEFAULT) => {}
+        _ = locks.try_acquire(&stream, &a, hour()) => {}
         arrived = server.run_command(arrives) => drop(arrived.unwrap()),
     }
     locks.release(&stream, &a).await.unwrap();

@@ -16,7 +16,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{eventually, instance, orders};
+use crate::{call, eventually, instance, orders};
 
 /// Decides when data goes on in one direction.
 #[derive(Default)]
@@ -134,7 +134,9 @@ async fn forward(
 /// The first release arrives only when its instance has acquired the lock again. `network` leads to the server of `locks`.
 pub(crate) async fn keeps_its_lock_after_a_late_release(locks: &impl LockService, network: &Network) {
     let (a, ttl) = (instance("a"), Ttl::from_secs(600).unwrap());
-    locks.try_acquire(&orders(), &a, ttl).await.unwrap();
+    call(async || locks.try_acquire(&orders(), &a, ttl).await)
+        .await
+        .unwrap();
     let late = network.delay(&orders());
     let released = locks.release(&orders(), &a).await;
     assert!(matches!(released, Err(LockError::Unknown(_))), "{released:?}");
@@ -142,7 +144,7 @@ pub(crate) async fn keeps_its_lock_after_a_late_release(locks: &impl LockService
     let acquired = eventually("a new connection works", acquire).await;
     late.send_replace(true);
     for _ in 0..20 {
-        let renewed = locks.renew(&orders(), &a, ttl).await;
+        let renewed = call(async || locks.renew(&orders(), &a, ttl).await).await;
         assert_eq!(renewed.map(|grant| grant.token), Ok(acquired.token));
         sleep(Duration::from_millis(10)).await;
     }

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeSet, path::Path, process::Command};
 
-use leasewarden::{LockService, StreamName, Ttl, stores::RedisLockService};
+use leasewarden::{LockService, StreamName, stores::RedisLockService};
 use leasewarden_harness::output;
 
-use crate::instance;
+use crate::{call, hour, instance, output_with_redis};
 
 /// The program, in a home folder of its own.
 fn leasewarden(home: &Path, arguments: &[&str]) -> Command {
@@ -32,7 +32,7 @@ async fn replaces_a_killed_leader(store: &str) {
     let mut second = start();
     let shown = async || {
         let mut status = leasewarden(home, &["status", "--store", store, "-o", "json"]);
-        let shown = output(&mut status).await.json();
+        let shown = output_with_redis(&mut status).await.json();
         assert_eq!(shown[0]["stream"], "orders", "{shown}");
         shown[0]["token"].as_i64()
     };
@@ -82,13 +82,12 @@ async fn status_lists_the_locks_of_all_masters_of_a_redis_cluster() {
     let names: BTreeSet<_> = (0..20).map(|number| format!("orders-{number}")).collect();
     for name in &names {
         let stream = StreamName::new(name).unwrap();
-        locks
-            .try_acquire(&stream, &instance("a"), Ttl::from_secs(600).unwrap())
+        call(async || locks.try_acquire(&stream, &instance("a"), hour()).await)
             .await
             .unwrap();
     }
     let home = tempfile::tempdir().unwrap();
-    let output = output(&mut leasewarden(
+    let output = output_with_redis(&mut leasewarden(
         home.path(),
         &["status", "--store", &store, "-o", "name"],
     ))

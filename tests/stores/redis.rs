@@ -8,7 +8,7 @@ mod discovery;
 mod keys;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod scripts;
-#[cfg(all(feature = "cli", target_os = "linux"))]
+#[cfg_attr(not(all(feature = "cli", target_os = "linux")), allow(dead_code))]
 mod support;
 
 #[cfg(all(feature = "cli", target_os = "linux"))]
@@ -24,8 +24,9 @@ use leasewarden::{LockError, LockService, StreamName, Ttl, stores::RedisLockServ
 use rustix::process::Signal;
 use tokio::time::sleep;
 
+use self::support::{acquire, renew};
 use crate::{
-    LIMIT, Redis, eventually, instance,
+    LIMIT, Redis, call, eventually, hour, instance,
     network::{Network, keeps_its_lock_after_a_late_release},
     orders,
 };
@@ -37,6 +38,32 @@ fn locks_in(server: &Redis) -> RedisLockService {
 /// `scheme` may also be that of a cluster or of Sentinel.
 fn locks_over_tcp(server: &Redis, scheme: &str, path: &str) -> RedisLockService {
     RedisLockService::new(&format!("{scheme}://127.0.0.1:{}{path}", server.port)).unwrap()
+}
+
+/// Whether a command reports that Redis has not answered in time.
+pub(crate) fn has_timed_out(output: &leasewarden_harness::Output) -> bool {
+    let text = output.to_string();
+    text.contains("timed out") || text.contains("no usable answer from Redis within")
+}
+
+/// Starts `status --watch`, and waits for its first listing. From then on, it retries by itself.
+#[cfg(all(feature = "cli", target_os = "linux"))]
+pub(crate) async fn start_watch(command: &mut std::process::Command) -> leasewarden_harness::Process {
+    let start = async || {
+        let mut watch = leasewarden_harness::Process::start(command);
+        eventually("it lists the locks", async || {
+            !watch.stdout().is_empty() || !watch.is_running()
+        })
+        .await;
+        if watch.is_running() {
+            Ok(watch)
+        } else {
+            Err(watch.output().await)
+        }
+    };
+    let started =
+        crate::resend::resend_after_a_stall(start, |started| started.as_ref().is_err_and(has_timed_out));
+    started.await.unwrap()
 }
 
 /// A counter of a command in `INFO commandstats`, such as `calls`.
@@ -141,12 +168,8 @@ async fn a_cluster_keeps_the_contract() {
 #[tokio::test]
 async fn a_lock_survives_that_its_slot_moves_to_another_master() {
     let masters = cluster::<2>().await;
-    let (locks, a, b) = (
-        locks_over_tcp(&masters[0], "redis+cluster", ""),
-        instance("a"),
-        instance("b"),
-    );
-    let first = locks.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let locks = locks_over_tcp(&masters[0], "redis+cluster", "");
+    let first = acquire(&locks, "orders", "a").await.unwrap();
 
     let slot: usize = masters[0].ask(&["CLUSTER", "KEYSLOT", "fw:lock:orders"]).await;
     let [from, to] = if slot < 8192 { [0, 1] } else { [1, 0] }.map(|number| &masters[number]);
@@ -161,30 +184,30 @@ async fn a_lock_survives_that_its_slot_moves_to_another_master() {
     set_slot(to, "IMPORTING", &from_id).await;
     set_slot(from, "MIGRATING", &to_id).await;
     let keys = ["KEYS", "fw:lock:orders", "{fw:lock:orders}:token"];
-    let migrate = ["MIGRATE", "127.0.0.1", &port, "", "0", "5000"];
+    let migrate = ["MIGRATE", "127.0.0.1", &port, "", "0", "3600000"];
     from.ask::<()>(&[&migrate[..], &keys].concat()).await;
-    let renewed = locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let renewed = renew(&locks, "orders", "a").await.unwrap();
     assert_eq!(renewed.token, first.token);
     for server in [to, from] {
         set_slot(server, "NODE", &to_id).await;
     }
 
-    let renewed = locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let renewed = renew(&locks, "orders", "a").await.unwrap();
     assert_eq!(renewed.token, first.token);
-    let refused = locks.try_acquire(&orders(), &b, Ttl::DEFAULT).await;
+    let refused = acquire(&locks, "orders", "b").await;
     assert!(matches!(refused, Err(LockError::Held { holder, .. }) if holder == "a"));
 }
 
 #[tokio::test]
 async fn an_evicted_record_does_not_free_the_lock() {
     let server = Redis::start("").await;
-    let (locks, a, b) = (locks_in(&server), instance("a"), instance("b"));
-    let first = locks.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let locks = locks_in(&server);
+    let first = acquire(&locks, "orders", "a").await.unwrap();
     assert_eq!(server.ask::<i64>(&["DEL", "fw:lock:orders"]).await, 1);
-    let refused = locks.try_acquire(&orders(), &b, Ttl::DEFAULT).await;
+    let refused = acquire(&locks, "orders", "b").await;
     assert!(matches!(refused, Err(LockError::Held { holder, .. }) if holder == "a"));
     // Its next renewal writes the record again.
-    let renewed = locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let renewed = renew(&locks, "orders", "a").await.unwrap();
     assert_eq!(renewed.token, first.token);
     assert_eq!(
         server
@@ -197,9 +220,9 @@ async fn an_evicted_record_does_not_free_the_lock() {
 #[tokio::test]
 async fn an_instance_of_flowwarden_may_have_the_id_of_a_former_holder() {
     let server = Redis::start("").await;
-    let (locks, a, b) = (locks_in(&server), instance("a"), instance("b"));
-    locks
-        .try_acquire(&orders(), &a, Ttl::new(Duration::from_millis(1)).unwrap())
+    let locks = locks_in(&server);
+    let ttl = Ttl::new(Duration::from_millis(1)).unwrap();
+    call(async || locks.try_acquire(&orders(), &instance("a"), ttl).await)
         .await
         .unwrap();
     eventually("it expires", async || {
@@ -217,7 +240,7 @@ async fn an_instance_of_flowwarden_may_have_the_id_of_a_former_holder() {
         ])
         .await;
     assert_eq!(written, 2);
-    let refused = locks.try_acquire(&orders(), &b, Ttl::DEFAULT).await;
+    let refused = acquire(&locks, "orders", "b").await;
     assert!(
         matches!(&refused, Err(LockError::Held { holder, .. }) if holder == "a"),
         "{refused:?}"
@@ -237,9 +260,9 @@ async fn a_late_acquisition_does_not_lock_what_was_released() {
     let server = Redis::start("").await;
     let network = Network::to(server.port).await;
     let locks = RedisLockService::new(&format!("redis://127.0.0.1:{}", network.port)).unwrap();
-    assert_eq!(locks.lock_state(&orders()).await, Ok(None)); // connects
+    assert_eq!(call(async || locks.lock_state(&orders()).await).await, Ok(None)); // connects
     let late = network.delay(&orders());
-    let acquired = locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT).await;
+    let acquired = locks.try_acquire(&orders(), &instance("a"), hour()).await;
     assert!(matches!(acquired, Err(LockError::Unknown(_))), "{acquired:?}");
     eventually("a new connection works", async || {
         locks.release(&orders(), &instance("a")).await
@@ -247,7 +270,7 @@ async fn a_late_acquisition_does_not_lock_what_was_released() {
     .await;
     late.send_replace(true);
     for _ in 0..20 {
-        assert_eq!(locks.lock_state(&orders()).await, Ok(None));
+        assert_eq!(call(async || locks.lock_state(&orders()).await).await, Ok(None));
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -255,9 +278,7 @@ async fn a_late_acquisition_does_not_lock_what_was_released() {
 #[tokio::test]
 async fn a_server_that_may_evict_tokens_is_refused() {
     let server = Redis::start("maxmemory-policy allkeys-lru").await;
-    let refused = locks_in(&server)
-        .try_acquire(&orders(), &instance("a"), Ttl::DEFAULT)
-        .await;
+    let refused = acquire(&locks_in(&server), "orders", "a").await;
     assert!(matches!(refused, Err(LockError::ActionRequired(why)) if why.contains("maxmemory-policy")));
 }
 
@@ -266,22 +287,19 @@ async fn without_a_usable_answer_nobody_knows_who_holds_the_lock() {
     let server = Redis::start("").await;
     let (locks, a) = (locks_in(&server), instance("a"));
     let is_unknown = |answer| matches!(answer, Err(LockError::Unknown(_)));
-    locks.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    acquire(&locks, "orders", "a").await.unwrap();
 
     server.signal(Signal::STOP);
-    assert!(
-        is_unknown(locks.renew(&orders(), &a, Ttl::DEFAULT).await),
-        "it hangs"
-    );
+    assert!(is_unknown(locks.renew(&orders(), &a, hour()).await), "it hangs");
     server.signal(Signal::CONT);
-    locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    renew(&locks, "orders", "a").await.unwrap();
 
     // As after a failover.
     server.ask::<()>(&["REPLICAOF", "127.0.0.1", "1"]).await;
     assert!(
-        is_unknown(locks.renew(&orders(), &a, Ttl::DEFAULT).await),
+        is_unknown(locks.renew(&orders(), &a, hour()).await),
         "it is a replica"
     );
     server.ask::<()>(&["REPLICAOF", "NO", "ONE"]).await;
-    locks.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    renew(&locks, "orders", "a").await.unwrap();
 }

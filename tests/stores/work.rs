@@ -15,6 +15,8 @@ use serde_json::Value;
 use crate::{Mongo, Redis, eventually, orders};
 
 const HOUR: Duration = Duration::from_secs(3600);
+/// For cases that wait for a TTL. With a shorter one, `run` would end its command if the machine stood still for 4 s.
+const SHORT_TTL: &str = "--ttl=9s";
 
 struct User(Store);
 
@@ -117,12 +119,13 @@ async fn a_minimum_hold_shows_how_the_job_ended(user: &User) {
     user.sees("backup", "Failing", "Failed once").await;
     user.job("backup", &hold, 0).await;
     user.sees("backup", "Idle", "The last run finished").await;
+    user.sees("backup", "Idle", "stays held for its minimum hold")
+        .await;
 }
 
 async fn a_minimum_hold_that_runs_out_is_no_crash(user: &User) {
+    // The job must end within its hold, or it would only release the lock.
     user.job("short", &["--no-wait", "--min-hold=12s"], 0).await;
-    user.sees("short", "Idle", "stays held for its minimum hold")
-        .await;
     eventually("the hold has run out", async || {
         user.runs("who short").await.code() == Some(1)
     })
@@ -173,7 +176,7 @@ async fn a_killed_leader_counts_as_a_failure(user: &User) {
     let mut run = user.0.command(&[
         "run",
         "killed",
-        "--ttl=8s",
+        SHORT_TTL,
         "--",
         "sh",
         "-c",
@@ -203,11 +206,10 @@ async fn doctor_knows_whether_a_watchdog_is_set(user: &User) {
 
 async fn a_move_that_waits_for_the_work_is_failing(user: &User) {
     let deaf = "trap '' TERM; echo works; exec sleep 600";
-    // With a shorter TTL, `run` would end the command if the store stood still for 3 s.
     let mut leader = Process::start(
         &mut user
             .0
-            .command(&["run", "slow", "--ttl=8s", "--", "sh", "-c", deaf]),
+            .command(&["run", "slow", SHORT_TTL, "--", "sh", "-c", deaf]),
     );
     leader.prints("works").await;
     let _pause = Process::start(&mut user.0.command(&["pause", "slow", "--reason=x", "--timeout=1h"]));
@@ -232,7 +234,7 @@ async fn doctor_tells_a_job_from_a_typo_and_from_a_lost_lock(user: &User) {
 
     // MongoDB deletes an expired lock at a time of its own.
     if !user.0.url().starts_with("mongodb") {
-        let mut run = user.0.command(&["run", "lost", "--ttl=8s", "--", "sh", "-c"]);
+        let mut run = user.0.command(&["run", "lost", SHORT_TTL, "--", "sh", "-c"]);
         let mut leader = Process::start(run.arg("echo works; exec sleep 600"));
         leader.prints("works").await;
         leader.kill();

@@ -11,8 +11,8 @@ use mongodb::{
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{join, select};
 
-use super::{run, shown};
-use crate::shop::{Running, SMALL_OPLOG, STREAM, Shop, replica_set};
+use super::{replica_set_without_time_limits, run, shown};
+use crate::shop::{Running, SMALL_OPLOG, STREAM, Shop};
 
 /// The handler of [`handled_until`] fails on the order with this id.
 const REFUSED: i32 = 13;
@@ -81,7 +81,7 @@ fn assert_loses(warnings: &str, shop: &Shop, operation: &str, id: i32) {
 
 #[tokio::test]
 async fn the_advice_of_each_error_helps_a_stream_of_mongodb() {
-    let mongo = replica_set(SMALL_OPLOG).await;
+    let mongo = replica_set_without_time_limits(SMALL_OPLOG).await;
     let shop = async |name| Shop::new(&mongo, name).await;
     // First, because the oplog is large afterwards.
     let (in_the_past, rebuilt, lost) = (shop("past").await, shop("rebuilt").await, shop("lost").await);

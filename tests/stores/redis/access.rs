@@ -6,7 +6,7 @@ use super::{
     cluster,
     support::{acquire, address, documented, finish, open, release, send, sentinel},
 };
-use crate::{Redis, certificates::certificates, eventually, orders};
+use crate::{Redis, call, certificates::certificates, eventually, orders};
 
 async fn works(url: &str) {
     let locks = open(url);
@@ -200,7 +200,9 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
             (format!("{url}?ssl_ca_certs={ca}"), "client certificate"),
             (url.replace("rediss", "redis"), "write rediss://"),
         ] {
-            let error = open(&url).record(&orders()).await.unwrap_err();
+            let error = call(async || open(&url).record(&orders()).await)
+                .await
+                .unwrap_err();
             assert!(error.to_string().contains(cause), "{url}: {error}");
         }
     }

@@ -8,7 +8,7 @@ use super::{
     cluster, cluster_node, cluster_starts,
     support::{acquire, address, open, send, sentinel},
 };
-use crate::{Redis, eventually, orders};
+use crate::{LIMIT, Redis, call, eventually, orders};
 
 /// After a dropped call, the next one asks for the master again.
 fn drop_a_call(locks: &RedisLockService, master: &Redis) {
@@ -35,6 +35,11 @@ async fn a_master_that_works_stays_if_the_sentinels_lag_or_die() {
     lagging.signal(Signal::STOP);
     acquire(&locks, "orders", "a").await.unwrap();
     lagging.signal(Signal::CONT);
+    // A timeout would close the connection to the master, and without a Sentinel there is no new one. So the caller's clock stands
+    // still from here on. Tokio does not advance a paused clock while a blocking task runs.
+    let (_running, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv_timeout(LIMIT));
+    tokio::time::pause();
     for sentinel in [&mut current, &mut lagging] {
         sentinel.kill();
         drop_a_call(&locks, &new);
@@ -58,7 +63,7 @@ async fn a_replica_that_sentinel_names_is_not_asked() {
     let replica = Redis::start(&format!("replicaof 127.0.0.1 {}", master.port)).await;
     let sentinel = sentinel("redis-server", &replica, "").await;
     let locks = open(&format!("redis+sentinel://{}/shop", address(&sentinel)));
-    let error = locks.record(&orders()).await.unwrap_err();
+    let error = call(async || locks.record(&orders()).await).await.unwrap_err();
     assert!(error.to_string().contains("it is a replica"), "{error}");
 }
 

@@ -1,10 +1,10 @@
 //! What stays in Redis after a lock, and what the command line makes of it.
 
-use leasewarden_harness::{command, output};
+use leasewarden_harness::{command, leasewarden, output};
 
 use super::{
-    statistic,
-    support::{acquire, documented, finish, open, release, send, start},
+    start_watch, statistic,
+    support::{acquire, documented, finish, open, release, send},
 };
 use crate::{Redis, eventually};
 
@@ -26,7 +26,7 @@ async fn status_shows_a_lock_without_its_first_key_and_forgets_released_ones() {
     let listed = finish(&url, &["status", "-o", "name"]).await;
     assert_eq!(listed, (true, "orders\n{shop}mail\n".to_owned()));
 
-    let mut watch = start(&url, &["status", "--watch"]);
+    let mut watch = start_watch(leasewarden(&["status", "--watch"]).env("LEASEWARDEN_STORE", &url)).await;
     watch.prints("orders").await;
     for name in names {
         release(&locks, name, "a").await;

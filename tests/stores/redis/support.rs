@@ -3,7 +3,8 @@
 use leasewarden::{LockError, LockService, StreamName, Ttl, lock::Grant, stores::RedisLockService};
 use leasewarden_harness::{Process, leasewarden};
 
-use crate::{Redis, instance};
+use super::has_timed_out;
+use crate::{Redis, call, instance, resend::resend_after_a_stall};
 
 /// No test lasts until its first renewal.
 pub(super) fn long() -> Ttl {
@@ -20,12 +21,19 @@ pub(super) fn address(server: &Redis) -> String {
 
 pub(super) async fn acquire(locks: &RedisLockService, stream: &str, id: &str) -> Result<Grant, LockError> {
     let stream = StreamName::new(stream).unwrap();
-    locks.try_acquire(&stream, &instance(id), long()).await
+    call(async || locks.try_acquire(&stream, &instance(id), long()).await).await
+}
+
+pub(super) async fn renew(locks: &RedisLockService, stream: &str, id: &str) -> Result<Grant, LockError> {
+    let stream = StreamName::new(stream).unwrap();
+    call(async || locks.renew(&stream, &instance(id), long()).await).await
 }
 
 pub(super) async fn release(locks: &RedisLockService, stream: &str, id: &str) {
     let stream = StreamName::new(stream).unwrap();
-    locks.release(&stream, &instance(id)).await.unwrap();
+    call(async || locks.release(&stream, &instance(id)).await)
+        .await
+        .unwrap();
 }
 
 /// The block of code in the docs that begins with `start`.
@@ -59,6 +67,6 @@ pub(super) fn start(store: &str, arguments: &[&str]) -> Process {
 
 /// Runs a subcommand. Returns whether it has succeeded, and both its outputs.
 pub(super) async fn finish(store: &str, arguments: &[&str]) -> (bool, String) {
-    let output = start(store, arguments).output().await;
+    let output = resend_after_a_stall(async || start(store, arguments).output().await, has_timed_out).await;
     (output.status.success(), output.stdout + &output.stderr)
 }

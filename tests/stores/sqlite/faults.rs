@@ -16,7 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{LIMIT, instance, orders};
+use crate::{LIMIT, hour, instance, orders};
 
 fn names() -> (StreamName, InstanceId, InstanceId) {
     (orders(), instance("a"), instance("b"))
@@ -36,7 +36,7 @@ async fn a_lock_from_before_a_restart_of_the_machine_is_free() {
     let file = folder.path().join("locks.db");
     let locks = SqliteLockService::open(&file).unwrap();
     let (orders, a, b) = names();
-    let first = locks.try_acquire(&orders, &a, Ttl::DEFAULT).await.unwrap();
+    let first = locks.try_acquire(&orders, &a, hour()).await.unwrap();
     // The machine had run for a year when it was restarted.
     let connection = Connection::open(&file).unwrap();
     let year = 365 * 24 * 3600 * 1_000_000_i64;
@@ -46,10 +46,10 @@ async fn a_lock_from_before_a_restart_of_the_machine_is_free() {
         .unwrap();
     assert!(locks.record(&orders).await.unwrap().unwrap().expired);
     assert_eq!(
-        locks.renew(&orders, &a, Ttl::DEFAULT).await,
+        locks.renew(&orders, &a, hour()).await,
         Err(LockError::NotHeld(NotHeld::Expired))
     );
-    let second = locks.try_acquire(&orders, &b, Ttl::DEFAULT).await.unwrap();
+    let second = locks.try_acquire(&orders, &b, hour()).await.unwrap();
     assert!(second.token > first.token);
 }
 
@@ -59,12 +59,12 @@ async fn tokens_rise_although_the_file_was_deleted() {
     let file = folder.path().join("locks.db");
     let locks = SqliteLockService::open(&file).unwrap();
     let (orders, a, b) = names();
-    let first = locks.try_acquire(&orders, &a, Ttl::DEFAULT).await.unwrap();
+    let first = locks.try_acquire(&orders, &a, hour()).await.unwrap();
     fs::remove_file(&file).unwrap();
     sleep(Duration::from_millis(2)).await;
-    let second = locks.try_acquire(&orders, &b, Ttl::DEFAULT).await.unwrap();
+    let second = locks.try_acquire(&orders, &b, hour()).await.unwrap();
     assert!(second.token > first.token);
-    let late = locks.renew(&orders, &a, Ttl::DEFAULT).await;
+    let late = locks.renew(&orders, &a, hour()).await;
     assert!(matches!(late, Err(LockError::Held { holder, .. }) if holder == "b"));
 }
 

@@ -9,9 +9,9 @@ mod run;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod unused;
 
-use leasewarden::{LockError, LockService, StreamName, Ttl, stores::SqliteLockService, testkit::Contract};
+use leasewarden::{LockError, LockService, StreamName, stores::SqliteLockService, testkit::Contract};
 
-use crate::{instance, orders};
+use crate::{hour, instance, orders};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_keeps_the_contract() {
@@ -34,10 +34,10 @@ async fn two_processes_with_one_id_do_not_share_a_token() {
     let folder = tempfile::tempdir().unwrap();
     let locks = || SqliteLockService::open(folder.path().join("locks.db")).unwrap();
     let (one, another, a) = (locks(), locks(), instance("a"));
-    let first = one.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
-    let second = another.try_acquire(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let first = one.try_acquire(&orders(), &a, hour()).await.unwrap();
+    let second = another.try_acquire(&orders(), &a, hour()).await.unwrap();
     assert!(second.token > first.token);
-    let third = one.renew(&orders(), &a, Ttl::DEFAULT).await.unwrap();
+    let third = one.renew(&orders(), &a, hour()).await.unwrap();
     assert!(third.token > second.token);
 }
 
@@ -48,7 +48,7 @@ async fn a_file_with_other_locks_is_refused() {
     let other = rusqlite::Connection::open(&file).unwrap();
     other.execute("CREATE TABLE locks (door TEXT)", []).unwrap();
     let answer = match SqliteLockService::open(&file) {
-        Ok(locks) => locks.try_acquire(&orders(), &instance("a"), Ttl::DEFAULT).await,
+        Ok(locks) => locks.try_acquire(&orders(), &instance("a"), hour()).await,
         Err(error) => Err(error),
     };
     assert!(

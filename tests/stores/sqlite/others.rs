@@ -94,7 +94,7 @@ async fn each_file_of_another_user_that_blocks_the_locks_is_named() {
     let cases = cases.map(async |(name, mode)| {
         let folder = tempdir().unwrap();
         let (file, foreign) = (folder.path().join("locks.db"), folder.path().join(name));
-        output(&mut leasewarden(&file, "run mail -- true"))
+        output(&mut leasewarden(&file, "run mail --ttl=1h -- true"))
             .await
             .success();
         if name.ends_with("-wal") || name.ends_with("-shm") {
