@@ -57,8 +57,14 @@ async fn failing_work_comes_first_with_its_code_and_count() {
 async fn a_job_is_idle_and_its_minimum_hold_ends_as_released() {
     let (streams, _proxy) = Streams::in_leases().await;
     let dashboard = streams.dashboard(&[]).await;
-    assert_eq!(run(&streams, &["--min-hold=5s"], "true").code().await, Some(0));
+    assert_eq!(run(&streams, &["--min-hold=1h"], "true").code().await, Some(0));
     for has_expired in [false, true] {
+        if has_expired {
+            // Shorten the hold only now. A short one could be over before the job has ended.
+            let metadata = json!({"annotations": {"leasewarden.dev/ttl-ms": "1000"}});
+            let patch = json!({"metadata": metadata, "spec": {"leaseDurationSeconds": 1}});
+            streams.namespace().patch("orders", patch).await;
+        }
         let is_wanted = |view: &Value| {
             let term = &first(view)["terms"][0];
             term["ending"] == "Finished" && (!has_expired || term["ended"] == "Released")
@@ -133,7 +139,7 @@ async fn the_streams_of_a_deleted_namespace_go() {
 async fn a_stall_is_named() {
     let (streams, _proxy) = Streams::in_leases().await;
     let dashboard = streams.dashboard(&[]).await;
-    let _frozen = run(&streams, &["--watchdog=1s"], "exec /bin/sleep 3600");
+    let _frozen = run(&streams, &["--ttl=1h", "--watchdog=1s"], "exec /bin/sleep 3600");
     let view = dashboard
         .view("", |view| first(view)["terms"][0]["ending"] == "Stalled")
         .await;

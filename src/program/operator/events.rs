@@ -210,6 +210,39 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn a_repetition_is_counted_unless_the_event_has_timed_out_or_was_deleted() {
+        for (latency_ms, patch_code, expected) in [
+            (2900, 200, "POST PATCH"),
+            (3100, 200, "POST POST"),
+            (0, 404, "POST PATCH POST"),
+        ] {
+            let methods = Arc::new(Mutex::new(Vec::new()));
+            let seen = Arc::clone(&methods);
+            let server = tower::service_fn(move |request: Request<Body>| {
+                lock(&seen).push(request.method().to_string());
+                let code: u16 = if request.method() == "PATCH" {
+                    patch_code
+                } else {
+                    201
+                };
+                async move {
+                    tokio::time::sleep(Duration::from_millis(latency_ms)).await;
+                    let body = json!({"code": code}).to_string().into_bytes();
+                    Response::builder().status(code).body(Body::from(body))
+                }
+            });
+            let events = Events::new(Client::new(server, "default"), "pod");
+            let regarding = ObjectReference::default();
+            for _ in 0..2 {
+                events
+                    .publish(&regarding, EventType::Normal, "Reason", "note")
+                    .await;
+            }
+            assert_eq!(lock(&methods).join(" "), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_flood_takes_no_events_from_other_objects_types_namespaces_or_times() {
         let requests = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&requests);

@@ -22,7 +22,7 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
     assert!(printed.stderr.contains("it may still be running"), "{printed:?}");
     assert!(place.ns.is_free("orders").await);
     // The former leader learns that it has lost the lock.
-    let lost = renew(&locks, "orders", "gone", secs(6)).await.unwrap_err();
+    let lost = renew(&locks, "orders", "gone", secs(3600)).await.unwrap_err();
     assert!(lost.is_definite(), "{lost}");
     let new = granted(&locks, "orders", "new", secs(600)).await;
     assert!(new.token > old.token);
@@ -38,15 +38,24 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
 #[tokio::test]
 async fn a_leader_that_renews_keeps_its_lock() {
     let place = Place::new("release-alive").await;
-    let leadership = Replica::new(place.ns.locks(), "alive", 30).leads().await;
-    let printed = place.run(&RELEASE).await;
-    assert_eq!(
-        (printed.code(), printed.stdout.as_str()),
-        (Some(1), ""),
-        "{printed:?}"
-    );
-    assert!(printed.stderr.contains("still renews the lock"), "{printed:?}");
-    assert!(leadership.is_valid());
+    let (locks, ttl) = (place.ns.locks(), secs(3600));
+    let grant = granted(&locks, "orders", "alive", ttl).await;
+    let mut release = place.start(&RELEASE);
+    release.logs("whether alive still renews").await;
+    // The check must outlast the longest interval between renewals, which is 11/30 of the TTL.
+    let log = release.stderr();
+    let (_, rest) = log.split_once("checking for ").unwrap();
+    let seconds: u64 = rest.split_once('s').unwrap().0.parse().unwrap();
+    assert!(seconds > 3600 * 11 / 30, "{log}");
+
+    renew(&locks, "orders", "alive", ttl).await.unwrap();
+    assert_eq!(release.code().await, Some(1));
+    assert_eq!(release.stdout(), "");
+    release
+        .logs("still renews the lock, so it was not released")
+        .await;
+    let kept = renew(&locks, "orders", "alive", ttl).await.unwrap();
+    assert_eq!(kept.token, grant.token);
 }
 
 #[tokio::test]
@@ -69,7 +78,7 @@ async fn a_renewal_in_the_last_moment_wins() {
 #[tokio::test]
 async fn without_a_terminal_the_option_yes_is_required() {
     let place = Place::new("release-ask").await;
-    granted(&place.ns.locks(), "orders", "gone", secs(1)).await;
+    granted(&place.ns.locks(), "orders", "gone", secs(3600)).await;
     let printed = place.run(&["release", "orders"]).await;
     assert_eq!(printed.code(), Some(1));
     assert!(printed.stderr.contains("add --yes"), "{printed:?}");

@@ -13,7 +13,7 @@ async fn the_default_policy_is_for_objects_that_have_none() {
     stage.write_object("full", full).await;
     stage.start(&["--status-policy=TransitionsOnly"]);
     for stream in ["full", "plain"] {
-        a.acquire(stream, LIMIT).await;
+        a.acquire(stream, HOUR).await;
     }
     assert!(stage.holder_is("full", Some("a")).await.expiration_time.is_some());
     assert!(
@@ -73,7 +73,7 @@ async fn a_status_write_keeps_the_metadata_of_the_object() {
         .unwrap();
     let before = stage.objects().get("orders").await.unwrap().metadata;
     stage.start(&[]);
-    stage.instance("a").acquire("orders", LIMIT).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     let after = stage.objects().get("orders").await.unwrap().metadata;
     assert_eq!(

@@ -92,8 +92,9 @@ async fn a_crash_is_released_and_shown_with_its_reason() {
         );
     }
     stage
-        .event(
+        .reports(
             "alone",
+            "Warning",
             "LeaderCrashed",
             "a crashed in Pod worker: OOMKilled, exit code 137",
         )

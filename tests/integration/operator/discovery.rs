@@ -7,8 +7,6 @@ use leasewarden_faultproxy::{Canned, Fault, Match, Method, StatusCode};
 
 use super::*;
 
-const TTL: Duration = Duration::from_secs(60);
-
 impl Stage {
     pub(super) async fn count_objects(&self) -> usize {
         let all = self.objects().list(&ListParams::default()).await.unwrap();
@@ -44,7 +42,10 @@ pub(super) fn labels() -> Value {
 #[tokio::test]
 async fn each_lease_gets_an_object_that_is_deleted_with_it() {
     let stage = Stage::new("discovery").await;
-    let grant = stage.instance("host-1:shop:8080").acquire("Orders/EU", TTL).await;
+    let grant = stage
+        .instance("host-1:shop:8080")
+        .acquire("Orders/EU", HOUR)
+        .await;
     let lease = eventually("the Lease", || async {
         stage
             .leases()
@@ -62,7 +63,7 @@ async fn each_lease_gets_an_object_that_is_deleted_with_it() {
         status.fencing_token,
         grant.token.map(leasewarden::FencingToken::get)
     );
-    assert_eq!(status.lease_duration_seconds, Some(60));
+    assert_eq!(status.lease_duration_seconds, Some(3600));
     assert_eq!(condition(&status, HELD), is("True", "LeaseHeld"));
     assert_eq!(condition(&status, READY), is("True", "UpToDate"));
 
@@ -95,7 +96,7 @@ async fn an_object_can_exist_before_its_lease() {
     assert_eq!(condition(&status, READY), is("True", "UpToDate"));
     assert_eq!(status.lease_name.as_deref(), Some("orders"));
 
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     assert_eq!(stage.count_objects().await, 1);
 }
@@ -103,7 +104,7 @@ async fn an_object_can_exist_before_its_lease() {
 #[tokio::test]
 async fn an_object_written_by_hand_takes_precedence() {
     let stage = Stage::new("by-hand").await;
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     stage.write_object("my-orders", spec("orders")).await;
     stage.holder_is("my-orders", Some("a")).await;
@@ -122,7 +123,7 @@ async fn a_deletion_that_met_a_conflict_is_tried_again() {
     let conflict = Canned::status(StatusCode::CONFLICT, "Conflict");
     let lost = proxy.rule(deletion.times(1), Fault::Respond(conflict));
     stage.start_behind(&proxy, &[]);
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     stage.write_object("my-orders", spec("orders")).await;
     lost.wait_fired(1, LIMIT).await.unwrap();
@@ -134,7 +135,7 @@ async fn a_deletion_that_met_a_conflict_is_tried_again() {
 async fn a_stream_is_shown_even_if_its_name_is_taken() {
     let stage = Stage::new("taken").await;
     stage.write_object("orders", spec("payments")).await;
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders.discovered", Some("a")).await;
     stage.holder_is("orders", None).await;
 }
@@ -146,7 +147,7 @@ async fn if_both_names_are_taken_the_log_says_so_and_there_is_no_hot_loop() {
     stage.write_object("orders.discovered", spec("payments")).await;
     let proxy = stage.ns.proxy();
     stage.start_behind(&proxy, &[]);
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage
         .operator()
         .says("cannot show this stream, because there is already a ChangeStreamLeader orders.discovered")
@@ -168,7 +169,7 @@ async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
         !stage.control_plane.is_existing(),
         "the finalizer below is only for a cluster of our own"
     );
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     // A finalizer keeps the Lease, so that it exists longer than its object.
     stage
@@ -198,15 +199,16 @@ async fn a_deleted_namespace_is_not_reported_as_a_missing_permission() {
 #[tokio::test]
 async fn another_streams_lease_is_a_conflict() {
     let stage = Stage::new("conflict").await;
-    stage.instance("a").acquire("payments", TTL).await;
+    stage.instance("a").acquire("payments", HOUR).await;
     let mut spec = spec("orders");
     spec.lease_name = Some("payments".into());
     stage.write_object("orders", spec).await;
     let status = stage.status("orders", |s| !s.conditions.is_empty()).await;
     assert_eq!(condition(&status, READY), is("False", "LeaseConflict"));
     assert_eq!(condition(&status, HELD), is("Unknown", "LeaseConflict"));
-    let event = stage.event("orders", "LeaseConflict", "another stream").await;
-    assert_eq!(event.type_.as_deref(), Some("Warning"));
+    stage
+        .reports("orders", "Warning", "LeaseConflict", "another stream")
+        .await;
     let message = &status.condition(READY).unwrap().message;
     assert!(
         message.contains("\"payments\"") && message.contains("\"orders\""),
@@ -246,9 +248,9 @@ async fn a_lease_that_has_lost_our_labels_is_read_and_reported() {
 async fn without_discovery_nothing_is_created() {
     let mut stage = Stage::empty("no-discovery").await;
     stage.start(&["--discovery=false"]);
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.write_object("payments", spec("payments")).await;
-    stage.instance("a").acquire("payments", TTL).await;
+    stage.instance("a").acquire("payments", HOUR).await;
     stage.holder_is("payments", Some("a")).await;
     assert_eq!(stage.count_objects().await, 1);
 }
@@ -281,7 +283,7 @@ async fn odd_leases_do_no_harm() {
             json!({"metadata": {"name": name, "labels": labels, "annotations": annotations}, "spec": spec});
         stage.write_lease(lease).await;
     }
-    stage.instance("a").acquire("orders", TTL).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     for free in ["no-spec", "no-holder"] {
         assert_eq!(

@@ -6,19 +6,37 @@ use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use super::{discovery::labels, *};
 
 impl Stage {
-    /// Waits for an Event on this object whose note has this in it.
-    pub(super) async fn event(&self, name: &str, reason: &str, says: &str) -> Event {
+    /// Waits until the operator has logged a change of this stream, and has published it as an Event whose note contains `says`.
+    /// Returns `None` if the Event is missing and the operator [has dropped one](Self::has_dropped_event).
+    pub(super) async fn reports(&self, name: &str, type_: &str, reason: &str, says: &str) -> Option<Event> {
+        let operator = self.operator.as_ref().unwrap();
+        eventually(("a log line", reason, says), async || {
+            operator.events().iter().any(|line| {
+                let message = line["message"].as_str().unwrap_or_default();
+                line["stream"] == name && line["reason"] == reason && message.contains(says)
+            })
+        })
+        .await;
         let events = self.ns.api::<Event>();
-        eventually(("an event", reason, says), || async {
+        let event = eventually(("an Event", reason, says), || async {
             let all = events.list(&Default::default()).await.ok()?;
-            all.items.into_iter().find(|event| {
+            let found = all.items.into_iter().find(|event| {
                 let on = event.regarding.as_ref().and_then(|object| object.name.as_deref());
                 on == Some(name)
                     && event.reason.as_deref() == Some(reason)
                     && event.note.as_deref().is_some_and(|note| note.contains(says))
-            })
+            });
+            (found.is_some() || self.has_dropped_event(type_)).then_some(found)
         })
-        .await
+        .await?;
+        assert_eq!(event.type_.as_deref(), Some(type_), "{event:?}");
+        Some(event)
+    }
+
+    /// Whether the operator has logged the timeout of an Event of this type. It waits 3 s for each Event, and never retries.
+    pub(super) fn has_dropped_event(&self, type_: &str) -> bool {
+        let warning = format!("leaving out {type_} Events in this namespace, because the API server is slow");
+        self.operator.as_ref().unwrap().stderr().contains(&warning)
     }
 }
 
@@ -26,33 +44,41 @@ impl Stage {
 async fn each_transition_is_an_event_and_repetitions_are_counted() {
     let stage = Stage::new("events").await;
     stage.write_object("orders", spec("orders")).await;
-    let waits = stage
-        .event("orders", "LeaseNotFound", "There is no Lease yet")
+    stage
+        .reports("orders", "Normal", "LeaseNotFound", "There is no Lease yet")
         .await;
-    assert_eq!(waits.type_.as_deref(), Some("Normal"), "nobody has led yet");
     let (a, b) = (stage.instance("a"), stage.instance("b"));
-    a.acquire("orders", LIMIT).await;
-    let elected = stage.event("orders", "LeaderElected", "a leads.").await;
-    assert_eq!(elected.type_.as_deref(), Some("Normal"));
-    assert_eq!(
-        elected.reporting_controller.as_deref(),
-        Some("leasewarden-operator")
-    );
+    a.acquire("orders", HOUR).await;
+    if let Some(elected) = stage
+        .reports("orders", "Normal", "LeaderElected", "a leads.")
+        .await
+    {
+        assert_eq!(
+            elected.reporting_controller.as_deref(),
+            Some("leasewarden-operator")
+        );
+    }
     stage.holder_is("orders", Some("a")).await;
     a.release("orders").await;
     stage
-        .event("orders", "LeaderReleased", "a released the lock.")
+        .reports("orders", "Normal", "LeaderReleased", "a released the lock.")
         .await;
-    b.acquire("orders", LIMIT).await;
-    stage.event("orders", "LeaderElected", "b leads.").await;
-    b.crash("orders").await;
-    let expired = stage.event("orders", "LeaseExpired", "b did not renew").await;
-    assert_eq!(expired.type_.as_deref(), Some("Warning"));
+    b.acquire("orders", HOUR).await;
+    stage
+        .reports("orders", "Normal", "LeaderElected", "b leads.")
+        .await;
+    stage.expire_soon("orders").await;
+    stage
+        .reports("orders", "Warning", "LeaseExpired", "b did not renew")
+        .await;
     // A repetition is counted, and is not a new Event.
-    a.acquire("orders", LIMIT).await;
+    a.acquire("orders", HOUR).await;
     eventually("it is counted", || async {
-        let again = stage.event("orders", "LeaderElected", "a leads.").await;
-        again.series.filter(|series| series.count >= 2)
+        let again = stage
+            .reports("orders", "Normal", "LeaderElected", "a leads.")
+            .await;
+        let series = again.and_then(|event| event.series);
+        series.is_some_and(|series| series.count >= 2) || stage.has_dropped_event("Normal")
     })
     .await;
     let events = stage.ns.api::<Event>();
@@ -66,20 +92,23 @@ async fn each_transition_is_an_event_and_repetitions_are_counted() {
         "LeaseExpired",
         "LeaseNotFound",
     ];
-    assert_eq!(told, once, "{all:#?}");
+    // An Event that has timed out may be missing. Or it was stored after all, and its repetition is a second Event.
+    let has_dropped = stage.has_dropped_event("Normal") || stage.has_dropped_event("Warning");
+    assert!(told == once || has_dropped, "{all:#?}");
 }
 
 #[tokio::test]
 async fn a_holder_with_a_very_long_name_has_an_event() {
     let stage = Stage::new("long-note").await;
-    stage.instance("a").acquire("orders", LIMIT).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     // A note may have 1024 bytes. This name has 1000 characters, but 2000 bytes.
     let holder = "é".repeat(1000);
     let spec = json!({"spec": {"holderIdentity": holder, "leaseTransitions": 7}});
     stage.patch_lease("orders", spec).await;
-    let event = stage.event("orders", "LeaderChanged", "éé").await;
-    assert!(event.note.unwrap().ends_with('…'));
+    if let Some(event) = stage.reports("orders", "Normal", "LeaderChanged", "éé").await {
+        assert!(event.note.unwrap().ends_with('…'));
+    }
 }
 
 #[tokio::test]
@@ -92,10 +121,13 @@ async fn without_permission_for_events_the_log_says_so_once_and_statuses_are_wri
     );
     stage.start_behind(&proxy, &[]);
     for stream in ["orders", "payments", "returns"] {
-        stage.instance("a").acquire(stream, LIMIT).await;
+        stage.instance("a").acquire(stream, HOUR).await;
         stage.holder_is(stream, Some("a")).await;
     }
-    refused.wait_fired(3, LIMIT).await.unwrap();
+    eventually("each Event is refused or dropped", async || {
+        refused.fired() + u64::from(stage.has_dropped_event("Normal")) >= 3
+    })
+    .await;
     let says = format!(
         "missing permission (403): create events.events.k8s.io in namespace {}",
         stage.ns.name()
@@ -114,7 +146,7 @@ async fn an_object_with_the_longest_name_has_events() {
         stage
             .write_lease(json!({"metadata": {"name": name, "labels": labels()}, "spec": spec}))
             .await;
-        stage.event(&name, "LeaderElected", "a leads.").await;
+        stage.reports(&name, "Normal", "LeaderElected", "a leads.").await;
     }
 }
 
@@ -123,15 +155,16 @@ async fn many_short_jobs_cause_few_events_and_do_not_hide_a_warning() {
     let mut stage = Stage::new("many-jobs").await;
     for job in (0..15).map(|n| format!("job-{n}")) {
         let instance = stage.instance(&job);
-        instance.acquire("orders", LIMIT).await;
+        instance.acquire("orders", HOUR).await;
         stage.holder_is("orders", Some(&job)).await;
         instance.release("orders").await;
         stage.holder_is("orders", None).await;
     }
-    let last = stage.instance("last");
-    last.acquire("orders", LIMIT).await;
-    last.crash("orders").await;
-    stage.event("orders", "LeaseExpired", "did not renew").await;
+    stage.instance("last").acquire("orders", HOUR).await;
+    stage.expire_soon("orders").await;
+    stage
+        .reports("orders", "Warning", "LeaseExpired", "did not renew")
+        .await;
     let says = "leaving out Normal Events in this namespace";
     stage.operator().says(says).await;
     assert_eq!(stage.operator().stderr().matches(says).count(), 1);
@@ -146,18 +179,15 @@ async fn a_repetition_of_a_deleted_event_is_a_new_event() {
     let stage = Stage::new("deleted-event").await;
     let a = stage.instance("a");
     for _ in 0..2 {
-        a.acquire("orders", LIMIT).await;
-        let name = stage
-            .event("orders", "LeaderElected", "a leads.")
+        a.acquire("orders", HOUR).await;
+        stage.holder_is("orders", Some("a")).await;
+        if let Some(event) = stage
+            .reports("orders", "Normal", "LeaderElected", "a leads.")
             .await
-            .metadata
-            .name;
-        stage
-            .ns
-            .api::<Event>()
-            .delete(&name.unwrap(), &Default::default())
-            .await
-            .unwrap();
+        {
+            let (events, name) = (stage.ns.api::<Event>(), event.metadata.name.unwrap());
+            events.delete(&name, &Default::default()).await.unwrap();
+        }
         a.release("orders").await;
         stage.holder_is("orders", None).await;
     }

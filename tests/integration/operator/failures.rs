@@ -15,11 +15,10 @@ fn failures(status: &ChangeStreamLeaderStatus) -> i64 {
 async fn a_command_that_fails_at_each_start_is_failing_with_its_code_and_the_count() {
     let stage = Stage::new("w2").await;
     for count in ["once", "2 times in a row"] {
-        assert_eq!(stage.run(&["--ttl=2m"], "exit 3").code().await, Some(3));
+        assert_eq!(stage.run(&["--ttl=1h"], "exit 3").code().await, Some(3));
         let why = stage.shows("Failing", &format!("Failed {count}")).await("WHY");
         assert!(why.contains("code 3"), "{why}");
-        let event = stage.event("orders", "WorkFailed", count).await;
-        assert_eq!(event.type_.as_deref(), Some("Warning"));
+        stage.reports("orders", "Warning", "WorkFailed", count).await;
     }
     let table = stage.program("status").await;
     assert_eq!(cell(&table.stdout, "STATE"), "Failing");
@@ -65,8 +64,9 @@ async fn failures_that_the_operator_has_missed_have_an_event_and_an_outcome() {
     }
     stage.start(&[]);
     stage
-        .event(
+        .reports(
             "orders",
+            "Warning",
             "WorkFailed",
             r"Failed 3 times in a row (no disk \u001b[2J).",
         )
@@ -82,9 +82,10 @@ async fn failures_that_the_operator_has_missed_have_an_event_and_an_outcome() {
 async fn a_job_is_failing_until_a_run_succeeds() {
     let stage = Stage::new("w5").await;
     assert_eq!(
-        stage.run(&["--no-wait", "--min-hold=3s"], "exit 3").code().await,
+        stage.run(&["--no-wait", "--min-hold=1h"], "exit 3").code().await,
         Some(3)
     );
+    stage.expire_soon("orders").await;
     let status = stage.status("orders", |status| !status.history.is_empty()).await;
     assert_eq!(status.history[0].ended, Ended::Released);
     assert_eq!(status.history[0].outcome.as_deref(), Some("Failed"));
@@ -92,31 +93,32 @@ async fn a_job_is_failing_until_a_run_succeeds() {
 
     assert_eq!(stage.run(&[], "true").code().await, Some(0));
     _ = stage.shows("Idle", "The last run finished.").await;
-    stage.event("orders", "WorkRecovered", "").await;
+    stage.reports("orders", "Normal", "WorkRecovered", "").await;
 }
 
 #[tokio::test]
 async fn the_history_names_a_stall_whether_the_work_could_be_stopped_or_not() {
     let stage = Stage::new("w6").await;
-    let watched = |name| {
-        let replica = Replica::new(stage.ns.locks(), name, STEADY_TTL);
+    let watched = |name, ttl| {
+        let replica = Replica::new(stage.ns.locks(), name, ttl);
         replica.elector.watchdog(Duration::from_secs(1)).unwrap()
     };
-    let leadership = watched("async").lead("orders").await.unwrap();
+    let leadership = watched("async", 3600).lead("orders").await.unwrap();
     assert!(leadership.run(pending::<()>()).await.unwrap_err().is_stall());
     leadership.release().await;
     _ = stage
         .shows("Failing", "Failed once (stalled: no progress for 1s)")
         .await;
-    stage.event("orders", "WorkStalled", "Failed once").await;
+    stage
+        .reports("orders", "Warning", "WorkStalled", "Failed once")
+        .await;
 
     // A blocked thread keeps its leadership.
-    let _blocked = watched("blocked").lead("orders").await.unwrap();
+    let _blocked = watched("blocked", STEADY_TTL).lead("orders").await.unwrap();
     let standby = Replica::new(stage.ns.locks(), "standby", 600).competes();
-    let event = stage
-        .event("orders", "WorkStalled", "Failed 2 times in a row")
+    stage
+        .reports("orders", "Warning", "WorkStalled", "Failed 2 times in a row")
         .await;
-    assert_eq!(event.type_.as_deref(), Some("Warning"));
     let _working = standby.leads().await;
     let status = stage
         .status("orders", |status| status.lease_transitions == Some(3))
@@ -141,14 +143,23 @@ async fn the_history_names_a_stall_whether_the_work_could_be_stopped_or_not() {
 #[tokio::test]
 async fn a_command_that_keeps_a_move_waiting_is_failing() {
     let stage = Stage::new("w10").await;
-    let deaf = stage.run(&["--ttl=9s"], "trap '' TERM; echo working >&2; exec sleep 600");
+    // The leader reports the problem with a renewal, once the move has waited for a TTL.
+    let ttl = format!("--ttl={STEADY_TTL}s");
+    let deaf = stage.run(&[&ttl], "trap '' TERM; echo working >&2; exec sleep 600");
     deaf.logs("working\n").await;
-    let _pause = Process::start(&mut stage.ns.command(&["pause", "orders", "--reason=migration"]));
+    let pause = ["pause", "orders", "--reason=migration", "--timeout=1h"];
+    let _pause = Process::start(&mut stage.ns.command(&pause));
     let cell = stage.shows("Failing", "neither ends nor shows progress").await;
     assert_eq!(cell("HELD"), "True");
-    let event = stage.event("orders", "WorkProblem", "neither ends").await;
-    assert_eq!(event.type_.as_deref(), Some("Warning"));
-    let findings = stage.program("doctor orders").await.stdout;
+    stage
+        .reports("orders", "Warning", "WorkProblem", "neither ends")
+        .await;
+    // While a renewal is late, the state is Overdue, which hides Failing.
+    let findings = eventually("the leader is not overdue", async || {
+        let findings = stage.program("doctor orders").await.stdout;
+        (!findings.contains("orders: Overdue.")).then_some(findings)
+    })
+    .await;
     assert!(
         findings.contains("fix   orders: Failing.") && findings.contains("restart it"),
         "{findings}"

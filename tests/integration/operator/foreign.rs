@@ -78,7 +78,7 @@ async fn elections_are_shown_with_their_history_and_alert_only_once_declared() {
     stage
         .patch_lease(DOTTED, json!({"spec": elected("", 3, 1)}))
         .await;
-    stage.event(DOTTED, "LeaderReleased", "a_1").await;
+    stage.reports(DOTTED, "Normal", "LeaderReleased", "a_1").await;
     stage
         .patch_lease(DOTTED, json!({"spec": elected("b_2", 4, 600)}))
         .await;
@@ -90,7 +90,7 @@ async fn elections_are_shown_with_their_history_and_alert_only_once_declared() {
     stage
         .patch_lease(DOTTED, json!({"spec": {"leaseDurationSeconds": 1}}))
         .await;
-    stage.event(DOTTED, "LeaseExpired", "b_2").await;
+    stage.reports(DOTTED, "Normal", "LeaseExpired", "b_2").await;
     let events = stage
         .ns
         .api::<Event>()

@@ -60,6 +60,9 @@ use crate::support::{
     LIMIT, Namespace, Process, Signal, eventually, granted_at_last, in_time, output, secs, to_nowhere,
 };
 
+/// The TTL of a lock that must not expire during a test.
+const HOUR: Duration = Duration::from_secs(3600);
+
 /// A namespace with the CRD, and an operator for it.
 struct Stage {
     control_plane: &'static ControlPlane,
@@ -131,6 +134,15 @@ impl Stage {
     async fn patch_lease(&self, name: &str, patch: Value) -> Lease {
         let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
         self.leases().patch(name, &params, &patch).await.unwrap()
+    }
+
+    /// Lets a lock expire in a second. With that TTL from the start, the operator could miss its leader. This patches the Lease, because
+    /// a renewal with that TTL would also time out within a second.
+    async fn expire_soon(&self, name: &str) {
+        let metadata = json!({"annotations": {"leasewarden.dev/ttl-ms": "1000"}});
+        let spec = json!({"leaseDurationSeconds": 1, "renewTime": format!("{:.6}", jiff::Timestamp::now())});
+        self.patch_lease(name, json!({"metadata": metadata, "spec": spec}))
+            .await;
     }
 
     /// Waits until the status of an object is as it should be.
@@ -218,11 +230,6 @@ impl Instance {
 
     async fn renew(&self, stream: &str, ttl: Duration) {
         assert!(self.still_leads(stream, ttl).await);
-    }
-
-    /// Lets its lock expire in a second. If it had that TTL from the start, a slow operator would never see it lead.
-    async fn crash(&self, stream: &str) {
-        self.still_leads(stream, Duration::from_secs(1)).await;
     }
 
     /// Renews, if it leads.

@@ -50,7 +50,12 @@ async fn a_pause_and_the_standbys_show_in_the_status_and_in_metrics() {
     assert_eq!(status.holder_identity.as_deref(), Some("paused: migration (kim)"));
     assert_eq!(status.condition(READY).unwrap().reason, "UpToDate");
     stage
-        .event("orders", "StreamPaused", "The stream is paused: migration (kim).")
+        .reports(
+            "orders",
+            "Normal",
+            "StreamPaused",
+            "The stream is paused: migration (kim).",
+        )
         .await;
     for (metric, value) in [("paused", Some(1.0)), ("held", Some(1.0)), ("ttl_too_long", None)] {
         shows(metric, value).await;

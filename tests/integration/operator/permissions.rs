@@ -8,8 +8,6 @@ use super::{
     *,
 };
 
-const TTL: Duration = Duration::from_secs(120);
-
 /// The permissions of the operator, as the documentation lists them.
 const RULES: [(&str, &str, &[&str]); 3] = [
     ("coordination.k8s.io", "leases", &["get", "list", "watch"]),
@@ -60,7 +58,7 @@ async fn missing(verb: &str, resource: &str, says: &str) {
 
     // With these objects, the operator needs each of its permissions.
     let a = stage.instance("a");
-    a.acquire("orders", TTL).await;
+    a.acquire("orders", HOUR).await;
     stage.write_object("waiting", spec("waiting")).await;
     let mut discovered = ChangeStreamLeader::new("orders.discovered", spec("orders"));
     discovered.metadata.labels = Some([("leasewarden.dev/discovered".to_owned(), "true".to_owned())].into());
@@ -120,8 +118,10 @@ async fn events() {
     let namespace = stage.ns.name().to_owned();
     stage.operator = Some(Program::operator(&kubeconfig, &["--namespace", &namespace]).keeping(folder));
     let a = stage.instance("a");
-    a.acquire("orders", TTL).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
+    // The operator sends the Events of an object in turn. So if the first one times out, the second one gets the refusal.
+    a.release("orders").await;
     stage
         .operator()
         .says("missing permission (403): create events.events.k8s.io")
@@ -132,8 +132,10 @@ async fn events() {
     // The authorizer learns of the new Role after a moment. Events before that are dropped.
     let events = Api::<k8s_openapi::api::events::v1::Event>::namespaced(stage.ns.client.clone(), &namespace);
     eventually("an event", || async {
+        a.acquire("orders", HOUR).await;
+        stage.holder_is("orders", Some("a")).await;
         a.release("orders").await;
-        a.acquire("orders", TTL).await;
+        stage.holder_is("orders", None).await;
         let sent = events.list(&Default::default()).await.unwrap();
         (!sent.items.is_empty()).then_some(())
     })
@@ -224,7 +226,7 @@ async fn the_documented_roles_are_enough() {
     let a = Instance::new(proxy.kube_config(&worker), &namespace, "a");
     let b = Instance::new(proxy.kube_config(&worker), &namespace, "b");
     // The authorizer learns of a new binding through a watch of its own.
-    let (orders, ttl) = (StreamName::new("orders").unwrap(), Ttl::new(TTL).unwrap());
+    let (orders, ttl) = (StreamName::new("orders").unwrap(), Ttl::new(HOUR).unwrap());
     eventually("the worker leads", || async {
         a.locks.try_acquire(&orders, &a.id, ttl).await.ok()
     })
@@ -245,7 +247,7 @@ async fn the_documented_roles_are_enough() {
     a.release("orders").await;
     stage.holder_is("orders", None).await;
     stage
-        .event("orders", "LeaderReleased", "a released the lock.")
+        .reports("orders", "Normal", "LeaderReleased", "a released the lock.")
         .await;
     assert!(!stage.operator().stderr().contains("missing permission"));
 }

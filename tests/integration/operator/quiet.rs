@@ -11,7 +11,10 @@ const TTL: Duration = Duration::from_secs(600);
 async fn requests_when_settled(proxy: &FaultProxy) -> Vec<Seen> {
     eventually("it settles", async || {
         proxy.forget_seen();
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        // A single sleep could pass while all processes are stopped, and the operator would only seem to be done.
+        for _ in 0..20 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
         let seen = proxy.seen();
         seen.is_empty().then_some(()).ok_or(seen)
     })

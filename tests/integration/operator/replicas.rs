@@ -4,6 +4,15 @@ use leasewarden::crd::Ended;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 
 use super::*;
+use crate::support::STEADY_TTL;
+
+/// For a replica whose lock must not expire.
+const LONG_TTL: &str = "--leader-election-ttl=1h";
+
+/// For a replica that leads at first, and whose lock must then expire.
+fn short_ttl() -> String {
+    format!("--leader-election-ttl={STEADY_TTL}s")
+}
 
 impl Stage {
     /// Starts a replica. The replicas elect a leader in this namespace.
@@ -36,12 +45,12 @@ pub(super) async fn leads(replica: &Program) {
 #[tokio::test]
 async fn of_two_replicas_one_writes_and_the_other_takes_over_when_it_stops() {
     let stage = Stage::empty("replicas").await;
-    let mut first = stage.replica(&[]);
+    let mut first = stage.replica(&[LONG_TTL]);
     leads(&first).await;
-    let second = stage.replica(&[]);
+    let second = stage.replica(&[LONG_TTL]);
     stands_by(&second).await;
     let a = stage.instance("a");
-    a.acquire("orders", LIMIT).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     assert_eq!(second.metric("leasewarden_operator_leader").await, Some(0.0));
     let (_, page) = second.get("/metrics").await;
@@ -87,14 +96,14 @@ fn through(proxy: &FaultProxy) -> (tempfile::TempDir, std::path::PathBuf) {
 #[tokio::test]
 async fn a_replica_that_takes_over_lists_nothing_first() {
     let stage = Stage::empty("replica-warm").await;
-    let mut first = stage.replica(&[]);
+    let mut first = stage.replica(&[LONG_TTL]);
     leads(&first).await;
     let proxy = stage.ns.proxy();
     let (folder, kubeconfig) = through(&proxy);
-    let second = stage.replica_by(&kubeconfig, &[]).keeping(folder);
+    let second = stage.replica_by(&kubeconfig, &[LONG_TTL]).keeping(folder);
     stands_by(&second).await;
     let a = stage.instance("a");
-    a.acquire("orders", LIMIT).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
 
     proxy.forget_seen();
@@ -113,19 +122,18 @@ async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
     let stage = Stage::empty("replica-unwritten").await;
     let proxy = stage.ns.proxy();
     let (folder, kubeconfig) = through(&proxy);
-    let ttl = ["--leader-election-ttl=9s"];
-    let mut first = stage.replica_by(&kubeconfig, &ttl).keeping(folder);
+    let mut first = stage.replica_by(&kubeconfig, &[&short_ttl()]).keeping(folder);
     leads(&first).await;
-    let second = stage.replica(&ttl);
+    let second = stage.replica(&[LONG_TTL]);
     stands_by(&second).await;
     let [a, b] = ["a", "b"].map(|id| stage.instance(id));
-    a.acquire("orders", LIMIT).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
 
     let refused = Fault::Respond(Canned::status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError"));
     proxy.rule(Match::put("/status"), refused);
     a.release("orders").await;
-    b.acquire("orders", LIMIT).await;
+    b.acquire("orders", HOUR).await;
     first.ends_after(Signal::KILL).await;
     let status = stage.holder_is("orders", Some("b")).await;
     // The second replica has seen the release, although it did not write then.
@@ -140,12 +148,11 @@ async fn a_replica_that_takes_over_writes_what_the_last_one_could_not() {
 #[tokio::test]
 async fn a_replica_that_crashes_is_replaced_within_the_ttl() {
     let stage = Stage::empty("replica-killed").await;
-    let ttl = ["--leader-election-ttl=9s"];
-    let mut first = stage.replica(&ttl);
+    let mut first = stage.replica(&[&short_ttl()]);
     leads(&first).await;
-    let second = stage.replica(&ttl);
+    let second = stage.replica(&[LONG_TTL]);
     assert_eq!(first.ends_after(Signal::KILL).await.code(), None);
-    stage.instance("a").acquire("orders", LIMIT).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     leads(&second).await;
 }
@@ -156,18 +163,17 @@ async fn a_replica_that_cannot_renew_stops_writing_and_can_lead_again() {
     let base = stage.control_plane.kube_config();
     let proxy = FaultProxy::start(&base).unwrap();
     let (folder, kubeconfig) = through(&proxy);
-    let ttl = ["--leader-election-ttl=9s"];
-    let cut = stage.replica_by(&kubeconfig, &ttl).keeping(folder);
+    let cut = stage.replica_by(&kubeconfig, &[&short_ttl()]).keeping(folder);
     leads(&cut).await;
     proxy.cut_all();
-    let other = stage.replica(&ttl);
+    let other = stage.replica(&[LONG_TTL]);
     leads(&other).await;
     assert_eq!(cut.metric("leasewarden_operator_leader").await, Some(0.0));
     let written = "leasewarden_status_writes_total{reason=\"change\"}";
     let before = cut.metric(written).await;
     proxy.restore();
     stands_by(&cut).await;
-    stage.instance("a").acquire("orders", LIMIT).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     assert_eq!(cut.metric(written).await, before);
 }
@@ -198,7 +204,7 @@ async fn a_replica_that_is_stopped_while_it_acquires_the_lock_releases_it() {
     let mut stage = Stage::empty("just-acquired").await;
     let proxy = stage.ns.behind_proxy();
     let held = proxy.rule(Match::put("/leases/leasewarden-operator"), Fault::HoldReply);
-    let mut replica = stage.replica_by(&stage.ns.kubeconfig, &["--leader-election-ttl=1h"]);
+    let mut replica = stage.replica_by(&stage.ns.kubeconfig, &[LONG_TTL]);
     held.wait_fired(1, LIMIT).await.unwrap();
     eventually("it has the lock", async || {
         !stage.ns.is_free("leasewarden-operator").await

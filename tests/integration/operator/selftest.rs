@@ -48,7 +48,7 @@ async fn its_lease_is_not_shown_as_a_stream() {
     let (code, out, err) = selftest(stage.control_plane.kubeconfig_path(), stage.ns.name()).await;
     assert_eq!(code, Some(0), "{out}{err}");
     // The operator shows a later Lease, so it has seen this one too, and has ignored it.
-    stage.instance("a").acquire("orders", LIMIT).await;
+    stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     let shown = stage.objects().get_opt("leasewarden-selftest").await.unwrap();
     assert!(shown.is_none(), "{shown:#?}");

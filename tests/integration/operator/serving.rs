@@ -66,7 +66,7 @@ async fn metrics_show_leaders_and_no_streams_that_have_ended() {
     let mut stage = Stage::empty("metrics").await;
     stage.start(&SERVES);
     let a = stage.instance("a");
-    a.acquire("orders", LIMIT).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     let namespace = stage.ns.name().to_owned();
     let labels = format!("namespace=\"{namespace}\",name=\"orders\",stream=\"orders\"");
@@ -100,8 +100,12 @@ async fn metrics_show_leaders_and_no_streams_that_have_ended() {
         ("reconcile_duration_seconds_count", 1.0),
         ("reconcile_errors_total", 0.0),
     ] {
-        let value = operator.metric(&format!("leasewarden_{metric}")).await;
-        assert!(value >= Some(least), "{metric}: {value:?}");
+        // The operator counts a write when it gets the reply, which can be after others see the status.
+        eventually(metric, async || {
+            let value = operator.metric(&format!("leasewarden_{metric}")).await;
+            (value >= Some(least)).then_some(()).ok_or(value)
+        })
+        .await;
     }
 
     // Nobody waits for the lock, so nobody needs an alert.
@@ -122,7 +126,7 @@ async fn a_stream_that_should_have_a_leader_and_has_none_shows_in_the_metrics() 
     let a = stage.instance("a");
     // Somebody wrote an object for it, and its leader released it.
     stage.write_object("wanted", spec("wanted")).await;
-    a.acquire("wanted", LIMIT).await;
+    a.acquire("wanted", HOUR).await;
     stage.holder_is("wanted", Some("a")).await;
     a.release("wanted").await;
     // Its leader has crashed.

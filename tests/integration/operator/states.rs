@@ -189,7 +189,7 @@ async fn a_lag_is_shown_but_not_written_with_each_renewal() {
         renew(600, lag).await;
     }
     // The operator has seen those renewals once it shows a later change.
-    stage.instance("a").acquire("later", LIMIT).await;
+    stage.instance("a").acquire("later", HOUR).await;
     stage.holder_is("later", Some("a")).await;
     assert_eq!(stage.status("orders", |_| true).await, first);
 

@@ -4,8 +4,6 @@ use leasewarden::crd::{Ended, HELD};
 
 use super::*;
 
-const TTL: Duration = Duration::from_secs(60);
-
 fn past(status: &ChangeStreamLeaderStatus) -> Vec<(&str, Ended)> {
     status
         .history
@@ -18,7 +16,7 @@ fn past(status: &ChangeStreamLeaderStatus) -> Vec<(&str, Ended)> {
 async fn a_release_a_new_leader_an_expiry_and_a_takeover_are_told_apart() {
     let mut stage = Stage::new("transitions").await;
     let (a, b) = (stage.instance("a"), stage.instance("b"));
-    let first = a.acquire("orders", TTL).await;
+    let first = a.acquire("orders", HOUR).await;
     let held = stage.holder_is("orders", Some("a")).await;
     assert_eq!(
         held.fencing_token,
@@ -35,19 +33,19 @@ async fn a_release_a_new_leader_an_expiry_and_a_takeover_are_told_apart() {
     assert!(free.history[0].to.is_some());
 
     // It crashes, and nobody takes over.
-    b.acquire("orders", TTL).await;
+    b.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("b")).await;
-    b.crash("orders").await;
+    stage.expire_soon("orders").await;
     let expired = stage
         .status("orders", |s| condition(s, HELD) == is("False", "LeaseExpired"))
         .await;
     assert_eq!(past(&expired), [("b", Ended::Expired), ("a", Ended::Released)]);
 
-    // It crashes, and somebody takes over.
-    b.acquire("orders", TTL).await;
+    // It restarts and crashes again, and somebody takes over.
+    stage.instance("b").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("b")).await;
-    b.crash("orders").await;
-    a.acquire("orders", TTL).await;
+    stage.expire_soon("orders").await;
+    a.acquire("orders", HOUR).await;
     let taken = stage.holder_is("orders", Some("a")).await;
     assert_eq!(past(&taken)[..2], [("b", Ended::Expired), ("b", Ended::Expired)]);
 
@@ -85,13 +83,13 @@ async fn a_release_a_new_leader_an_expiry_and_a_takeover_are_told_apart() {
 async fn leaderships_that_the_operator_missed_are_counted() {
     let stage = Stage::new("quick").await;
     let (a, b) = (stage.instance("a"), stage.instance("b"));
-    a.acquire("orders", TTL).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     for _ in 0..4 {
         a.release("orders").await;
-        b.acquire("orders", TTL).await;
+        b.acquire("orders", HOUR).await;
         b.release("orders").await;
-        a.acquire("orders", TTL).await;
+        a.acquire("orders", HOUR).await;
     }
     let status = stage
         .status("orders", |s| {
@@ -116,10 +114,10 @@ async fn leaderships_that_the_operator_missed_are_counted() {
 #[tokio::test]
 async fn a_second_acquisition_with_the_same_id_is_another_leadership() {
     let stage = Stage::new("again").await;
-    let first = stage.instance("a").acquire("orders", TTL).await;
+    let first = stage.instance("a").acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     // Another process with the same id.
-    let second = stage.instance("a").acquire("orders", TTL).await;
+    let second = stage.instance("a").acquire("orders", HOUR).await;
     assert!(second.token > first.token);
     let token = second.token.map(leasewarden::FencingToken::get);
     let status = stage.status("orders", |s| s.fencing_token == token).await;
@@ -130,11 +128,11 @@ async fn a_second_acquisition_with_the_same_id_is_another_leadership() {
 async fn the_history_does_not_guess_what_happened_without_an_operator() {
     let mut stage = Stage::new("gap").await;
     let (a, b, c) = (stage.instance("a"), stage.instance("b"), stage.instance("c"));
-    a.acquire("orders", TTL).await;
+    a.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("a")).await;
     stage.operator().ends_after(Signal::TERM).await;
     a.release("orders").await;
-    b.acquire("orders", TTL).await;
+    b.acquire("orders", HOUR).await;
     stage.start(&[]);
     let status = stage.holder_is("orders", Some("b")).await;
     assert_eq!(past(&status), [("a", Ended::Unknown)]);
@@ -145,6 +143,6 @@ async fn the_history_does_not_guess_what_happened_without_an_operator() {
     stage.start(&[]);
     let status = stage.holder_is("orders", None).await;
     assert_eq!(past(&status)[0], ("b", Ended::Released));
-    c.acquire("orders", TTL).await;
+    c.acquire("orders", HOUR).await;
     stage.holder_is("orders", Some("c")).await;
 }

@@ -6,6 +6,7 @@ use leasewarden_faultproxy::{Fault, Match};
 use super::*;
 
 const TTL: Duration = Duration::from_secs(600);
+/// A Lease counts as unused only once its TTL has elapsed, even if it was released.
 const SHORT: Duration = Duration::from_secs(1);
 
 impl Stage {

@@ -1,5 +1,6 @@
 //! Installing, upgrading and uninstalling the chart.
 
+use leasewarden_harness::{Process, blocking};
 use serde_json::json;
 
 use crate::{
@@ -120,15 +121,22 @@ fn the_role_of_workers_stays_when_the_chart_is_uninstalled(cluster: &Cluster) {
     cluster.release(&["install"], "role", &values).unwrap();
 }
 
-/// There is no node for the Pod, so the test times out.
+/// There is no node, so this reports the failure of the Pod. A short timeout could end Helm before it has created the Pod.
 fn a_failed_helm_test_leaves_its_pod_but_no_permissions(cluster: &Cluster) {
     cluster
         .release(&["install", "--create-namespace"], "selftest", &json!({}))
         .unwrap();
     let mut test = helm(&cluster.0);
-    test.args(["test", "lw", "--namespace", "selftest", "--timeout=2s"]);
-    output(&mut test).unwrap_err();
+    test.args(["test", "lw", "--namespace", "selftest", "--timeout=1h"]);
+    let mut test = Process::start(&mut test);
     let name = "lw-leasewarden-selftest";
+    blocking::eventually("the Pod exists", || {
+        cluster.kubectl(&["get", "pod", name, "-n", "selftest"])
+    });
+    let mut fail = cluster.0.kubectl();
+    fail.args(["patch", "pod", name, "-n", "selftest", "--subresource=status"]);
+    output(fail.arg(r#"--patch={"status": {"phase": "Failed"}}"#)).unwrap();
+    assert_eq!(blocking::run(test.code()), Some(1));
     assert_eq!(cluster.get("selftest", &format!("pod/{name}"))["kind"], "Pod");
     for kind in ["serviceaccount", "role", "rolebinding"] {
         let said = cluster
