@@ -30,7 +30,7 @@ class Task(NamedTuple):
     pid: int
     parent: int
     state: str
-    owns_terminal: bool
+    terminal: int
 
 
 def tasks(folder: str) -> Iterator[Task]:
@@ -39,8 +39,8 @@ def tasks(folder: str) -> Iterator[Task]:
         for name in filter(str.isdigit, os.listdir(folder)):
             with suppress(OSError):
                 fields = Path(folder, name, "stat").read_bytes().rpartition(b")")[2].decode().split()
-                state, parent, _, session, terminal = fields[:5]
-                yield Task(int(fields[19]), int(name), int(parent), state, session == name and terminal != "0")
+                state, parent, _, _, terminal = fields[:5]
+                yield Task(int(fields[19]), int(name), int(parent), state, int(terminal))
 
 
 def descendants() -> Iterator[Task]:
@@ -76,16 +76,17 @@ def stop(pid: int) -> None:
 
 def pause() -> None:
     end = time.monotonic() + PAUSE_SECONDS
+    own_terminal = next(tasks("/proc/self/task")).terminal
     seen: set[int] = set()
-    # The stack resumes children first, so that a shell never finds its job stopped.
+    # The stack resumes children first, so that a parent never finds its child stopped.
     with ExitStack() as stopped:
         # A process can start another one before it stops.
         while time.monotonic() < end and (new := [process for process in descendants() if process.pid not in seen]):
             for process in new:
                 seen.add(process.pid)
                 with suppress(FileNotFoundError, ProcessLookupError):
-                    # script(1) stops itself for good when the owner of its terminal is stopped.
-                    if not process.owns_terminal and not is_stopping(process.pid):
+                    # On a terminal that a test has opened, SIGCONT would undo Ctrl-Z, which a real pause never does.
+                    if process.terminal in (0, own_terminal) and not is_stopping(process.pid):
                         stopped.callback(resume, process.pid)
                         stop(process.pid)
         time.sleep(max(0, end - time.monotonic()))

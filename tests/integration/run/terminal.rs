@@ -5,10 +5,7 @@ use std::os::unix::process::CommandExt;
 use super::*;
 
 /// An interactive shell with English messages. Whoever started the tests may ignore some signals, and its jobs would inherit that.
-///
-/// With `exit`, the outer shell remains the owner of the terminal. `hack/with-pauses.py` does not stop the owner, and bash would see its
-/// job stop.
-pub(super) const SHELL: &str = "env --default-signal LC_ALL=C bash --norc -i; exit";
+pub(super) const SHELL: &str = "env --default-signal LC_ALL=C bash --norc -i";
 
 #[tokio::test]
 async fn its_standard_streams_are_those_of_the_command() {
