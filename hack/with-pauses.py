@@ -111,9 +111,13 @@ def main() -> int:
     # With this, a server whose parent has ended remains our descendant.
     if ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) != 0:
         sys.exit("with-pauses: the kernel refuses PR_SET_CHILD_SUBREAPER")
-    command = subprocess.Popen(sys.argv[1:])
-    # If this script ended during a pause, the processes would stay stopped. The terminal sends Ctrl-C to the command too.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        command = subprocess.Popen(sys.argv[1:])
+    except OSError as error:
+        sys.exit(f"with-pauses: {error}")
+    # If this script ended during a pause, the processes would stay stopped. The terminal signals the command too.
+    for ignored in (signal.SIGINT, signal.SIGQUIT):
+        signal.signal(ignored, signal.SIG_IGN)
     for forwarded in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(forwarded, lambda number, _: os.kill(command.pid, number))
     while (code := wait(command.pid, RUN_SECONDS)) is None:

@@ -11,7 +11,7 @@ use std::{
 use leasewarden::change_stream::Decision;
 use leasewarden_harness::{
     Mongo, Namespace, Output, Process, Release, Signal, built, command, eventually, leasewarden, output,
-    within,
+    resend_after_standstill, within,
 };
 use mongodb::{bson::doc, options::ChangeStreamOptions};
 use serde_json::{Value, json};
@@ -22,10 +22,7 @@ use tokio::{
     sync::{Notify, mpsc},
 };
 
-use crate::{
-    resend::resend_after_a_stall,
-    shop::{STREAM, Shop, replica_set, with_open_transaction},
-};
+use crate::shop::{STREAM, Shop, replica_set, with_open_transaction};
 
 /// A server that ignores `maxTimeMS`. A change has 2 s, so after a stall the command could only say that it may have been written.
 async fn replica_set_without_time_limits(arguments: &[&str]) -> Mongo {
@@ -345,7 +342,7 @@ async fn an_open_transaction_does_not_block_a_change(shop: Shop) {
         // The blocked write takes 2 s of the 5 s that a request has.
         let change = async || run(&shop, &["--from-now", "--yes"]).await;
         let is_timeout = |printed: &Output| printed.stderr.contains("may have been written");
-        resend_after_a_stall(change, is_timeout).await.success();
+        resend_after_standstill(change, is_timeout).await.success();
     })
     .await;
     shop.insert([1]).await;

@@ -15,8 +15,6 @@ mod recovery;
 #[allow(dead_code, reason = "`tests/interop` uses the parts for Python")]
 mod replicas;
 mod reports;
-#[path = "../stores/resend.rs"]
-mod resend;
 mod scenarios;
 mod shop;
 mod watchdog;

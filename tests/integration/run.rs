@@ -22,14 +22,13 @@ mod long {
 
 use std::{
     os::unix::process::ExitStatusExt,
-    pin::pin,
     process::{Command, Stdio},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use http::{Method, StatusCode};
 use leasewarden_faultproxy::{Canned, Fault, Match};
-use leasewarden_harness::{Pid, built, command, http::get, is_alive, is_stopped};
+use leasewarden_harness::{Pid, built, command, http::get, is_alive, is_stopped, notice_standstill};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -127,25 +126,6 @@ async fn counts(run: &Process, metric: &str, value: u32) {
         page.contains(&line).then_some(()).ok_or(page)
     })
     .await;
-}
-
-/// Awaits `future`, and also returns whether the machine stood still in the last seconds before its end.
-///
-/// After a standstill, all timers that are due fire at once. So a fixed timeout of `run` can end a request that has had no time.
-pub(crate) async fn notice_standstill<T>(future: impl Future<Output = T>) -> (T, bool) {
-    let mut future = pin!(future);
-    let (mut last_tick, mut resumed) = (Instant::now(), None);
-    loop {
-        let result = tokio::time::timeout(Duration::from_millis(50), &mut future).await;
-        let now = Instant::now();
-        if now - last_tick > Duration::from_millis(750) {
-            resumed = Some(now);
-        }
-        last_tick = now;
-        if let Ok(value) = result {
-            return (value, resumed.is_some_and(|at| now - at < Duration::from_secs(2)));
-        }
-    }
 }
 
 async fn is_gone(pid: &str) {

@@ -3,14 +3,15 @@
 use std::{process::Command, sync::Arc, time::Duration};
 
 use leasewarden::{LockService, StreamName, Ttl};
-use leasewarden_harness::{Process, Store, built, http::Request, leasewarden, output};
+use leasewarden_harness::{
+    Process, Store, built, http::Request, leasewarden, output, resend_after_standstill,
+};
 use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::{
     Redis, call, instance, output_with_redis,
     redis::{has_timed_out, start_watch},
-    resend::resend_after_a_stall,
 };
 
 const HOUR: u64 = 3600;
@@ -293,7 +294,7 @@ async fn a_watch_of_redis_forgets_released_locks_and_agrees_with_run() {
         tries += 1;
         output(&mut user.command("release payments --yes --force")).await
     };
-    let released = resend_after_a_stall(release, has_timed_out).await;
+    let released = resend_after_standstill(release, has_timed_out).await;
     // A release that has timed out may have been applied.
     let was_applied = tries > 1 && released.to_string().contains("nothing to release");
     released.assert(0, if was_applied { "" } else { "released" });

@@ -20,8 +20,6 @@ mod placement;
 mod program;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(any(feature = "mongodb", feature = "redis"))]
-mod resend;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;
 #[cfg(feature = "sqlite")]
@@ -61,7 +59,7 @@ fn hour() -> Ttl {
 async fn call<T>(
     request: impl AsyncFnMut() -> Result<T, leasewarden::LockError>,
 ) -> Result<T, leasewarden::LockError> {
-    resend::resend_after_a_stall(request, |answer| {
+    leasewarden_harness::resend_after_standstill(request, |answer| {
         matches!(answer, Err(leasewarden::LockError::Unknown(_)))
     })
     .await
@@ -71,7 +69,7 @@ async fn call<T>(
 #[cfg(feature = "cli")]
 async fn output_with_redis(command: &mut std::process::Command) -> leasewarden_harness::Output {
     let run = async || leasewarden_harness::output(command).await;
-    resend::resend_after_a_stall(run, redis::has_timed_out).await
+    leasewarden_harness::resend_after_standstill(run, redis::has_timed_out).await
 }
 
 /// Calls again while there is no usable answer, as the elector does. Only for the time after a test has broken a server.

@@ -61,8 +61,9 @@ pub(crate) async fn start_watch(command: &mut std::process::Command) -> leasewar
             Err(watch.output().await)
         }
     };
-    let started =
-        crate::resend::resend_after_a_stall(start, |started| started.as_ref().is_err_and(has_timed_out));
+    let started = leasewarden_harness::resend_after_standstill(start, |started| {
+        started.as_ref().is_err_and(has_timed_out)
+    });
     started.await.unwrap()
 }
 

@@ -13,7 +13,7 @@ fn failures(status: &ChangeStreamLeaderStatus) -> i64 {
 
 #[tokio::test]
 async fn a_command_that_fails_at_each_start_is_failing_with_its_code_and_the_count() {
-    let stage = Stage::new("w2").await;
+    let stage = Stage::new("crash-loop").await;
     for count in ["once", "2 times in a row"] {
         assert_eq!(stage.run(&["--ttl=1h"], "exit 3").code().await, Some(3));
         let why = stage.shows("Failing", &format!("Failed {count}")).await("WHY");
@@ -80,7 +80,7 @@ async fn failures_that_the_operator_has_missed_have_an_event_and_an_outcome() {
 
 #[tokio::test]
 async fn a_job_is_failing_until_a_run_succeeds() {
-    let stage = Stage::new("w5").await;
+    let stage = Stage::new("failed-job").await;
     assert_eq!(
         stage.run(&["--no-wait", "--min-hold=1h"], "exit 3").code().await,
         Some(3)
@@ -98,7 +98,7 @@ async fn a_job_is_failing_until_a_run_succeeds() {
 
 #[tokio::test]
 async fn the_history_names_a_stall_whether_the_work_could_be_stopped_or_not() {
-    let stage = Stage::new("w6").await;
+    let stage = Stage::new("stall").await;
     let watched = |name, ttl| {
         let replica = Replica::new(stage.ns.locks(), name, ttl);
         replica.elector.watchdog(Duration::from_secs(1)).unwrap()
@@ -142,7 +142,7 @@ async fn the_history_names_a_stall_whether_the_work_could_be_stopped_or_not() {
 
 #[tokio::test]
 async fn a_command_that_keeps_a_move_waiting_is_failing() {
-    let stage = Stage::new("w10").await;
+    let stage = Stage::new("blocked-move").await;
     // The leader reports the problem with a renewal, once the move has waited for a TTL.
     let ttl = format!("--ttl={STEADY_TTL}s");
     let deaf = stage.run(&[&ttl], "trap '' TERM; echo working >&2; exec sleep 600");

@@ -80,7 +80,7 @@ async fn a_stream_that_was_stopped_is_idle_until_somebody_declares_it() {
 
 #[tokio::test]
 async fn doctor_says_whether_anything_watches_the_work() {
-    let stage = Stage::new("w8").await;
+    let stage = Stage::new("watched").await;
     let replica = Replica::new(stage.ns.locks(), "a", 600);
     let leadership = replica.leads().await;
     _ = stage.shows("Leading", "without a watchdog").await;
@@ -114,7 +114,7 @@ async fn stage_in_the_future(name: &str) -> (Stage, FaultProxy) {
 
 #[tokio::test]
 async fn a_leader_that_was_killed_is_overdue_before_its_lock_expires() {
-    let (stage, _proxy) = stage_in_the_future("w9").await;
+    let (stage, _proxy) = stage_in_the_future("killed").await;
     let mut leader = stage.run(&["--ttl=10m"], "echo working >&2; exec sleep 600");
     leader.logs("working\n").await;
     leader.kill();
@@ -156,7 +156,7 @@ async fn a_renewal_ends_the_state_overdue_and_silence_brings_it_back() {
 
 #[tokio::test]
 async fn a_lag_is_shown_but_not_written_with_each_renewal() {
-    let mut stage = Stage::empty("w12").await;
+    let mut stage = Stage::empty("lag").await;
     stage.start(&serving::SERVES);
     stage
         .instance("a")
@@ -208,7 +208,7 @@ mod long {
 
     #[tokio::test]
     async fn a_worker_leads_again_after_a_rolling_update_and_after_a_lost_node() {
-        let stage = Stage::new("w1").await;
+        let stage = Stage::new("worker").await;
         let start = |ttl| stage.run(&["--ttl", ttl], "echo working >&2; exec sleep 600");
         let mut old = start("10m");
         _ = stage.shows("Leading", "The work runs").await;
@@ -259,7 +259,7 @@ mod long {
 
     #[tokio::test]
     async fn a_job_is_idle_between_its_runs_and_during_its_minimum_hold() {
-        let stage = Stage::new("w4").await;
+        let stage = Stage::new("idle-job").await;
         // A declared job is idle too.
         stage.write_object("orders", spec("orders")).await;
         for _ in 0..3 {
@@ -328,7 +328,7 @@ mod long {
 
     #[tokio::test]
     async fn a_pause_shows_its_reason_and_is_not_working() {
-        let stage = Stage::new("w11").await;
+        let stage = Stage::new("pause").await;
         assert_eq!(stage.run(&[], "true").code().await, Some(0));
         stage
             .program("pause orders --reason=migration --timeout=1m")

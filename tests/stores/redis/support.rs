@@ -1,10 +1,10 @@
 //! Sentinels, the program, and short calls of a lock service.
 
 use leasewarden::{LockError, LockService, StreamName, Ttl, lock::Grant, stores::RedisLockService};
-use leasewarden_harness::{Process, leasewarden};
+use leasewarden_harness::{Process, leasewarden, resend_after_standstill};
 
 use super::has_timed_out;
-use crate::{Redis, call, instance, resend::resend_after_a_stall};
+use crate::{Redis, call, instance};
 
 /// No test lasts until its first renewal.
 pub(super) fn long() -> Ttl {
@@ -67,6 +67,7 @@ pub(super) fn start(store: &str, arguments: &[&str]) -> Process {
 
 /// Runs a subcommand. Returns whether it has succeeded, and both its outputs.
 pub(super) async fn finish(store: &str, arguments: &[&str]) -> (bool, String) {
-    let output = resend_after_a_stall(async || start(store, arguments).output().await, has_timed_out).await;
+    let output =
+        resend_after_standstill(async || start(store, arguments).output().await, has_timed_out).await;
     (output.status.success(), output.stdout + &output.stderr)
 }

@@ -2,13 +2,13 @@
 
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
 use leasewarden_faultproxy::{Canned, Fault, FaultProxy, Match};
+use leasewarden_harness::notice_standstill;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpListener,
 };
 
 use super::*;
-use crate::run::notice_standstill;
 
 const HOUR_MS: u64 = 3_600_000;
 
