@@ -258,6 +258,7 @@ pub enum StatusPolicy {
 #[serde(rename_all = "camelCase")]
 // Helm and Flux (kstatus) take an object without a status for ready. They wait while observedGeneration differs from the generation.
 #[schemars(extend("default" = {"observedGeneration": -1}))]
+// An older CRD prunes a new field. `priority` in `program/operator/plan.rs` must ignore that, or each reconcile causes a write.
 #[non_exhaustive]
 pub struct ChangeStreamLeaderStatus {
     /// The metadata.generation of this object that the status belongs to. -1 until an operator has written the status.

@@ -161,13 +161,13 @@ impl Instance {
 
     /// Acquires the lock, and sends the result to the caller of `lead`. Returns `None` after an error, or if the caller has gone.
     async fn compete(&self, seat: Option<&Seat>, mut elected: oneshot::Sender<Answer>) -> Option<Elected> {
-        let mut was_refused = false;
+        let mut may_hold = true;
         tokio::select! {
             biased;
             () = elected.closed() => {}
             // Only an `Election` needs this branch. Boxed, to keep the futures of other standbys small.
             () = async { Box::pin(join(self.publish_leader(), self.follow_outages())).await; }, if self.elector.leader.is_some() => {}
-            answer = self.acquire(seat, &mut was_refused) => match answer {
+            answer = self.acquire(seat, &mut may_hold) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);
                     if let Some(liveness) = &self.elector.liveness {
@@ -193,7 +193,7 @@ impl Instance {
             },
         }
         // No request has succeeded, but one without an answer may still be applied.
-        if !was_refused && self.elector.locks.may_hold(&self.stream, &self.id).await {
+        if may_hold && self.elector.locks.may_hold(&self.stream, &self.id).await {
             let report = WorkReport {
                 outcome: Some(Outcome::Stopped),
                 ..WorkReport::default()

@@ -14,6 +14,9 @@
 // - grant: a successful acquisition or renewal, with the time until which this process may act as the leader.
 // - definite error: `Held` or `NotHeld`. After any other error, this process may or may not hold the lock.
 // - runner: the code that runs the user's work, which is the coordinator, `leasewarden run` or `leasewarden serve`.
+// - plain lock: a lock that guards one block of code, like a mutex.
+// - minimum hold: the time for which a job's lock stays held, so that no other replica repeats the run.
+// - seat: an instance's registration with `placement`, which decides whether it is next in line.
 // - finite work: a job or a plain lock, which ends by itself. A service runs until it is asked to stop.
 // - move: a stop that `placement` requests, for a transfer, a pause or spreading.
 // - stall: the work has reported no progress within the watchdog's timeout.

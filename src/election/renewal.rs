@@ -31,7 +31,7 @@ impl Instance {
     ) -> Option<Moment> {
         let now = || self.clock().now();
         let mut failures = 0;
-        let mut is_last_try = false;
+        let mut in_final_window = false;
         let mut has_warned = false;
         let lost = loop {
             let last = state.borrow().grant.clone();
@@ -39,17 +39,17 @@ impl Instance {
                 biased;
                 // All clones are dropped. If the grant had already ended, the leadership was lost, and not released.
                 () = state.closed() => break !state.borrow().is_valid(now()),
-                watchdog = self.stall(work) => {
+                watchdog = self.wait_for_stall(work) => {
                     if !state.borrow().is_valid(now()) {
                         break true;
                     }
                     return Box::pin(self.end_stalled(state, work, stop, watchdog)).await;
                 }
                 answer = async {
-                    self.wait_for_next_renewal(&last, failures, is_last_try, work).await;
-                    is_last_try = now() >= last_try(&last, self.elector.ttl, self.elector.grace_period);
+                    self.wait_for_next_renewal(&last, failures, in_final_window, work).await;
+                    in_final_window = now() >= last_try(&last, self.elector.ttl, self.elector.grace_period);
                     // Boxed, so that the request takes no memory between renewals.
-                    Box::pin(self.renew(&last, is_last_try, self.report(work, &mut has_warned))).await
+                    Box::pin(self.renew(&last, in_final_window, self.report(work, &mut has_warned))).await
                 } => answer,
             };
             let Some(answer) = answer else { break true };
@@ -87,7 +87,7 @@ impl Instance {
         if lost {
             self.report_lost(state, stop);
             // From this moment on, a contender whose clock runs too fast may take the lock.
-            self.warn_unless_closed(state, now()).await;
+            self.log_if_work_outlasts(state, now()).await;
             let drain_timeout = work.drain_timeout().unwrap_or(Duration::MAX);
             let _ = Box::pin(timeout(drain_timeout, state.closed())).await;
             return None;
@@ -99,7 +99,7 @@ impl Instance {
     }
 
     /// Completes when the work has shown no progress for the time of the watchdog, and returns that time. Cancellation safe.
-    async fn stall(&self, work: &Work) -> Duration {
+    async fn wait_for_stall(&self, work: &Work) -> Duration {
         let Some(watchdog) = self.elector.watchdog else {
             return pending().await;
         };
@@ -123,7 +123,7 @@ impl Instance {
         watchdog: Duration,
     ) -> Option<Moment> {
         let clock = self.clock();
-        work.stall(clock.now(), watchdog);
+        work.mark_stalled(clock.now(), watchdog);
         self.record_stall();
         state.send_modify(|state| state.error = Some(LockError::NotHeld(NotHeld::Stalled)));
         self.report_lost(state, stop);
@@ -145,7 +145,7 @@ impl Instance {
             }
             break;
         }
-        self.warn_unless_closed(state, valid_until.unwrap_or(clock.now()))
+        self.log_if_work_outlasts(state, valid_until.unwrap_or(clock.now()))
             .await;
         state.closed().await;
         valid_until.filter(|end| clock.now() < *end)
@@ -180,8 +180,8 @@ impl Instance {
 
     /// The deadline for a renewal and the backoff after it. Earlier tries must end when the last try is due. From then on, the
     /// deadline is the end of the `last` grant.
-    fn try_deadline(&self, last: &Grant, is_last_try: bool) -> Moment {
-        if is_last_try {
+    fn try_deadline(&self, last: &Grant, in_final_window: bool) -> Moment {
+        if in_final_window {
             last.valid_until
         } else {
             last_try(last, self.elector.ttl, self.elector.grace_period)
@@ -189,13 +189,13 @@ impl Instance {
     }
 
     /// Waits until the next renewal is due, or until the `last` grant has ended. `failures` counts the failed renewals since that
-    /// grant. `is_last_try` says whether the latest of them began at or after [`last_try`].
-    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, is_last_try: bool, work: &Work) {
+    /// grant. `in_final_window` says whether the latest of them began at or after [`last_try`].
+    async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, in_final_window: bool, work: &Work) {
         let clock = self.clock();
         if failures > 0 {
             let due = clock.now() + retry_after(self.elector.ttl, failures);
             return clock
-                .sleep_until(due.min(self.try_deadline(last, is_last_try)))
+                .sleep_until(due.min(self.try_deadline(last, in_final_window)))
                 .await;
         }
         let due = first_try(last, self.elector.ttl, self.elector.grace_period);
@@ -216,13 +216,13 @@ impl Instance {
     async fn renew(
         &self,
         last: &Grant,
-        is_last_try: bool,
+        in_final_window: bool,
         report: WorkReport,
     ) -> Option<Result<Grant, LockError>> {
         let began = Instant::now();
         let answer = tokio::select! {
             biased;
-            () = self.clock().sleep_until(self.try_deadline(last, is_last_try)) => {
+            () = self.clock().sleep_until(self.try_deadline(last, in_final_window)) => {
                 if self.clock().now() >= last.valid_until {
                     return None;
                 }
@@ -245,8 +245,8 @@ impl Instance {
     }
 
     /// Logs an error if the work outlasts the grant that ends at `valid_until`.
-    async fn warn_unless_closed(&self, state: &watch::Sender<LeadershipState>, valid_until: Moment) {
-        // Allow half of the safety margin, which is 2/21 of the TTL (see `Ttl::holder_share`).
+    async fn log_if_work_outlasts(&self, state: &watch::Sender<LeadershipState>, valid_until: Moment) {
+        // The safety margin is 2/21 of the TTL (see `Ttl::holder_share`). Allow half of it.
         let late = valid_until + self.ttl() / 21;
         tokio::select! {
             () = state.closed() => {}

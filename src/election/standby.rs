@@ -25,8 +25,8 @@ use crate::{
     },
 };
 
-/// In an outage, a job retries for half its minimum hold, and at most this long. A later start could repeat a run whose hold has
-/// just ended.
+/// In an outage, a job retries for half its minimum hold, and at most this long. Another replica may have run the job
+/// meanwhile, and a retry after the end of its hold would run the job again.
 const JOB_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
@@ -43,13 +43,9 @@ pub(super) struct Stall {
 type Logged = LastLogged<Option<String>>;
 
 impl Instance {
-    /// Waits for the lock. Whenever this ends or is dropped, `was_refused` says whether the latest request has shown that this instance
-    /// does not hold the lock.
-    pub(super) async fn acquire(
-        &self,
-        seat: Option<&Seat>,
-        was_refused: &mut bool,
-    ) -> Result<Grant, LockError> {
+    /// Waits for the lock. Whenever this ends or is dropped, `may_hold` says whether a request may have acquired the lock, so that
+    /// the caller must release it.
+    pub(super) async fn acquire(&self, seat: Option<&Seat>, may_hold: &mut bool) -> Result<Grant, LockError> {
         let clock = self.clock();
         let deadline = clock.now() + self.elector.wait;
         let job_deadline = clock.now() + (self.elector.min_hold / 2).min(JOB_RETRY_MAX);
@@ -58,7 +54,7 @@ impl Instance {
         let mut waiter = Waiter::new(&self.elector.queues, &self.stream);
         loop {
             if clock.now() < deadline {
-                *was_refused = true;
+                *may_hold = false;
                 // A waiting standby sends no requests, so it cannot tell an outage from a held lock. At the deadline, it
                 // therefore tries once more instead of assuming `Held`.
                 select! {
@@ -67,14 +63,8 @@ impl Instance {
                     () = clock.sleep_until(deadline) => {}
                 }
             }
-            let mut answer = Box::pin(self.acquire_with_retries(
-                &waiter,
-                deadline,
-                job_deadline,
-                was_refused,
-                &mut logged,
-            ))
-            .await;
+            let mut answer =
+                Box::pin(self.retry_acquire(&waiter, deadline, job_deadline, may_hold, &mut logged)).await;
             if answer
                 .as_ref()
                 .is_ok_and(|grant| self.is_too_late_to_renew(grant))
@@ -84,14 +74,8 @@ impl Instance {
                     "the lock was granted late, and is acquired again before the work begins",
                 );
                 // Repeat only once, because on a slow store every grant arrives late.
-                answer = Box::pin(self.acquire_with_retries(
-                    &waiter,
-                    deadline,
-                    job_deadline,
-                    was_refused,
-                    &mut logged,
-                ))
-                .await;
+                answer = Box::pin(self.retry_acquire(&waiter, deadline, job_deadline, may_hold, &mut logged))
+                    .await;
             }
             match answer {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
@@ -126,14 +110,17 @@ impl Instance {
         if let Some(stall) = stall
             && self.clock().now() < stall.forget_at
         {
+            let head_start = clamp_backoff(self.ttl() / 3);
             log_wait(
                 &self.stream,
-                "its work has stalled in this process, so other replicas get a head start",
+                format_args!(
+                    "its work has stalled in this process, so other replicas get a head start of {head_start:.1?}"
+                ),
             );
             // The head start must not be over before the lock is free.
             let expiry = self.clock().sleep_until(stall.expires);
             stall.released.run_until_cancelled(expiry).await;
-            sleep(clamp_backoff(self.ttl() / 3)).await;
+            sleep(head_start).await;
         }
         if let Some(seat) = seat {
             seat.wait_for_turn(&self.stream, &self.id).await;
@@ -156,17 +143,17 @@ impl Instance {
     /// Retries the acquisition with backoff, until it gets a grant or a definite error.
     ///
     /// It gives up with the most useful error once `deadline`, the elector's `store_timeout` and `job_deadline` have all passed.
-    /// [`LockError::ActionRequired`] ends the retries sooner: after it has lasted for a TTL, or once the first two have passed.
-    async fn acquire_with_retries(
+    /// [`LockError::ActionRequired`] ends the retries sooner: after it has lasted for a TTL, or without waiting for `job_deadline`.
+    async fn retry_acquire(
         &self,
         waiter: &Waiter<'_>,
         deadline: Moment,
         job_deadline: Moment,
-        was_refused: &mut bool,
+        may_hold: &mut bool,
         logged: &mut Logged,
     ) -> Result<Grant, LockError> {
         let began = Instant::now();
-        let limit = deadline.max(self.clock().now() + self.elector.store_timeout);
+        let retry_until = deadline.max(self.clock().now() + self.elector.store_timeout);
         // `ActionRequired` has its own rate limit in the log, so that connection errors do not hide it.
         let mut logged_action = Logged::default();
         let mut best_error = None;
@@ -175,13 +162,13 @@ impl Instance {
         let tries = async {
             loop {
                 let asked = Instant::now();
-                *was_refused = false;
+                *may_hold = true;
                 let report = WorkReport {
                     watchdog: self.elector.watchdog,
                     ..WorkReport::default()
                 };
                 let request = LockRequest {
-                    may_wait: !self.elector.tries_once && limit == Moment::NEVER,
+                    may_wait: !self.elector.tries_once && retry_until == Moment::NEVER,
                     ..self.request(Operation::Acquire, report)
                 };
                 let answer = granted(send(&*self.elector.locks, request).await);
@@ -202,7 +189,7 @@ impl Instance {
                     Err(error) => error,
                 };
                 if error.is_definite() {
-                    *was_refused = true;
+                    *may_hold = false;
                     if action_required_since.is_some() {
                         // The log must show that the problem is solved, even if the holder is the same.
                         *logged = Logged::default();
@@ -215,7 +202,7 @@ impl Instance {
                     // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an
                     // answer neither resets this time nor ends the wait: the problem may or may not be solved.
                     if asked - *action_required_since.get_or_insert(asked) >= self.ttl()
-                        || self.clock().now() >= limit
+                        || self.clock().now() >= retry_until
                     {
                         return Err(error);
                     }
@@ -235,7 +222,7 @@ impl Instance {
         select! {
             biased;
             answer = tries => return answer,
-            () = self.clock().sleep_until(limit.max(job_deadline)) => {}
+            () = self.clock().sleep_until(retry_until.max(job_deadline)) => {}
         }
         Err(best_error.unwrap_or_else(|| {
             LockError::Unknown(format!(

@@ -124,7 +124,7 @@ impl Work {
         }
     }
 
-    pub(super) fn stall(&self, now: Moment, watchdog: Duration) {
+    pub(super) fn mark_stalled(&self, now: Moment, watchdog: Duration) {
         lock(&self.state).stalled = Some(now);
         self.fail(Message::new(&format!("stalled: no progress for {watchdog:?}")));
         self.end(Ending::Stalled);

@@ -39,7 +39,7 @@ pub(super) enum Call {
     /// A holder renews its lock.
     Renewal,
     /// A holder releases its lock. This needs no slot, because the stream has no leader until the release is done.
-    Handover,
+    Release,
     /// An acquisition whose caller has a deadline. The detector never holds it back, because the caller would then skip its job.
     Job,
     /// Any other call without a valid grant. This includes the release of a lost lock, because an overload causes thousands at once.
@@ -98,7 +98,7 @@ impl Admission {
         // A grant runs out while its renewal waits for a slot. The timeout of an acquisition starts only once it has a slot.
         let (slot, due) = match call {
             Call::Renewal => (self.window.slot(limit).await, asked),
-            Call::Handover => (None, asked),
+            Call::Release => (None, asked),
             Call::Job => {
                 if self.jobs.available_permits() == 0 {
                     log_wait(stream, FULL);
@@ -181,7 +181,7 @@ impl Permit {
             admission.window.written(&mut self.slot, latency);
             // The window moves the queue from the server into this process, so the wait for a slot counts as latency too.
             due = self.due;
-        } else if has_written && self.call != Call::Handover {
+        } else if has_written && self.call != Call::Release {
             admission.window.written(&mut None, latency);
         }
         lock(&admission.detector).answered(due, sent, self.ttl, has_written);

@@ -1,7 +1,9 @@
 //! Sends requests to the API server, and classifies the replies.
 //!
-//! A slow request is *hedged*: it stays in flight while the same request is sent again, and the first reply wins. By then, `cluster` has
-//! replaced a silent connection. Each write names a resourceVersion, so the server applies at most one attempt. Hedges help if a connection
+//! A slow request is *hedged*: it stays in flight while the same request is sent again, and the first reply wins. The pool replaces a
+//! silent connection, so the hedge uses a new one.
+//!
+//! Each write names a resourceVersion, so the server applies at most one attempt. Hedges help if a connection
 //! or its server is broken, but add load to a busy server, so they have a budget.
 
 use std::{
@@ -67,7 +69,7 @@ pub(super) struct Api {
     /// Whether the latest reply came from a hedge. If so, the delay comes from a broken connection, and not from a queue in the server.
     hedge_won: AtomicBool,
     /// The `Retry-After` deadlines, keyed by the name of the Lease.
-    pub(super) pauses: Pauses,
+    pub(super) retry_after: Pauses,
 }
 
 /// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed. An error
@@ -83,7 +85,7 @@ impl Api {
             admission: Admission::new(),
             hedge_budget: Arc::new(Semaphore::new(HEDGE_BUDGET)),
             hedge_won: AtomicBool::new(false),
-            pauses: Pauses::default(),
+            retry_after: Pauses::default(),
         }
     }
 
@@ -154,7 +156,7 @@ impl Api {
                 // The semaphore is never closed.
                 permit = &mut budget, if hedge.permit.is_none() => hedge.permit = permit.ok(),
                 () = &mut next, if hedge.permit.is_some() && attempts.len() <= MAX_HEDGES => {
-                    if self.pauses.end(name).is_none() && self.queue_time().is_none() {
+                    if self.retry_after.end(name).is_none() && self.queue_time().is_none() {
                         attempts.push(send(false));
                     }
                     next.as_mut().reset(Instant::now() + hedge_delay);
@@ -193,7 +195,7 @@ impl Api {
             }
         };
         log.end(reply.status());
-        self.pauses.note(name, &reply);
+        self.retry_after.note(name, &reply);
         let (head, body) = reply.into_parts();
         let body = match Limited::new(body, BODY_MAX).collect().await {
             Ok(body) => body.to_bytes(),

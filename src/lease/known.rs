@@ -11,7 +11,7 @@
 //!   ([`Grant::new`]).
 //! * A contender takes the lock only after it has seen the Lease unchanged for the whole TTL, or if the clocks of the API server and
 //!   the nodes prove that the lock has expired ([`evidence`](super::evidence)). The end of a minimum hold needs less proof, because no
-//!   work runs. If a process has begun to release a lock, it waits only for the end of its own grant.
+//!   work runs. Once an instance has begun a release, the others in its process wait at most until its grant ends.
 
 use std::time::{Duration, SystemTime};
 
@@ -206,8 +206,8 @@ impl Known {
         };
         // Remember the holder even if the lock seems expired, because this process may have missed a renewal. Trust a long TTL only if it
         // comes from `ttl-ms`, so that deleting the Lease ends a huge duration that another tool wrote.
-        let other = self.contender_ttl(lease).min(Ttl::DEFAULT.as_duration());
-        let until = now + self.holder_ttl.unwrap_or(other);
+        let fallback_ttl = self.contender_ttl(lease).min(Ttl::DEFAULT.as_duration());
+        let until = now + self.holder_ttl.unwrap_or(fallback_ttl);
         let id = holder.to_owned();
         self.deleted.push(DeletedHolder { id, until });
     }
@@ -219,7 +219,7 @@ impl Known {
     }
 
     /// Learns that `own` begins a release, and so has stopped acting. For this process, that lock then expires with the grant, even if the
-    /// server applies an old renewal after a stall. Until then, contenders wait for the release, because it has the work's outcome.
+    /// server applies a delayed renewal. Until then, contenders wait for the release, because it has the work's outcome.
     pub(crate) fn releasing(&mut self, own: &InstanceState) {
         if let Some(grant) = &own.grant
             && let Some(token) = grant.token
@@ -298,14 +298,14 @@ impl Known {
         let holder = lease.holder_who_may_act();
         let mine = holder == Some(own.id.as_str());
         let expired = now >= self.expires();
-        let is_replaced = own.replaces.is_some() && own.replaces == lease.shown_token();
+        let may_replace_holder = own.replaces.is_some() && own.replaces == lease.shown_token();
         // A grant that has ended never becomes valid again. The next one has a new token.
         let valid = |grant: &&Grant| mine && own.has_written(lease) && now < grant.valid_until;
         match (operation, own.grant.as_ref().filter(valid)) {
             (Operation::Acquire | Operation::Renew, Some(grant)) => {
                 Step::Write(Box::new(write::renewal(lease, now, wall, own, grant)))
             }
-            (Operation::Acquire, None) if mine || expired || holder.is_none() || is_replaced => {
+            (Operation::Acquire, None) if mine || expired || holder.is_none() || may_replace_holder => {
                 self.acquire(lease, now, wall, own)
             }
             // This process has no grant: another process acquired the lock under the same id, or a release got no reply. Acquire it again,
@@ -347,7 +347,13 @@ impl Known {
         }
     }
 
-    fn held_by_deleted(&self, now: Moment, wall: SystemTime, id: &InstanceId) -> Option<LockError> {
+    /// The error for `id` while the holder of a deleted Lease may still act.
+    pub(super) fn held_by_deleted(
+        &self,
+        now: Moment,
+        wall: SystemTime,
+        id: &InstanceId,
+    ) -> Option<LockError> {
         let deleted = self.deleted_holder(id).filter(|deleted| now < deleted.until)?;
         Some(LockError::Held {
             holder: deleted.id.clone(),
@@ -358,7 +364,7 @@ impl Known {
 
     /// The earliest time at which another call by `id` could get a different answer. `held` says whether the last answer was a grant.
     /// `Moment::ORIGIN` means now, and `Moment::NEVER` means not before the Lease changes.
-    pub(crate) fn may_change(&self, id: &InstanceId, held: bool) -> Moment {
+    pub(crate) fn recheck_at(&self, id: &InstanceId, held: bool) -> Moment {
         if self.stale {
             return Moment::ORIGIN;
         }

@@ -18,9 +18,9 @@
 // | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
 // | `evidence` | decides whether clocks prove an expiry |
 // | `name`, `time` | names and times as Kubernetes stores them |
-// | `twin` | keeps a stream from having a leader on its exact Lease and another on its derived one |
+// | `twin` | prevents two leaders if only some replicas give the Lease an exact name |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
-// | `by_name` | watches single Leases, if a Role permits no more |
+// | `by_name` | watches single Leases, if the Role has `resourceNames` |
 // | `admission` | decides when a call may begin: with `window` for renewals, and with `overload` for acquisitions |
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
 // | `notes` | keeps the notes of replicas in Leases of their own |

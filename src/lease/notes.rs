@@ -129,7 +129,7 @@ impl NoteLeases {
 
     async fn write(&self, api: &Api, slot: u32, writer: &str, text: &str) -> Result<bool, LockError> {
         let name = note_lease_name(self.naming.prefix(), slot);
-        if api.pauses.end(&name).is_some() {
+        if api.retry_after.end(&name).is_some() {
             return Err(LockError::Unknown(
                 "the API server has asked for a pause".to_owned(),
             ));
@@ -198,7 +198,7 @@ impl Backend for LeaseLockService {
     async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
         let stream = self.stream(stream);
         let known = stream.known();
-        !known.is_watched() || known.may_change(instance, false) <= self.clock.now()
+        !known.is_watched() || known.recheck_at(instance, false) <= self.clock.now()
     }
 
     async fn watch_holder(&self, name: &StreamName, tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {

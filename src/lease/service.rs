@@ -168,13 +168,16 @@ lock_service!(
         /// waits for a random time, and writes nothing if another one was quicker.
         async fn changed(&self, name: &StreamName, instance: &InstanceId, held: bool) {
             let stream = self.stream(name);
+            if !held && let Some(error) = stream.known().held_by_deleted(self.clock.now(), self.clock.wall(), instance) {
+                log_wait(name, format_args!("the Lease was deleted while its holder may still work, so the lock counts as {error}"));
+            }
             let poll = self.clock.now() + POLL;
             let mut backoff = Duration::ZERO;
             loop {
                 let changed = stream.changes.notified();
                 let (mut due, is_watched) = {
                     let known = stream.known();
-                    (known.may_change(instance, held), known.is_watched())
+                    (known.recheck_at(instance, held), known.is_watched())
                 };
                 let by_name = !held && self.is_watch_forbidden.load(Relaxed);
                 let named_watch = if by_name { self.named_watches.ensure(&stream) } else { None };
@@ -240,10 +243,10 @@ impl LeaseLockService {
         own.replaces = request.replaces;
         let limit = call_limit(own.ttl);
         let (call, left) = match (operation, held_until) {
-            (Operation::Release, Some(_)) => (Call::Handover, limit),
+            (Operation::Release, Some(_)) => (Call::Release, limit),
             // A retried release has no grant any more, but is just as urgent while the standbys wait for it.
             (Operation::Release, None) if was_releasing && started < stream.known().expires() => {
-                (Call::Handover, limit)
+                (Call::Release, limit)
             }
             (_, Some(end)) => (
                 Call::Renewal,
@@ -252,14 +255,14 @@ impl LeaseLockService {
             (Operation::Acquire, None) if !request.may_wait => (Call::Job, limit),
             (_, None) => (Call::Acquisition, limit),
         };
-        let retry_at = || self.api.pauses.end(&stream.lease);
+        let retry_at = || self.api.retry_after.end(&stream.lease);
         let name = stream.known().stream().clone();
         let streams = lock(&self.streams).len();
         let admission = &self.api.admission;
         let admitted = admission.admit(call, &name, own.ttl, retry_at(), left, streams);
         let mut permit = admitted.await?;
         if operation == Operation::Acquire && request.crash_takeover {
-            // Read the mark after admission. The reads run one at a time, so thousands at once would time out.
+            // Read the container's mark for crash takeover only after admission. Such reads run one at a time, so thousands at once would time out.
             own.container = Box::pin(mark::of_this_container()).await;
         }
         let deadline = match (operation, held_until) {
@@ -375,7 +378,7 @@ impl LeaseLockService {
     }
 
     async fn read(&self, stream: &StreamState) -> Result<Option<LockState>, LockError> {
-        wait_for_retry_after(self.api.pauses.end(&stream.lease), READ_TIMEOUT).await?;
+        wait_for_retry_after(self.api.retry_after.end(&stream.lease), READ_TIMEOUT).await?;
         let version = stream.known().version();
         let Some(lease) = self.api.get(&stream.lease, READ_TIMEOUT).await? else {
             self.learn_missing(stream, version);

@@ -299,21 +299,21 @@ fn old_versions_are_ignored() {
 fn a_contender_is_woken_when_its_answer_may_change_and_not_for_renewals() {
     let (mut known, a) = led();
     let (a, b) = (a.id.clone(), own("b").id);
-    assert_eq!(known.may_change(&a, true), Moment::NEVER);
-    assert_eq!(known.may_change(&b, false), now(15_000));
+    assert_eq!(known.recheck_at(&a, true), Moment::NEVER);
+    assert_eq!(known.recheck_at(&b, false), now(15_000));
     let mut shortened = known.clone();
     edit(&mut shortened, 0, shorten);
     assert_eq!(
-        shortened.may_change(&a, true),
+        shortened.recheck_at(&a, true),
         Moment::ORIGIN,
         "its renewal puts the duration back"
     );
     edit(&mut known, 0, |lease| {
         lease.spec.holder_identity = None;
     });
-    assert_eq!(known.may_change(&a, true), Moment::ORIGIN);
+    assert_eq!(known.recheck_at(&a, true), Moment::ORIGIN);
     known.mark_stale();
-    assert_eq!(known.may_change(&b, false), Moment::ORIGIN);
+    assert_eq!(known.recheck_at(&b, false), Moment::ORIGIN);
 }
 
 #[test]

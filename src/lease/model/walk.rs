@@ -122,7 +122,7 @@ impl World {
                         Intent::Renew
                     }
                     Some(_) if !self.bounds.raw => Intent::Leave,
-                    _ if known.may_change(&contender.own.id, false) <= now => Intent::Acquire,
+                    _ if known.recheck_at(&contender.own.id, false) <= now => Intent::Acquire,
                     _ => continue,
                 };
                 self.ask(n, intent)?;

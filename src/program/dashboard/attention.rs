@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn nor_are_they_in_a_store_that_forgets_their_outcomes() {
+    fn runs_of_a_job_are_no_moves_in_a_store_that_forgets_their_outcomes() {
         let mut job = after(9, Ended::Released, None);
         let Timeline { leader, past, .. } = &mut job.timeline;
         for term in leader.iter_mut().chain(past) {
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn there_a_replica_that_reports_may_run_its_job_without_a_rest() {
+    fn without_outcomes_a_replica_that_reports_may_run_its_job_without_a_rest() {
         for (replicas, reports, outcome, flaps) in [
             (1, true, None, false),
             (2, true, None, true),

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn elsewhere_a_hold_begins_when_the_work_is_seen_to_end() {
+    fn outside_leases_a_hold_begins_when_the_work_is_seen_to_end() {
         let (works, waits) = (Phase::Working { renews: true }, Phase::Hold { is_flagged: true });
         for (polls, from) in [
             ([works, works, works], None),

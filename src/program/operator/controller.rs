@@ -197,9 +197,10 @@ impl Controller {
             };
             store.apply_watcher_event(&event);
             for object in &replaced {
-                self.index(object);
+                self.update_index_and_budget(object);
             }
             match &event {
+                // An ordinary update: the object was neither created nor adopted.
                 Event::Apply(object)
                     if replaced
                         .iter()
@@ -208,7 +209,7 @@ impl Controller {
                     self.object_queue.add(Key::of(object));
                 }
                 Event::Apply(object) | Event::Delete(object) => {
-                    self.index(object);
+                    self.update_index_and_budget(object);
                     self.enqueue_related(object);
                 }
                 Event::InitDone => {
@@ -245,7 +246,7 @@ impl Controller {
     /// Enqueues every object and Lease. Objects whose status shows an outdated leader go first.
     pub(crate) fn enqueue_all(&self) {
         for object in self.objects.state() {
-            self.index(&object);
+            self.update_index_and_budget(&object);
             let key = Key::of(&*object);
             let shown = &object.status;
             let has_changed = self.lease(&object.lease()).is_some_and(|lease| {
@@ -302,15 +303,15 @@ impl Controller {
         objects.filter(|object| object.lease() == *lease).collect()
     }
 
-    /// Charges the budget for the cached status of an object. After a failed write, this undoes the reservation for the new
-    /// status.
+    /// Resets an object's share of the budget to what its cached status needs. After a failed write, this undoes the reservation
+    /// for the new status.
     pub(crate) fn update_budget(&self, key: &Key) {
         let object = self.object(key);
         lock(&self.context.limiter).record(key, object.as_ref().map(|object| &object.status));
     }
 
     /// Updates the index and the budget after this object was added to the store, changed or removed.
-    fn index(&self, object: &CachedObject) {
+    fn update_index_and_budget(&self, object: &CachedObject) {
         let key = Key::of(object);
         let lease = object.lease();
         self.update_budget(&key);

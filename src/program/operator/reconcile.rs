@@ -89,7 +89,7 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
     Ok(delay.map_or(Action::AwaitChange, Action::Requeue))
 }
 
-/// Pauses or resumes the stream, releases the lock of a crashed leader, and creates a missing object or deletes an unused Lease.
+/// Enqueues a pending pause or resume, releases the lock of a crashed leader, and creates a missing object or deletes an unused Lease.
 pub(super) async fn reconcile_lease(controller: &Controller, lease: &ObservedLease) -> kube::Result<Action> {
     pause::reconcile(controller, &Key::of(lease));
     // Run discovery even if the release fails, so that the stream still gets its object.

@@ -2,7 +2,8 @@
 //! twice at the same time. Changes have priority over requeues and resyncs.
 //!
 //! Each running reconcile occupies a slot. A namespace gets another slot only while it occupies fewer than are free. So a
-//! namespace with thousands of changes, or with an admission webhook that hangs, does not starve the others.
+//! namespace with thousands of changes, or with an admission webhook that hangs, does not starve the others. Of 100 slots, three
+//! namespaces that hang one after another get 50, 25 and 13.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -110,7 +111,7 @@ impl WorkQueue {
             let mut stop = pin!(stop);
             let mut scheduler = Scheduler::default();
             let mut running = FuturesUnordered::new();
-            // Keys start in the order of their due times. Changes are backdated to the start of the queue, 1 ns apart, so they
+            // Keys start in the order of their due times. Changes are backdated to the time when `run` began, 1 ns apart, so they
             // keep their order and overtake hundreds of refreshes.
             let mut change_due = Instant::now();
             let mut received = None;

@@ -33,6 +33,7 @@ use crate::{
     support::{
         backoff::backoff,
         log::{emit, flush},
+        request_log::log_wait,
     },
 };
 
@@ -237,6 +238,7 @@ async fn take_turns(
             format!("has ended with exit code {code}. Trying to lead {stream} again in {pause:.1?}")
         };
         emit(move || tracing::warn!(target: targets::RUN, %stream, "the command {text}"));
+        log_wait(&args.stream, format_args!("--restart backs off for {pause:.1?}"));
         select! {
             () = sleep(pause) => {}
             signal = signals.next_end() => return Ok(signal.exit_code()),

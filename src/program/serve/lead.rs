@@ -34,8 +34,8 @@ use crate::{
 };
 
 /// If a release must wait longer than this, an immediate renewal reports the outcome. The release may never be sent, because the
-/// server can exit 20 s after SIGTERM.
-const EXIT_MARGIN: Duration = Duration::from_secs(15);
+/// server can exit after its `DRAIN_TIMEOUT`.
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(15);
 
 /// A line of the response. There is one at least every 5 seconds. If none arrives for longer, the connection is broken.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -44,7 +44,7 @@ pub(super) enum Line {
     /// Another instance leads, or the API server does not respond.
     Waiting {
         /// Why the server cannot compete for you, while its store fails. It keeps trying.
-        // This line must have no `code` field, because older bash clients treat any line with one as the last.
+        // This line must have no `code` field, because the bash client treats any line with one as the last.
         #[serde(skip_serializing_if = "Option::is_none")]
         detail: Option<String>,
     },
@@ -114,8 +114,8 @@ pub(super) async fn lead(
 impl App {
     /// Leads until the client has closed its connection, which also closes `sender`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, sender: watch::Sender<Line>) {
-        // A shutdown waits for `limited_wait` up to its drain timeout, and for `unlimited_wait` without a timeout.
-        let mut limited_wait = Some(self.shutdown.leads.token());
+        // A shutdown waits for `drain_guard` up to its drain timeout, and for `finite_work_guard` without a timeout.
+        let mut drain_guard = Some(self.shutdown.leads.token());
         let leadership = match self.compete(stream, options, &sender).await {
             Ok(leadership) => leadership,
             Err(problem) => {
@@ -123,39 +123,41 @@ impl App {
                 return;
             }
         };
-        let mut unlimited_wait = options
+        let mut finite_work_guard = options
             .kind
             .is_finite()
             .then(|| self.shutdown.finite_leads.token());
         let key = (stream.clone(), leadership.instance().to_owned());
         let work = ClientWork::new(leadership.clone(), options);
         self.sessions().insert(key.clone(), Some(work));
-        let (seen, promised) = self.send_terms(&leadership, options, asked, sender).await;
+        let (ending, promised) = self.send_terms(&leadership, options, asked, sender).await;
         self.held.end_work(stream, leadership.instance());
         let work = self.sessions().get_mut(&key).and_then(Option::take);
         // A job or plain lock that has sent its outcome is released at once, even for a remote client. Otherwise the next client
         // would wait for up to a TTL, and runs of a frequent job would be skipped.
         let is_done = options.may_be_job() && work.as_ref().is_some_and(ClientWork::has_ended);
-        let has_stalled = seen == Some(Ending::Stalled);
-        let is_overdue = matches!(seen, Some(Ending::Failed(_)));
+        let has_stalled = ending == Some(Ending::Stalled);
+        let missed_stop_deadline = matches!(ending, Some(Ending::Failed(_)));
         if let Some(work) = work {
-            work.end(seen);
+            work.end(ending);
         }
         // Keep the lock until the promised time if the client may still work: a remote client may not have noticed the closed
-        // connection, and a stalled or overdue one may not be reading the response.
-        if !(self.is_local || is_done) || has_stalled || is_overdue {
-            if !has_stalled && options.has_reports() && self.now() + EXIT_MARGIN < promised {
+        // connection, and a stalled or late one may not be reading the response.
+        if !(self.is_local || is_done) || has_stalled || missed_stop_deadline {
+            if !has_stalled && options.has_reports() && self.now() + MAX_REPORT_DELAY < promised {
                 leadership.report_now();
             }
-            drop(unlimited_wait.take());
+            // The client has gone, so a shutdown must no longer wait for it without a timeout.
+            drop(finite_work_guard.take());
             if self.shutdown.abandoned(options.kind).is_cancelled() {
-                drop(limited_wait.take());
+                drop(drain_guard.take());
             }
             self.locks.clock().sleep_until(promised).await;
         }
         let mut release = pin!(leadership.release());
         if timeout(STEP_TIMEOUT, &mut release).await.is_err() {
-            drop(unlimited_wait);
+            // A store that does not answer must not block a shutdown.
+            drop(finite_work_guard);
             release.await;
         }
         self.sessions().remove(&key);
@@ -174,7 +176,7 @@ impl App {
     ) -> (Option<Ending>, Moment) {
         let stream = leadership.stream();
         let stop = leadership.stop();
-        let mut overdue = Box::pin(async {
+        let mut stop_deadline = Box::pin(async {
             stop.requested_for(StopReason::Moved).await;
             sleep(options.ttl.as_duration()).await;
         });
@@ -185,8 +187,8 @@ impl App {
             is_service: options.kind == Kind::Service,
         };
         // With a watchdog, a drain may take as long as it shows progress.
-        let can_be_overdue = options.kind == Kind::Service && options.watchdog.is_none();
-        let (_early_work, asked_to_stop) = self.shutdown.begin_work(options);
+        let has_stop_deadline = options.kind == Kind::Service && options.watchdog.is_none();
+        let (_work_guard, asked_to_stop) = self.shutdown.begin_work(options);
         let mut asked_to_stop = Box::pin(asked_to_stop.fuse());
         let mut promised = Moment::ORIGIN;
         let ending = loop {
@@ -222,7 +224,7 @@ impl App {
                     sender.send_replace(Line::Ended(Problem::of(&lost.reason, lost.to_string())));
                     break Some(if lost.is_stall() { Ending::Stalled } else { Ending::Unknown });
                 }
-                () = &mut overdue, if can_be_overdue => {
+                () = &mut stop_deadline, if has_stop_deadline => {
                     let text = format!("{stream} is being moved or paused, and its client did not finish within the TTL");
                     sender.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
                     break Some(Ending::failed("did not stop within a TTL, for a move or a pause"));

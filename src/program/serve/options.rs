@@ -43,7 +43,7 @@ impl Options {
         let watchdog = time("watchdog_ms", lead.watchdog_ms.as_ref(), "have no watchdog")?;
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
-        // Older clients send no kind, so infer it from the wait. A minimum hold is no hint, because a service can have one too.
+        // If the client sends no kind, infer it from the wait. A minimum hold is no hint, because a service can have one too.
         let guess = if wait.is_some() {
             Kind::Finite
         } else {

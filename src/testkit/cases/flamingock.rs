@@ -44,7 +44,7 @@ impl Contender {
             .await
     }
 
-    /// Makes the same call as [`Flamingock::release_lock`], but retries it after a timeout. That method only logs the error, so a case
+    /// Makes the same call as [`Flamingock::release_lock`], but retries it after `LockError::Unknown`. That method only logs the error, so a case
     /// would go on while the lock may still be held.
     async fn release_lock(&self) {
         let release = || self.service().release(&self.stream, &self.id);

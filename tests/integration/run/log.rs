@@ -46,3 +46,24 @@ async fn a_slow_write_is_logged_even_before_the_lease_exists() {
     webhook.release();
     assert_eq!(run.code().await, Some(0));
 }
+
+#[tokio::test]
+async fn the_debug_log_says_why_the_lock_of_a_deleted_lease_is_not_taken() {
+    let place = Place::new("run-log-deleted").await;
+    granted(&place.ns.locks(), "orders", "other", secs(3600)).await;
+    let run = place.script(&["--log=debug"], "true");
+    run.logs("waiting, because the lock is held").await;
+    place.ns.delete("orders").await;
+    run.logs(
+        "the Lease was deleted while its holder may still work, so the lock counts as held by other until",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn the_debug_log_says_how_long_a_stalled_command_waits() {
+    let place = Place::new("run-log-stalled").await;
+    let run = place.script(&["--log=debug", "--restart", "--watchdog=1s"], "exec sleep 600");
+    run.logs("waiting, because --restart backs off for").await;
+    run.logs("other replicas get a head start of 5.0s").await;
+}
