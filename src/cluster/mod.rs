@@ -8,11 +8,13 @@
 // | `credentials`, `plugin`, `oidc` | get credentials, and replace them before they expire |
 // | `identity` | turns them into a header and a client certificate |
 // | `route`, `tcp` | connect to the API server, through a proxy if there is one |
+// | `buffered` | sends the first HTTP/2 frames in one write |
 // | `pool` | chooses the connection for each request, and replaces one whose server is broken |
 // | `client` | sends requests |
 //
 // Most of this is kube's work. Comments say where kube differs from kubectl.
 
+mod buffered;
 mod client;
 mod credentials;
 mod error;

@@ -16,10 +16,17 @@ use rustls::{ClientConfig, sign::SingleCertAndKey};
 use tokio::net::TcpStream;
 use tower::{BoxError, ServiceExt, timeout::Timeout, util::BoxCloneSyncService};
 
-use super::{ClusterError, error::causes, identity::Credentials, tcp};
+use super::{
+    ClusterError,
+    buffered::{Buffered, buffered},
+    error::causes,
+    identity::Credentials,
+    tcp,
+};
 
 /// Makes a connection that is ready for requests.
-pub(super) type Connector = BoxCloneSyncService<Uri, MaybeHttpsStream<Socket>, BoxError>;
+pub(super) type Connector =
+    BoxCloneSyncService<Uri, TokioIo<Buffered<TokioIo<MaybeHttpsStream<Socket>>>>, BoxError>;
 /// Makes a connection to the API server, on which TLS may follow.
 type Route = BoxCloneSyncService<Uri, Socket, BoxError>;
 /// The connection to a proxy may have TLS itself.
@@ -61,6 +68,7 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
         .enable_http1()
         .enable_http2()
         .wrap_connector(route)
+        .map_response(|stream| buffered(TokioIo::new(stream)))
         .map_err(explain_distrust);
     let limit = config.connect_timeout.unwrap_or(Duration::MAX);
     Ok(BoxCloneSyncService::new(Timeout::new(https, limit)))
