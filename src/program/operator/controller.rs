@@ -375,7 +375,10 @@ fn with_error_policy<K: Resource<DynamicType = ()> + Clone + 'static>(
             Err(error) => {
                 // Rate-limit the warning, because thousands of objects may fail for the same reason.
                 if !is_logged(&error) && lock(&logged).is_due((), LOG_AGAIN) {
-                    tracing::warn!(target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error), "could not reconcile this object, and maybe others. Trying again");
+                    tracing::warn!(
+                        target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error),
+                        "could not reconcile this object, and maybe others. Trying again"
+                    );
                 }
                 (Action::RequeueWithBackoff, false)
             }
