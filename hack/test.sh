@@ -45,7 +45,7 @@ case $level in
         for name in $(profile quick | sed -n 's/.*binary(.^(\([^)]*\).*/\1/p' | tr '|' ' '); do
             if [ -e "examples/$name.rs" ]; then targets+=("--example=$name"); else targets+=("--test=$name"); fi
         done
-        programs=(--bin={leasewarden,controlplane} --example={follow,mirror})
+        programs=(--bin={leasewarden,controlplane} --example={changes,follow,mirror})
         ;;
     long)
         chosen="all() - $(profile quick) - $(profile release-only)" doctests=(tools/ tests/ --skip tests/chart/)
