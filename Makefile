@@ -103,11 +103,12 @@ soak: ## Run many leaders under random faults (ARGS=--help)
 	$(TARGET)/release/leasewarden-soak $(ARGS)
 
 # The help needs no optimized build, and `crash` measures the programs of `make e2e`. `stall` compares with releases, which are not optimized.
+# `parts` spends its time waiting.
 bench: ## Run a benchmark of docs/dev/benchmarks.md (ARGS=rivals)
 ifneq ($(filter crash -h --help,$(or $(ARGS),--help)),)
 	CARGO_INCREMENTAL=0 cargo build $(WORKSPACE) --bin leasewarden-bench --example worker
 	@$(BIN)/leasewarden-bench $(ARGS)
-else ifeq ($(firstword $(ARGS)),stall)
+else ifneq ($(filter stall parts,$(firstword $(ARGS))),)
 	cargo build $(WORKSPACE) --bin leasewarden-bench --bin leasewarden-elector --example worker
 	@$(BIN)/leasewarden-bench $(ARGS)
 else

@@ -21,6 +21,7 @@ mod watchdog;
 
 mod long {
     mod moves;
+    mod parts;
     mod proof;
     mod random;
 
@@ -34,24 +35,33 @@ mod long {
 
 #[test]
 fn the_guides_show_the_tested_programs() {
+    let rust = include_str!("../../docs/change-streams.md");
+    let python = include_str!("../../docs/change-streams-python.md");
+    let shows =
+        |guide: &str, code: &str| assert!(guide.contains(code), "the guide does not show this:\n{code}");
     for (guide, program) in [
-        (
-            include_str!("../../docs/change-streams.md"),
-            include_str!("../../examples/mirror.rs"),
-        ),
-        (
-            include_str!("../../docs/change-streams-python.md"),
-            include_str!("../../examples/follow.py"),
-        ),
-        (
-            include_str!("../../docs/change-streams-python.md"),
-            include_str!("../../examples/mirror.py"),
-        ),
+        (rust, include_str!("../../examples/changes.rs")),
+        (python, include_str!("../../examples/changes.py")),
+        (python, include_str!("../../examples/follow.py")),
+        (python, include_str!("../../examples/mirror.py")),
     ] {
         let (_comment, code) = program.split_once("\n\n").unwrap();
-        assert!(guide.contains(code), "the guide does not show this:\n{code}");
+        shows(guide, code);
     }
     let audit = include_str!("../../examples/follow.rs");
-    let function = &audit[audit.find("async fn follow").unwrap()..];
-    assert!(include_str!("../../docs/change-streams.md").contains(function));
+    shows(rust, &audit[audit.find("async fn follow").unwrap()..]);
+
+    // The reader keeps the first program's `main`, and adds the rest of this one in steps.
+    let mirror = include_str!("../../examples/mirror.rs");
+    let part = |from, to| &mirror[mirror.find(from).unwrap()..mirror.find(to).unwrap()];
+    let rebuild = part("\n    let all", "\n    follower\n");
+    let replay = part("\n    if std::env::args", "\n    let coordinator");
+    shows(rust, part("#[derive", "#[tokio::main]"));
+    shows(
+        rust,
+        &part("async fn follow", "\nasync fn copy_all").replace(rebuild, ""),
+    );
+    shows(rust, &replay.replace("\n    ", "\n"));
+    shows(rust, &mirror[mirror.find("async fn copy_all").unwrap()..]);
+    shows(rust, &rebuild.replace("\n    ", "\n"));
 }

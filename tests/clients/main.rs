@@ -20,6 +20,7 @@ mod protocol;
 mod rust_examples;
 mod scripted;
 mod server;
+mod slots;
 mod table;
 mod work;
 

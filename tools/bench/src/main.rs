@@ -6,6 +6,7 @@ mod change_streams;
 mod controller;
 mod election;
 mod operator;
+mod parts;
 mod process;
 mod setup;
 mod stats;
@@ -47,6 +48,8 @@ enum Command {
     },
     /// A follower of a change stream, beside the driver's bare loop
     ChangeStreams(change_streams::Options),
+    /// A change stream in 1, 2 and 4 parts, with a handler that waits
+    Parts(parts::Options),
     /// How soon the dashboard shows many streams. Needs Chromium
     Dashboard(stores::dashboard::Options),
     /// How quickly the operator updates statuses, and its memory and CPU
@@ -89,6 +92,7 @@ fn run(cli: Cli) -> Result<(), Error> {
         Command::Stall(options) => election::stall::run(&options),
         Command::Spread { json } => election::run_spread(json),
         Command::ChangeStreams(options) => change_streams::run(&options),
+        Command::Parts(options) => parts::run(&options),
         Command::Dashboard(options) => stores::dashboard::run(&options),
         Command::Operator(options) => operator::run(&options),
         Command::Stores(options) => stores::run(&options),
