@@ -91,6 +91,11 @@ recipe() { # source, language, folder
     cd "$3"
     case $2 in
         python)
+            if [ "$1" = examples/django ]; then
+                # Its tests set the clock of Celery beat with time-machine.
+                python3 -m pip install --quiet --no-warn-conflicts --target libraries --requirement requirements.txt "$package"/*.whl time-machine==3.6.0
+                return
+            fi
             # The COPY and RUN steps of its Dockerfile, with `app` for /app, and `libraries` for the packages of the image.
             cp "$package"/*.whl . && mkdir app
             sh -ec "$(sed -nE -e 's,^COPY (.*) \./$,cp \1 app,p' \
@@ -135,11 +140,14 @@ lint() {
     mapfile -t files < <(sources '*.py' ':!hack/recording.py')
     "$folder/bin/ruff" check --no-cache "${files[@]}"
     "$folder/bin/ruff" format --no-cache --diff "${files[@]}"
-    mapfile -t files < <(sources '*.py' ':!hack/recording.py' ':!examples/fastapi' ':!tests/clients/programs/mistakes.py')
+    mapfile -t files < <(sources '*.py' ':!hack/recording.py' ':!examples/fastapi' ':!examples/django' ':!tests/clients/programs/mistakes.py')
     PYTHONPATH=$folder python3 -m mypy --strict --cache-dir "$work/mypy" "${files[@]}"
     # APScheduler has no types.
     PYTHONPATH=$folder:$(hack/clients.sh recipe fastapi)/libraries python3 -m mypy --strict --cache-dir "$work/mypy" \
         --disable-error-code import-untyped examples/fastapi
+    # Neither have Django, Celery and gunicorn, so they need not be installed.
+    PYTHONPATH=$folder MYPYPATH=clients/python/src python3 -m mypy --strict --cache-dir "$work/mypy" \
+        --ignore-missing-imports --allow-untyped-decorators examples/django
 
     need node node npm
     cached node-linters "$(cat clients/node/package-lock.json)" install_node_linters
@@ -179,10 +187,11 @@ case ${1:-} in
     recipe)
         case ${2:-} in
             fastapi) source=examples/fastapi language=python ;;
+            django) source=examples/django language=python ;;
             express) source=examples/express language=node ;;
             spring) source=examples/spring language=java ;;
             jest) source=tests/clients/jest language=node ;;
-            *) echo "clients: the recipes are fastapi, express, spring and jest" >&2 && exit 2 ;;
+            *) echo "clients: the recipes are fastapi, django, express, spring and jest" >&2 && exit 2 ;;
         esac
         [ "$language" != node ] || need node node npm
         [ "$language" != java ] || { need mvn mvn javac && copy java; }

@@ -55,6 +55,7 @@ case ${1:-} in
             hack/clients.sh recipe "$recipe"
         done
         ;;
+    django) hack/clients.sh recipe django ;;
     interop)
         runtime mvn javac
         need python python-with-pymongo
