@@ -1,5 +1,6 @@
 //! A resume token, and the little that we read from it. MongoDB encodes one so that its text sorts in the order of the stream.
 
+use jiff::SignedDuration;
 use mongodb::bson::{Document, RawDocument, Timestamp};
 
 /// A place in a change stream: that of an event, or a time up to which the server has searched.
@@ -35,8 +36,13 @@ impl Position {
     }
 
     /// The cluster time. All events of a transaction have the same.
-    pub(crate) fn time(&self) -> Timestamp {
+    pub(super) fn time(&self) -> Timestamp {
         self.time
+    }
+
+    /// The cluster time as people read it, in whole seconds.
+    pub(crate) fn wall_time(&self) -> jiff::Timestamp {
+        jiff::Timestamp::UNIX_EPOCH + SignedDuration::from_secs(self.time.time.into())
     }
 
     pub(super) fn is_after(&self, other: &Self) -> bool {

@@ -49,6 +49,8 @@ pub(super) async fn start(
             tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} should be rebuilt, but this follower has no rebuild hook");
         }
         if let Some(saved) = saved? {
+            let time = saved.wall_time();
+            tracing::info!(target: CHANGE_STREAM, %stream, "{stream} resumes at its checkpoint of {time}");
             return Ok(Some(saved));
         }
         let first = match planned {

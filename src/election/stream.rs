@@ -29,7 +29,9 @@ use crate::{
 pub enum DeploymentMode {
     /// On one instance at a time.
     SingleLeader,
-    /// On every instance at once, without a lock or a watchdog.
+    /// On every instance at once, without a lock or a watchdog. Use it for work that each replica needs, such as refreshing its own cache.
+    ///
+    /// A change stream's `Follower` refuses this mode, because a checkpoint has only one writer.
     AllInstances,
 }
 

@@ -5,7 +5,8 @@ use mongodb::bson::{Bson, Document, doc};
 
 use crate::change_stream::Position;
 
-/// A checkpoint as it was read.
+/// A checkpoint as it was read. The default has no fields.
+#[derive(Default)]
 pub(crate) struct Checkpoint {
     pub(super) document: Document,
     /// The id of its collection. `None` if the user may not list collections.
@@ -81,7 +82,7 @@ impl Checkpoint {
 
 /// The time in the oplog at which a position is.
 pub(crate) fn time_of(position: &Document) -> Option<Timestamp> {
-    Timestamp::from_second(Position::new(position.clone())?.time().time.into()).ok()
+    Some(Position::new(position.clone())?.wall_time())
 }
 
 pub(super) fn date(document: &Document) -> Option<Timestamp> {

@@ -86,6 +86,7 @@ const TABLE: &[Row] = table! {
     a_dead_letter_holds_more_than_16_mb: Plain, Swapped;
     a_dead_letter_holds_invalid_text: Plain;
     a_starting_point_applies_only_without_a_position: Plain;
+    a_new_leader_logs_where_it_resumes: Plain;
     a_view_is_an_error: Plain;
     only_the_first_start_rebuilds: Transactions;
     a_killed_rebuild_is_repeated_at_the_same_position: Plain, Swapped;

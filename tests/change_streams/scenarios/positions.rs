@@ -5,7 +5,7 @@ use std::{cell::Cell, time::Duration};
 use futures_util::TryStreamExt;
 use leasewarden_harness::eventually_within;
 use mongodb::bson::{Document, doc};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::scene::{LIMIT, Scene};
@@ -19,6 +19,22 @@ async fn copy(from: &Scene<'_>, to: &Scene<'_>) {
         let documents: Vec<_> = documents.try_collect().await.unwrap();
         to.shop.collection(name).insert_many(documents).await.unwrap();
     }
+}
+
+pub(super) async fn a_new_leader_logs_where_it_resumes(scene: Scene<'_>) {
+    let log = scene.start(&json!({})).await.stop().await;
+    assert!(!log.contains("resumes"), "{log}");
+    let shown: Value = serde_json::from_str(&scene.checkpoint(&["--output=json"]).await).unwrap();
+    let time = shown["position"]["time"].as_str().unwrap();
+
+    scene.shop.insert([1]).await;
+    let next = scene.start(&json!({})).await;
+    scene.handled([1]).await;
+    let log = next.stop().await;
+    assert!(
+        log.contains(&format!("resumes at its checkpoint of {time}")),
+        "{log}"
+    );
 }
 
 /// Its position is that of no event, so the new replica set would accept it.

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from .._leadership import Leadership
 from ._checkpoint import Checkpoint
 from ._errors import FOREIGN, REBUILD, Fatal, check_result, failure_of
-from ._events import Document, age, is_position
+from ._events import Document, age, cluster_time, is_position
 from ._requests import Requests
 from ._source import Source
 
@@ -60,7 +60,10 @@ def start(
 
     if pending is not None:
         _log.warning("%s should be rebuilt, but this follower has no rebuild hook", stream)
-    if not saved:
+    if saved:
+        time = cluster_time(saved).as_datetime().strftime("%Y-%m-%dT%H:%M:%SZ")
+        _log.info("%s resumes at its checkpoint of %s", stream, time)
+    else:
         saved = planned or source.events(requests, source.start).reached
         checkpoint.update({"resumeToken": saved})
         _log.warning("%s had no checkpoint, so earlier events are not handled", stream)
