@@ -65,14 +65,13 @@ impl Checkpoints {
         Ok(self.server.now().await?.try_into()?)
     }
 
-    pub(crate) async fn read(&self, stream: &StreamName) -> Result<Checkpoint, Box<dyn Error>> {
+    pub(crate) async fn read(&self, stream: &StreamName) -> Result<Option<Checkpoint>, LockError> {
         let find = self.call(async |all| all.find_one(doc! { "_id": stream.as_str() }).await);
         let Some(document) = find.await? else {
-            let (database, others) = (&self.database, self.others().await?);
-            return Err(format!("the database {database} has no checkpoint of {stream}. {others}").into());
+            return Ok(None);
         };
         let origin = self.call(async |all| origin(&all).await).await?;
-        Ok(Checkpoint { document, origin })
+        Ok(Some(Checkpoint { document, origin }))
     }
 
     /// The dead letters in this database, or why they cannot be counted. That must not keep anybody from repairing the checkpoint.
@@ -91,8 +90,8 @@ impl Checkpoints {
         Ok(Letters::new(&self.database, stream, &sums))
     }
 
-    /// Says which streams have a checkpoint.
-    async fn others(&self) -> Result<String, LockError> {
+    /// Says that `stream` has no checkpoint here, and which streams have one.
+    pub(crate) async fn explain_missing(&self, stream: &StreamName) -> Result<String, LockError> {
         let find = self.call(async |all| {
             let first = all.find(doc! {}).sort(doc! { "_id": 1 });
             first.limit(i64::from(NAMES_MAX) + 1).await?.try_collect().await
@@ -102,11 +101,15 @@ impl Checkpoints {
         if let Some(beyond) = names.get_mut(usize::from(NAMES_MAX)) {
             *beyond = "and more";
         }
-        Ok(if names.is_empty() {
+        let others = if names.is_empty() {
             "It has none at all. If the follower keeps its checkpoint in another database, name that in the URL".to_owned()
         } else {
             format!("These streams have one: {}", names.join(", "))
-        })
+        };
+        let database = &self.database;
+        Ok(format!(
+            "the database {database} has no checkpoint of {stream}. {others}"
+        ))
     }
 
     /// The position of a change stream that begins now.

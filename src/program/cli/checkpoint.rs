@@ -36,7 +36,8 @@ use crate::{
 /// a change, log in as the same user as the follower.
 ///
 /// Exit codes: 0 for success, also if an error blocks the stream. 1 for a failure,
-/// if there is no such checkpoint, or if a change was refused. 2 for wrong usage.
+/// if the database has neither a checkpoint nor dead letters of the stream, or if a
+/// change was refused. 2 for wrong usage.
 #[derive(Debug, clap::Args)]
 #[command(verbatim_doc_comment)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
@@ -105,6 +106,10 @@ impl Args {
         Ok(store)
     }
 
+    fn only_shows(&self) -> bool {
+        !(self.skip || self.from_now || self.rebuild || self.keep_position)
+    }
+
     async fn change(
         &self,
         database: &Checkpoints,
@@ -132,21 +137,27 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let database = Checkpoints::new(&url).map_err(usage)?;
     let (place, now) = (without_secrets(&url), database.now().await?);
     let letters = database.letters(&args.stream).await;
-    let checkpoint = database.read(&args.stream).await;
+    let checkpoint = database.read(&args.stream).await?;
     // The letters may have a database of their own.
     let has_letters = letters.as_ref().is_ok_and(|letters| letters.count > 0);
-    if args.output == Output::Text && (checkpoint.is_ok() || has_letters) {
+    if checkpoint.is_none() && !(has_letters && args.only_shows()) {
+        return Err(database.explain_missing(&args.stream).await?.into());
+    }
+    if args.output == Output::Text {
         let mut lines = vec![
             ("Stream:", Some(args.stream.to_string())),
             ("Database:", Some(place.clone())),
         ];
-        lines.extend(checkpoint.iter().flat_map(|checkpoint| fields(checkpoint, now)));
+        match &checkpoint {
+            Some(checkpoint) => lines.extend(fields(checkpoint, now)),
+            None => lines.push(("Checkpoint:", Some("none in this database".to_owned()))),
+        }
         lines.extend(letter_fields(&letters, now));
         for (name, value) in lines {
             step(&format!("{name:14}{}", value.as_deref().unwrap_or(NONE)))?;
         }
     }
-    let mut checkpoint = checkpoint?;
+    let mut checkpoint = checkpoint.unwrap_or_default();
     if let Some(change) = args.change(&database, &checkpoint).await? {
         change.warnings.iter().for_each(note);
         if !args.yes {

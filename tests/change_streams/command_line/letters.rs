@@ -49,9 +49,21 @@ pub(super) async fn it_counts_dead_letters_and_shows_their_replay(shop: Shop, ap
     for part in ["Dead letters: 7\n", query, rust, python] {
         assert!(text.contains(part), "{text}");
     }
-    let printed = run(&apart, &[]).await;
-    assert!(printed.stdout.contains("Dead letters: 7\n"), "{printed}");
-    printed.assert(1, "has no checkpoint");
+    let text = run(&apart, &[]).await.success();
+    assert!(
+        text.contains("Checkpoint:   none in this database\nDead letters: 7\n"),
+        "{text}"
+    );
+    let found = shown(&apart).await;
+    assert_eq!(
+        json!([found["deadLetters"]["count"], found["position"]]),
+        json!([7, null])
+    );
+    for change in ["--skip", "--from-now", "--rebuild", "--keep-position"] {
+        run(&apart, &[change, "--yes"])
+            .await
+            .assert(1, "has no checkpoint");
+    }
 
     // `tests/interop` runs the call in Python.
     let client = shop.database.client();
