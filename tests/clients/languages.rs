@@ -2,14 +2,32 @@
 
 use std::{fs, os::unix::process::ExitStatusExt};
 
-use leasewarden_harness::{Release, Signal, command, eventually, output};
+use leasewarden_harness::{Release, Signal, Store, command, eventually, output};
 use serde_json::json;
 
 use crate::{
     client::{Client, LONG, Program, installed, java, keeps_finishing, recipe},
+    guides,
     scripted::Scripted,
     server::Server,
 };
+
+#[tokio::test]
+async fn the_python_program_of_the_readme_hands_over_on_ctrl_c_and_sigterm() {
+    let server = Server::on(Store::file());
+    let _sidecar = server.start().await;
+    let mut python = command("python3");
+    python.args(["-u", "-c", &guides::program("../README.md", "python")]);
+    python.env("PYTHONPATH", installed("python", None));
+    python.env("LEASEWARDEN_URL", &server.url);
+
+    let mut first = Program::start(&mut python);
+    first.prints("sent an email").await;
+    let mut second = Program::start(&mut python);
+    assert!(first.ends_after(Signal::INT).await.success());
+    second.prints("sent an email").await;
+    assert!(second.ends_after(Signal::TERM).await.success());
+}
 
 #[tokio::test]
 async fn forked_python_workers_neither_keep_nor_release_the_lock() {

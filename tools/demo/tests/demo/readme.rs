@@ -13,6 +13,8 @@ fn commands() -> Vec<String> {
     readme
         .split(['\n', '`'])
         .filter(|code| code.starts_with("target/debug/"))
+        // The server runs only once. tests/clients/languages.rs tries it with the README's Python program.
+        .filter(|code| !code.contains(" serve "))
         // Cargo's configuration may have moved that folder.
         .map(|code| code.replace("target/debug", "\"$BINARIES\""))
         .collect()

@@ -1,4 +1,4 @@
-//! Draws the table as an SVG, with a bar chart for each row. All scales are linear and begin at zero.
+//! Draws the table as an SVG, with a bar chart for each of its main rows. All scales are linear and begin at zero.
 
 use super::table::{Better, Row, Table};
 
@@ -26,9 +26,10 @@ const STYLE: &str = "
 
 pub(crate) fn plot(table: &Table) -> String {
     let width = COLUMNS * CHART_WIDTH + MARGIN;
-    let height = table.rows.len().div_ceil(COLUMNS) * CHART_HEIGHT + MARGIN;
+    let rows: Vec<_> = table.rows.iter().filter(|row| row.is_plotted).collect();
+    let height = rows.len().div_ceil(COLUMNS) * CHART_HEIGHT + MARGIN;
     let mut svg = Vec::new();
-    for (n, row) in table.rows.iter().enumerate() {
+    for (n, row) in rows.into_iter().enumerate() {
         let (x, y) = (
             n % COLUMNS * CHART_WIDTH + MARGIN,
             n / COLUMNS * CHART_HEIGHT + MARGIN,

@@ -19,6 +19,8 @@ pub(super) struct Row {
     pub(super) better: Better,
     /// For each library, its figure or why there is none. Infinity, which is `null` in JSON, stands for never.
     pub(super) cells: Vec<Result<f64, String>>,
+    #[serde(skip)]
+    pub(super) is_plotted: bool,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -68,7 +70,13 @@ impl Row {
             unit,
             better,
             cells: cells.collect(),
+            is_plotted: true,
         }
+    }
+
+    pub(super) fn without_plot(mut self) -> Self {
+        self.is_plotted = false;
+        self
     }
 
     /// The text of each cell, and whether it is the best of the row. If a library has failed, none is, because that one might have won.
@@ -133,6 +141,34 @@ mod tests {
         assert!(less.ends_with("| time | **8 ms** | 2.0 s | 9.5 s | 9.5 s | 1.0 s |\n"));
         let more = table(Better::More, Ok(2.0)).to_string();
         assert!(more.ends_with("| time | 8 ms | 2.0 s | **9.5 s** | **9.5 s** | 1.0 s |\n"));
+    }
+
+    #[test]
+    fn a_row_without_a_plot_is_only_in_the_table() {
+        let row = table(Better::Less, Ok(2.0)).rows.remove(0);
+        let table = Table::new(vec![row.without_plot()]);
+        assert!(table.to_string().contains("8 ms"));
+        assert!(!plot(&table).contains("8 ms"));
+    }
+
+    #[test]
+    fn the_readme_and_its_picture_have_the_figures_of_the_benchmarks_page() {
+        let read =
+            |file| std::fs::read_to_string(format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let readme = read("README.md");
+        let picture = read("docs/images/rivals.svg").replace(" ★ best", "");
+        let page = read("docs/dev/benchmarks.md").replace("**", "");
+        for (what, is_plotted) in [
+            ("Graceful hand-over", true),
+            ("Takeover after a crash", true),
+            ("Longest outage survived", false),
+            ("Memory,", false),
+        ] {
+            let (_, row) = page.split_once(&format!("\n| {what}")).unwrap();
+            let ours = row.split(" | ").nth(1).unwrap();
+            assert!(readme.contains(ours), "{what}");
+            assert_eq!(picture.contains(&format!(">{ours}<")), is_plotted, "{what}");
+        }
     }
 
     #[test]
