@@ -6,7 +6,10 @@ use anyhow::Context;
 use leasewarden::{
     DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
     change_stream::{FollowError, Follower},
-    mongodb::{Client, Database, bson::doc},
+    mongodb::{
+        Client, Database,
+        bson::{Document, doc},
+    },
 };
 
 #[tokio::main]
@@ -32,7 +35,7 @@ async fn follow(shop: Database, part: u32, parts: u32, leadership: Leadership) -
     let hash = doc! { "$toHashedIndexKey": "$documentKey._id" };
     // Without `$abs`, no part would match a negative remainder.
     let remainder = doc! { "$abs": { "$mod": [hash, parts] } };
-    Follower::collection(&shop.collection("orders"))
+    Follower::collection(&shop.collection::<Document>("orders"))
         .pipeline([doc! { "$match": { "$expr": { "$eq": [remainder, part] } } }])
         .run_each(&leadership, async move |event| {
             let order = event.full_document.unwrap_or_default();
