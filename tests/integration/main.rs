@@ -39,6 +39,7 @@ mod run;
 mod scenarios;
 #[cfg(all(feature = "cli", unix))]
 mod serve;
+mod sharded_controller;
 mod work;
 
 mod long {
