@@ -25,5 +25,6 @@ mod table;
 mod work;
 
 mod nightly {
+    mod django;
     mod recipes;
 }
