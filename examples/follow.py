@@ -27,4 +27,5 @@ def work(leadership: Leadership) -> None:
 if __name__ == "__main__":
     shutdown = Event()
     signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
+    signal.signal(signal.SIGINT, lambda *_: shutdown.set())
     lead_until_shutdown("audit", work, watchdog=300, restart=True, shutdown=shutdown)

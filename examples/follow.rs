@@ -5,8 +5,11 @@ use std::env;
 use anyhow::Context;
 use leasewarden::{
     DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
-    change_stream::Follower,
-    mongodb::{Client, Database, bson::doc},
+    change_stream::{FollowError, Follower},
+    mongodb::{
+        Client, Database,
+        bson::{Document, doc},
+    },
 };
 
 #[tokio::main]
@@ -17,21 +20,18 @@ async fn main() -> anyhow::Result<()> {
 
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     let work = move |leadership| follow(shop.clone(), leadership);
-    coordinator.register("audit", DeploymentMode::SingleLeader, work)?;
+    coordinator.register_fallible("audit", DeploymentMode::SingleLeader, work)?;
     Ok(coordinator.run_until_shutdown().await?)
 }
 
-async fn follow(shop: Database, leadership: Leadership) {
-    let audit = shop.collection("audit");
-    let result = Follower::database(&shop)
+async fn follow(shop: Database, leadership: Leadership) -> Result<(), FollowError> {
+    let audit = shop.collection::<Document>("audit");
+    Follower::database(&shop)
         .pipeline([doc! { "$match": { "operationType": "insert", "ns.coll": { "$ne": "audit" } } }])
         .run_in_transactions(&leadership, async move |event, session| {
             let entry = doc! { "inserted": event.full_document };
             audit.insert_one(entry).session(session).await?;
             Ok(())
         })
-        .await;
-    if let Err(error) = result {
-        tracing::error!("{error}"); // the coordinator releases the lock, and competes again
-    }
+        .await
 }

@@ -47,4 +47,5 @@ def work(leadership: Leadership) -> None:
 if __name__ == "__main__":
     shutdown = Event()
     signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
+    signal.signal(signal.SIGINT, lambda *_: shutdown.set())
     lead_until_shutdown("copies", work, watchdog=300, restart=True, shutdown=shutdown)

@@ -1,11 +1,9 @@
 //! Keeps the collection `totals` in step with `orders`, also with the orders that exist already. `docs/change-streams.md` shows this code.
 
-use std::env;
-
 use anyhow::Context;
 use leasewarden::{
     DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
-    change_stream::{DeadLetters, Follower, HandlerError},
+    change_stream::{DeadLetters, FollowError, Follower, HandlerError},
     mongodb::{
         Client, Database,
         bson::{Bson, Document, doc},
@@ -23,9 +21,9 @@ struct Order {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(false).init();
-    let client = Client::with_uri_str(env::var("MONGODB_URL").context("set MONGODB_URL")?).await?;
+    let client = Client::with_uri_str(std::env::var("MONGODB_URL").context("set MONGODB_URL")?).await?;
     let shop = client.default_database().context("the URL names no database")?;
-    if env::args().nth(1).as_deref() == Some("replay") {
+    if std::env::args().nth(1).as_deref() == Some("replay") {
         let letters = DeadLetters::new(&shop);
         let left = letters
             .replay("totals", async |event| copy(&shop, event).await)
@@ -36,20 +34,17 @@ async fn main() -> anyhow::Result<()> {
 
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     let work = move |leadership| follow(shop.clone(), leadership);
-    coordinator.register("totals", DeploymentMode::SingleLeader, work)?;
+    coordinator.register_fallible("totals", DeploymentMode::SingleLeader, work)?;
     Ok(coordinator.run_until_shutdown().await?)
 }
 
-async fn follow(shop: Database, leadership: Leadership) {
+async fn follow(shop: Database, leadership: Leadership) -> Result<(), FollowError> {
+    let follower = Follower::collection(&shop.collection("orders")).dead_letters(DeadLetters::new(&shop));
     let all = shop.clone();
-    let result = Follower::collection(&shop.collection("orders"))
-        .rebuild(async move |leadership| copy_all(&all, &leadership).await)
-        .dead_letters(DeadLetters::new(&shop))
+    let follower = follower.rebuild(async move |leadership| copy_all(&all, &leadership).await);
+    follower
         .run_each(&leadership, async move |event| copy(&shop, event).await)
-        .await;
-    if let Err(error) = result {
-        tracing::error!("{error}"); // the coordinator releases the lock, and competes again
-    }
+        .await
 }
 
 /// Copies the order as it is now. So it does no harm if an event comes twice, or late.

@@ -142,7 +142,7 @@ fn with_the_guides_hook(follower: Follower, shop: Database) -> Follower {
 
 pub(crate) async fn the_guides_hook_waits_for_its_target(shop: Shop) {
     let guide = include_str!("../../docs/change-streams.md");
-    let (_, hook) = guide.split_once("```rust\nlet letters").unwrap();
+    let (_, hook) = guide.split_once("\nlet letters").unwrap();
     let hook = hook.split_once("\n```").unwrap().0.replace('\n', "\n    ");
     assert!(include_str!("forms.rs").contains(&hook), "{hook}");
 

@@ -1,10 +1,43 @@
-//! The steps of `docs/change-streams.md`, with its program.
+//! The steps of `docs/change-streams.md`, with its programs.
 
 use futures_util::TryStreamExt;
 use leasewarden_harness::{Namespace, Process, Signal, built, command, eventually_within, output_within};
 use mongodb::bson::{Document, doc};
 
 use crate::shop::{PATIENCE, Shop, replica_set};
+
+#[tokio::test]
+async fn the_guides_first_program_resumes_after_a_handover_in_mongodb() {
+    let mongo = replica_set(&[]).await;
+    let shop = Shop::new(&mongo, "shop").await;
+    let start = || Process::start(command(built("examples/changes")).env("MONGODB_URL", &shop.url));
+    let shows = async |replica: &Process, text: &str| {
+        assert!(
+            include_str!("../../docs/change-streams.md").contains(text),
+            "{text}"
+        );
+        eventually_within(PATIENCE, text, async || {
+            let output = replica.stdout();
+            output.contains(text).then_some(()).ok_or(output)
+        })
+        .await;
+    };
+
+    let mut first = start();
+    shows(&first, "changes had no checkpoint").await;
+    let mut second = start();
+    shows(&second, "standing by").await;
+    shop.insert([1]).await;
+    shows(&first, r#"Insert { "_id": 1 }"#).await;
+
+    // The order arrives while nobody follows, so only the checkpoint can lead to it.
+    second.signal(Signal::STOP);
+    assert!(first.ends_after(Signal::INT).await.success());
+    shop.insert([2]).await;
+    second.signal(Signal::CONT);
+    shows(&second, "changes resumes").await;
+    assert_eq!(second.prints("Insert").await, r#"{ "_id": 2 }"#);
+}
 
 #[tokio::test]
 async fn on_leases_the_guides_program_copies_a_collection_of_mongodb_through_a_bad_document_and_a_handover() {

@@ -43,11 +43,13 @@ fn the_guides_show_the_tested_programs() {
         (rust, include_str!("../../examples/changes.rs")),
         (python, include_str!("../../examples/changes.py")),
         (python, include_str!("../../examples/follow.py")),
-        (python, include_str!("../../examples/mirror.py")),
     ] {
         let (_comment, code) = program.split_once("\n\n").unwrap();
         shows(guide, code);
     }
+    let copies = include_str!("../../examples/mirror.py");
+    let hook = copies.find("def rebuild").unwrap()..copies.find("\n\ndef copy").unwrap();
+    shows(python, &copies[hook]);
     let audit = include_str!("../../examples/follow.rs");
     shows(rust, &audit[audit.find("async fn follow").unwrap()..]);
 

@@ -2,14 +2,14 @@
 
 use std::{fs, process::Command};
 
-use leasewarden_harness::{Mongo, Process, Store, eventually, output};
+use leasewarden_harness::{Mongo, Process, Signal, Store, eventually, output};
 use mongodb::bson::{DateTime, doc};
 use tempfile::TempDir;
 
 use super::{
     audits,
     replicas::python,
-    shop::{STREAM, Shop},
+    shop::{STREAM, Shop, replica_set},
 };
 
 /// The guide's code that has this text.
@@ -62,6 +62,24 @@ impl Desk {
         self.shop.checkpoint(doc! {}).await;
         process
     }
+}
+
+#[tokio::test]
+async fn the_first_python_program_resumes_after_a_handover_in_mongodb() {
+    let mongo = replica_set(&[]).await;
+    let desk = Desk::new(&mongo, "shop").await;
+    let mut program = desk.save("changes.py", printed("def show")).await;
+    let mut first = Process::start(&mut program);
+    first.logs("changes had no checkpoint").await;
+    desk.shop.insert([1]).await;
+    assert_eq!(first.line().await, "insert {'_id': 1}");
+    assert!(first.ends_after(Signal::INT).await.success());
+
+    // The order arrives while nobody follows, so only the checkpoint can lead to it.
+    desk.shop.insert([2]).await;
+    let mut second = Process::start(&mut program);
+    second.logs("changes resumes").await;
+    assert_eq!(second.line().await, "insert {'_id': 2}");
 }
 
 pub(super) async fn its_programs_work_as_printed(mongo: &Mongo) {
@@ -135,13 +153,14 @@ async fn an_exit_is_no_failure_of_the_event(desk: Desk) {
 }
 
 async fn a_rebuild_backs_off_and_gets_past_bad_orders(desk: Desk) {
+    let code = include_str!("../../../examples/mirror.py");
     let (shop, far) = (&desk.shop, DateTime::from_millis(253_402_300_800_000));
     let orders = [doc! { "_id": 0 }, doc! { "_id": 1, "due": far }];
     shop.collection("orders").insert_many(orders).await.unwrap();
     // Nobody can write to a view.
     let view = doc! { "create": "copies", "viewOn": "orders" };
     shop.database.run_command(view).await.unwrap();
-    let mirror = Process::start(&mut desk.save("mirror.py", printed("def rebuild")).await);
+    let mirror = Process::start(&mut desk.save("mirror.py", code).await);
     eventually("the third pause is longer than 2 s", async || {
         let log = mirror.stderr();
         let pause = log.split("Competing again in ").nth(3)?.split_once(' ')?.0;
@@ -154,7 +173,7 @@ async fn a_rebuild_backs_off_and_gets_past_bad_orders(desk: Desk) {
     shop.collection("copies").drop().await.unwrap();
     let strict = doc! { "create": "copies", "validator": { "_id": { "$ne": 0 } } };
     shop.database.run_command(strict).await.unwrap();
-    let mirror = Process::start(&mut desk.save("mirror.py", printed("def rebuild")).await);
+    let mirror = Process::start(&mut desk.save("mirror.py", code).await);
     let has_copied = async |ids: &[i32]| {
         eventually(("it has copied", ids), async || {
             let found = shop.collection("copies").distinct("_id", doc! {}).await.unwrap();
