@@ -38,7 +38,7 @@ async fn follow(shop: Database, part: u32, parts: u32, leadership: Leadership) -
     Follower::collection(&shop.collection::<Document>("orders"))
         .pipeline([doc! { "$match": { "$expr": { "$eq": [remainder, part] } } }])
         .run_each(&leadership, async move |event| {
-            let order = event.full_document.unwrap_or_default();
+            let order = event.full_document.or(event.document_key).unwrap_or_default();
             println!("part {part}: {:?} {order}", event.operation_type);
             Ok(())
         })

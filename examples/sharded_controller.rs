@@ -49,6 +49,7 @@ async fn run_shard(shard: u8, leadership: Leadership, api: Api<ConfigMap>) {
                 return Ok(Action::await_change());
             }
             let _permit = tokio::select! {
+                biased;
                 () = context.stop_requested() => return Ok(Action::await_change()),
                 permit = PERMITS.acquire() => permit,
             };

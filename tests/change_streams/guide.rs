@@ -25,10 +25,10 @@ async fn the_guides_first_program_resumes_after_a_handover_in_mongodb() {
 
     let mut first = start();
     shows(&first, "changes had no checkpoint").await;
-    let mut second = start();
-    shows(&second, "standing by").await;
     shop.insert([1]).await;
     shows(&first, r#"Insert { "_id": 1 }"#).await;
+    let mut second = start();
+    shows(&second, "standing by").await;
 
     // The order arrives while nobody follows, so only the checkpoint can lead to it.
     second.signal(Signal::STOP);

@@ -80,7 +80,8 @@ async fn the_guides_program_needs_a_server_and_then_gives_each_caller_a_turn() {
     assert!(include_str!("../../docs/scale-out.md").contains(code));
 
     let server = Server::new().await;
-    let start = || python(&server, &[EXAMPLE]);
+    let code = code.replace("wait=0", "wait=0, ttl=3600");
+    let start = || python(&server, &["-c", &code]);
     start().fails_with("Is `leasewarden serve` running?").await;
     let _sidecar = server.start().await;
     for mut program in [start(), start(), start()] {

@@ -78,8 +78,7 @@ async fn the_concurrency_limit_of_kube_starves_objects_and_a_semaphore_does_not(
 fn the_guide_shows_the_example() {
     let source = include_str!("../../examples/sharded_controller.rs");
     let code = source.split("// [shards]\n").nth(1).unwrap();
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/scale-out.md"));
-    assert!(guide.unwrap().contains(&format!("```rust\n{code}```")));
+    assert!(include_str!("../../docs/scale-out.md").contains(&format!("```rust\n{code}```")));
 }
 
 mod long {

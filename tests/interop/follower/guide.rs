@@ -68,7 +68,8 @@ impl Desk {
 async fn the_first_python_program_resumes_after_a_handover_in_mongodb() {
     let mongo = replica_set(&[]).await;
     let desk = Desk::new(&mongo, "shop").await;
-    let mut program = desk.save("changes.py", printed("def show")).await;
+    let code = printed("def show").replace("restart=True", "ttl=3600, restart=True");
+    let mut program = desk.save("changes.py", &code).await;
     let mut first = Process::start(&mut program);
     first.logs("changes had no checkpoint").await;
     desk.shop.insert([1]).await;
