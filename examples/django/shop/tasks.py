@@ -14,4 +14,5 @@ def send_report(self: Task) -> None:
     except LockError as error:
         if error.code == "interrupted":  # the report may have been sent
             raise
+        print(f"retrying: {error}")
         raise self.retry(exc=error, countdown=5) from error
