@@ -130,7 +130,7 @@ fn with_the_guides_hook(follower: Follower, shop: Database) -> Follower {
             ErrorKind::Io(_) | ErrorKind::ServerSelection { .. } | ErrorKind::ConnectionPoolCleared { .. } => true,
             _ => error.contains_label(RETRYABLE_WRITE_ERROR),
         });
-        // Your own hook replaces the default's retries, which get past a failover.
+        // Try other errors five times, as the default does.
         if is_outage || failure.attempt() < 5 {
             return Ok(Decision::Retry(Duration::from_secs(1)));
         }

@@ -104,11 +104,14 @@ from pymongo import errors
 first = Failure(ValueError(), 1, None, {}, None, True, "audit")
 conflict = errors.OperationFailure("write conflict", 112)
 assert all(isinstance(on_failure(replace(first, error=conflict, attempt=n)), Retry) for n in range(1, 5))
-assert on_failure(replace(first, attempt=5)) == Stop()
 for kind in "NetworkTimeout", "ServerSelectionTimeoutError", "ExecutionTimeout", "WTimeoutError", "NotPrimaryError":
     assert on_failure(replace(first, error=getattr(errors, kind)("no"), attempt=99)) == Retry(30), kind
 "#;
-    let _follower = desk.follow(&follow_with("def on_failure")).await;
+    let line = "follower = Follower(shop, inserts, dead_letters=letters)\n";
+    let code = follow_with(line).replace(line, printed("def on_failure"));
+    let strict = doc! { "create": "audit", "validator": { "inserted._id": { "$gte": 0 } } };
+    desk.shop.database.run_command(strict).await.unwrap();
+    let _follower = desk.follow(&code).await;
     output(
         &mut desk
             .save("cases.py", &format!("from follow import *{cases}"))
@@ -116,8 +119,11 @@ for kind in "NetworkTimeout", "ServerSelectionTimeoutError", "ExecutionTimeout",
     )
     .await
     .success();
-    desk.shop.insert([0]).await;
+    desk.shop.insert([-1, 0]).await;
     audits(&desk.shop, 1).await;
+    let letters = desk.shop.collection("_leasewarden_dead_letters");
+    let letter = doc! { "documentKey._id": -1, "attempts": 5 };
+    assert_eq!(letters.count_documents(letter).await.unwrap(), 1);
 }
 
 async fn dead_letters_are_replayed(desk: Desk) {
