@@ -103,7 +103,10 @@ impl Shop {
             .env("XDG_RUNTIME_DIR", self.store.folder())
             .env("PGHOST", self.database.folder())
             .envs([("PGUSER", "test"), ("PGDATABASE", "postgres")])
-            .env("CELERY_BROKER_URL", self.broker.url())
+            .env(
+                "CELERY_BROKER_URL",
+                format!("redis://127.0.0.1:{}", self.broker.port),
+            )
             .env("LEASEWARDEN_URL", &self.server.url);
         program
     }
