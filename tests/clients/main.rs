@@ -26,5 +26,6 @@ mod work;
 
 mod nightly {
     mod django;
+    mod group;
     mod recipes;
 }

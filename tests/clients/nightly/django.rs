@@ -2,22 +2,19 @@
 
 use std::{
     fs,
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::Command,
     rc::Rc,
-    time::Duration,
 };
 
 use leasewarden_harness::{
-    Pid, Postgres, Process, Redis, Signal, Store, command, eventually_within, free_port, http, output_within,
+    Pid, Postgres, Redis, Signal, Store, command, eventually_within, free_port, http, output_within,
 };
-use rustix::process::{getpgid, kill_process, kill_process_group};
+use rustix::process::{getpgid, kill_process};
 
+use super::group::{Group, LIMIT};
 use crate::{client::recipe, server::Server};
 
-/// Django starts slowly on a busy machine.
-const LIMIT: Duration = Duration::from_secs(180);
 const GUIDE: &str = include_str!("../../../docs/django.md");
 const MIGRATE: &str = "leasewarden run shop-schema --ttl=60s -- python manage.py migrate";
 const BEAT: &str = "leasewarden run beat --restart -- celery -A shop beat --loglevel INFO";
@@ -35,27 +32,6 @@ CELERY_BEAT_SCHEDULE = {
     'crontab': {'task': 'shop.tasks.send_report', 'schedule': crontab(minute=0)},
 }
 ";
-
-/// A process whose workers are killed with it.
-struct Group(Process);
-
-impl Group {
-    fn start(command: &mut Command) -> Self {
-        Self(Process::start(command.process_group(0)).with_limit(LIMIT))
-    }
-
-    fn log(&self) -> String {
-        self.0.stdout() + &self.0.stderr()
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        if self.0.is_running() {
-            let _ = kill_process_group(self.0.pid(), Signal::KILL);
-        }
-    }
-}
 
 struct Shop {
     project: PathBuf,
@@ -121,7 +97,7 @@ async fn three_replicas_migrate_once_with_postgresql_and_redis() {
     let shop = Shop::new().await;
     let mut replicas = [(); 3].map(|()| Group::start(&mut shop.command(MIGRATE)));
     for replica in &mut replicas {
-        assert!(replica.0.ends().await.success());
+        assert!(replica.parent.ends().await.success());
     }
     let log: String = replicas.iter().map(Group::log).collect();
     assert_eq!(log.matches("Applying django_celery_beat.0001").count(), 1);
@@ -145,9 +121,9 @@ async fn sent_by_each_beat(options: &[&str], times: &[&str], killed_at: Option<&
         fs::write(file("clock"), time).unwrap();
         if turn == 0 {
             replicas.push(start("first"));
-            replicas[0].0.logs("this process leads").await;
+            replicas[0].parent.logs("this process leads").await;
             replicas.push(start("second"));
-            replicas[1].0.logs("standing by").await;
+            replicas[1].parent.logs("standing by").await;
         } else if killed_at == Some(time) {
             let beat = fs::read_to_string(file("pid")).unwrap();
             kill_process(pid(&beat), Signal::KILL).unwrap();
@@ -207,7 +183,7 @@ async fn prefork_workers_run_one_task_at_a_time_with_postgresql_and_redis() {
         worker.log().matches("succeeded in").count() == 3
     })
     .await;
-    assert!(worker.0.ends_after(Signal::TERM).await.success());
+    assert!(worker.parent.ends_after(Signal::TERM).await.success());
     let log = worker.log();
     let steps = log.split("] report ").skip(1);
     let steps: Vec<_> = steps.filter_map(|rest| rest.split_whitespace().next()).collect();
@@ -216,20 +192,17 @@ async fn prefork_workers_run_one_task_at_a_time_with_postgresql_and_redis() {
 
 /// Waits until a worker prints a token above `previous`. Returns that token and the worker.
 async fn next_leader(replicas: &[Group], previous: u64) -> (u64, Pid) {
-    let latest = || {
-        let log: String = replicas.iter().map(|replica| replica.0.stdout()).collect();
+    eventually_within(LIMIT, ("a worker leads after token", previous), async || {
+        let log: String = replicas.iter().map(|replica| replica.parent.stdout()).collect();
         let terms = log
             .lines()
             .filter_map(|line| line.strip_prefix("token ")?.split_once(" process "));
         terms
             .map(|(token, process)| (token.parse::<u64>().unwrap(), pid(process)))
             .max_by_key(|(token, _)| *token)
-    };
-    eventually_within(LIMIT, ("a worker leads after token", previous), async || {
-        latest().is_some_and(|(token, _)| token > previous)
+            .filter(|(token, _)| *token > previous)
     })
-    .await;
-    latest().unwrap()
+    .await
 }
 
 #[tokio::test]
@@ -258,13 +231,11 @@ async fn gunicorn_hands_over_after_a_kill_a_reload_and_a_stop_with_postgresql_an
     let (mut token, mut worker) = next_leader(&replicas, token).await;
 
     while !replicas.is_empty() {
-        let leader = replicas
-            .iter()
-            .position(|replica| getpgid(Some(worker)) == Ok(replica.0.pid()));
+        let leader = replicas.iter().position(|replica| replica.has(worker));
         // A worker from before the reload may have led for a moment, and have ended since.
         if let Some(leader) = leader {
             let mut stopped = replicas.remove(leader);
-            assert!(stopped.0.ends_after(Signal::TERM).await.success());
+            assert!(stopped.parent.ends_after(Signal::TERM).await.success());
             assert!(!stopped.log().contains("Traceback"));
         }
         if !replicas.is_empty() {

@@ -5,7 +5,7 @@
 use std::{
     collections::HashMap,
     fs,
-    os::unix::{fs::symlink, process::CommandExt},
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
     rc::Rc,
@@ -13,41 +13,20 @@ use std::{
 };
 
 use leasewarden_harness::{Process, Signal, Store, command, eventually_within, free_port, http::Request};
-use rustix::process::{Pid, kill_process_group};
+use rustix::process::Pid;
 use tempfile::TempDir;
 use tokio::net::unix::pipe;
 
+use super::group::{Group, LIMIT};
 use crate::{client::recipe, server::Server};
 
-/// Frameworks start slowly on a busy machine, and a takeover may wait for a TTL.
-const LIMIT: Duration = Duration::from_secs(180);
 const MIN_HOLD: Duration = Duration::from_secs(3);
 
 struct Replica {
-    app: Process,
+    app: Group,
     port: u16,
     server: Server,
     sidecar: Process,
-}
-
-impl Replica {
-    /// Kills the workers of uvicorn too.
-    fn kill(&mut self) {
-        if self.app.is_running() {
-            kill_process_group(self.app.pid(), Signal::KILL).unwrap();
-            self.app.kill();
-        }
-    }
-
-    fn has(&self, process: i32) -> bool {
-        rustix::process::getpgid(Pid::from_raw(process)) == Ok(self.app.pid())
-    }
-}
-
-impl Drop for Replica {
-    fn drop(&mut self) {
-        self.kill();
-    }
 }
 
 struct Shop {
@@ -73,7 +52,7 @@ impl Shop {
             let sidecar = server.start().await;
             let mut app = app(port);
             app.current_dir(&shop.folder).env("LEASEWARDEN_URL", &server.url);
-            let app = Process::start(app.process_group(0)).with_limit(LIMIT);
+            let app = Group::start(&mut app);
             shop.replicas.push(Replica {
                 app,
                 port,
@@ -122,7 +101,8 @@ impl Shop {
             .await;
         }
         let process = *self.lines(self.logs[0]).last().unwrap().last().unwrap();
-        let leader = self.replicas.iter().position(|replica| replica.has(process));
+        let process = Pid::from_raw(process).unwrap();
+        let leader = self.replicas.iter().position(|replica| replica.app.has(process));
         leader.expect("a replica that runs has written the last line")
     }
 
@@ -145,7 +125,7 @@ impl Shop {
         self.all_answer().await;
         let leader = self.works("the start").await;
 
-        self.replicas[leader].kill();
+        self.replicas[leader].app.kill();
         // Its sidecar lives on, as in a Pod.
         let _killed = self.replicas.remove(leader);
         let leader = self.works("a kill").await;
@@ -159,7 +139,7 @@ impl Shop {
 
         self.let_writes_fail(true);
         let logged = || -> String {
-            let apps = self.replicas.iter().map(|replica| &replica.app);
+            let apps = self.replicas.iter().map(|replica| &replica.app.parent);
             apps.map(|app| app.stdout() + &app.stderr()).collect()
         };
         let has_orders = self.logs.contains(&"orders.log");
@@ -176,7 +156,7 @@ impl Shop {
         self.all_answer().await;
 
         for replica in &mut self.replicas {
-            replica.app.ends_after(Signal::TERM).await;
+            replica.app.parent.ends_after(Signal::TERM).await;
         }
         let runs = self.lines("reports.log").len() as u32;
         assert!(
@@ -271,7 +251,10 @@ async fn express_ends_as_the_worker_of_a_cluster() {
         shop.all_answer().await;
         shop.works("the start").await;
         for replica in &mut shop.replicas {
-            assert!(replica.app.ends_after(Signal::TERM).await.success(), "{program}");
+            assert!(
+                replica.app.parent.ends_after(Signal::TERM).await.success(),
+                "{program}"
+            );
         }
     }
 }
