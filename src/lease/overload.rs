@@ -13,13 +13,13 @@ use crate::{
     support::{log::emit, telemetry::LEASE},
 };
 
-/// How long writes must have been late before a timeout begins an overload. A stall or a latency spike is over sooner.
+/// How long a [`Spell`] must have lasted before a timeout begins an overload. A stall or a latency spike is over sooner.
 const SUSTAINED: Duration = Duration::from_secs(10);
 /// With the default TTL, each lock is renewed once in this time.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// A write within this latency has not queued, so it never counts as late, however short its TTL is.
 const IDLE: Duration = Duration::from_millis(200);
-/// An overload ends this long after its last symptom.
+/// An overload ends after this long without a delayed write, or after twice as long without harm.
 const COOL_DOWN: Duration = Duration::from_secs(60);
 /// The longest overload. The server may by now be slow for another reason, and only the full load can show that.
 const OVERLOAD_MAX: Duration = Duration::from_secs(600);
@@ -46,15 +46,22 @@ enum Latency {
 pub(super) struct Detector {
     /// The TTLs of the locks that the last answers were for.
     ttls: VecDeque<Duration>,
-    /// The last writes, the latest one first.
+    /// The last samples, the latest one first. A sample is a write, a refusal, or any slow reply.
     recent: [Latency; 4],
-    /// Since when at least half of the writes in `recent` have been late.
-    late_since: Option<Instant>,
-    /// When the last write or late answer has arrived.
-    last_write: Option<Instant>,
+    last_sample: Option<Instant>,
+    /// Since when each sample has been slow or late.
+    slow_since: Option<Instant>,
+    spell: Option<Spell>,
     /// Whether the latest call to end has timed out, and no answer has come since.
     awaits_answer: bool,
     overload: Option<Overload>,
+}
+
+/// A time in which replies keep arriving late. Timely ones in between do not end it, because latency varies.
+#[derive(Clone, Copy)]
+struct Spell {
+    began: Instant,
+    last_late: Instant,
 }
 
 struct Overload {
@@ -64,9 +71,9 @@ struct Overload {
     best_since: Instant,
     /// Whether latency rose above `best` again as acquisitions resumed. That shows that our load causes the delay.
     is_confirmed: bool,
-    /// When a call has last timed out. Once the overload is confirmed, a late write counts too.
+    /// When a call has last timed out. Once the overload is confirmed, a run of late writes counts too.
     last_harm: Instant,
-    /// The later of `last_harm` and the last delayed write within [`COOL_DOWN`] of it. Later delays are not attributed to our load.
+    /// The later of `last_harm` and the last delayed write.
     last_symptom: Instant,
 }
 
@@ -77,26 +84,35 @@ impl Detector {
 
     /// Returns the current overload. An expired one is cleared here, so that the detector needs no timer.
     fn overload(&mut self) -> Option<&mut Overload> {
-        let is_over =
-            |it: &mut Overload| it.last_symptom.elapsed() >= COOL_DOWN || it.began.elapsed() >= OVERLOAD_MAX;
+        let is_over = |it: &mut Overload| {
+            it.last_symptom.elapsed() >= COOL_DOWN
+                || it.last_harm.elapsed() >= COOL_DOWN * 2
+                || it.began.elapsed() >= OVERLOAD_MAX
+        };
         if self.overload.take_if(is_over).is_some() {
             emit(|| tracing::info!(target: LEASE, "this process no longer holds back acquisitions"));
         }
         self.overload.as_mut()
     }
 
+    /// Whether our own load has overloaded the server, and writes still queue.
+    pub(super) fn is_congested(&mut self) -> bool {
+        self.recent[0] != Latency::Idle && self.overload().is_some_and(|it| it.is_confirmed)
+    }
+
     /// Returns why no acquisition may begin beside the `in_flight` ones, or `None` if one may.
     pub(super) fn holds_back(&mut self, in_flight: usize) -> Option<&'static str> {
-        let is_idle = self.recent[0] == Latency::Idle;
+        let is_congested = self.is_congested();
         let limit = match self.overload() {
+            // Let the queue drain, but only for a while after the last harm. Later delays may come from a webhook.
             Some(overload)
-                if overload.is_confirmed
+                if is_congested
                     && overload.last_symptom.elapsed() < RENEWAL_INTERVAL
-                    && !is_idle =>
+                    && overload.last_harm.elapsed() < COOL_DOWN =>
             {
                 0
             }
-            Some(overload) if !overload.is_confirmed && overload.best == Latency::Quick => PROBES,
+            Some(overload) if !overload.is_confirmed && overload.best < Latency::Late => PROBES,
             Some(_) => 1,
             None => return (in_flight > 0 && self.awaits_answer).then_some(NO_ANSWER),
         };
@@ -110,16 +126,16 @@ impl Detector {
         self.ttls.push_front(ttl);
         let latency = match sent.elapsed() {
             _ if due.elapsed() > IDLE && due.elapsed() > self.usual_ttl() * 3 / 10 => Latency::Late,
+            took if took > RENEWAL_INTERVAL / 2 => Latency::Slow,
             // A quick read or conflict says nothing about the latency of writes, which may have their own queue.
             _ if !has_written => return,
-            took if took > RENEWAL_INTERVAL / 2 => Latency::Slow,
             took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
-        if !self.has_written_within(SUSTAINED) {
+        if !self.has_sample_within(SUSTAINED) {
             self.recent = [Latency::Slow; 4];
         }
-        self.last_write = Some(Instant::now());
+        self.last_sample = Some(Instant::now());
         self.record(latency);
         self.learn(due);
     }
@@ -127,9 +143,12 @@ impl Detector {
     /// Records a reply with `Retry-After`. Returns whether it indicates load: a server that accepts no writes at all may just be
     /// restarting.
     pub(super) fn refused(&mut self) -> bool {
-        let is_load = self.has_written_within(Duration::from_secs(1));
-        if is_load && self.record(Latency::Late) >= 3 {
-            self.learn(Instant::now());
+        let is_load = self.has_sample_within(Duration::from_secs(1));
+        if is_load {
+            self.record(Latency::Late);
+            if self.late_samples() >= 3 {
+                self.learn(Instant::now());
+            }
         }
         is_load
     }
@@ -141,26 +160,32 @@ impl Detector {
             return;
         }
         let now = Instant::now();
-        // If writes have long been late without a timeout, this one probably has another cause, such as a stall. Restart the count: a real
-        // overload will cause another timeout.
-        if self.late_since.is_some_and(|since| now - since > SUSTAINED * 2) {
-            self.late_since = Some(now);
-        }
-        // Late replies need not continue until now, because a growing queue ends all replies. But they must span some time, so that a few
-        // late replies just before a stall do not count.
-        let late = self.late_since.zip(self.last_write);
-        let is_sustained = late
-            .is_some_and(|(since, last)| now - since >= SUSTAINED && last >= since + RENEWAL_INTERVAL / 2);
+        let is_late = self.late_samples() >= 2;
+        let is_sustained = match &mut self.spell {
+            // Replies have long been late without a timeout, so this one probably has another cause, such as a stall. Restart the count: a
+            // real overload will cause another timeout.
+            Some(spell) if spell.last_late > spell.began + SUSTAINED + RENEWAL_INTERVAL => {
+                spell.began = now;
+                false
+            }
+            // Late replies need not continue until now, because a growing queue ends all replies. But they must span some time, so that a
+            // few just before a stall do not count.
+            Some(spell) => {
+                (spell.began + SUSTAINED..spell.last_late + SUSTAINED * 2).contains(&now)
+                    && spell.last_late >= spell.began + RENEWAL_INTERVAL / 2
+            }
+            None => false,
+        };
         if let Some(overload) = self.overload() {
             // A timeout resets the recovery. It does not confirm the overload, because the cause may be another stall.
             if due >= overload.best_since {
                 overload.best = Latency::Late;
             }
-            if late.is_some() {
+            if is_late {
                 overload.last_harm = now;
                 overload.last_symptom = now;
             }
-        } else if is_sustained {
+        } else if is_late && is_sustained {
             self.overload = Some(Overload {
                 began: now,
                 best: Latency::Late,
@@ -176,6 +201,7 @@ impl Detector {
     /// Updates the current overload, if any, with the latest write, which was `due` at this time.
     fn learn(&mut self, due: Instant) {
         let [latest, second, third, _] = self.recent;
+        let late = self.late_samples();
         let Some(overload) = self.overload() else { return };
         let now = Instant::now();
         overload.is_confirmed |= latest > overload.best && due >= overload.best_since;
@@ -184,11 +210,11 @@ impl Detector {
             overload.best = reached;
             overload.best_since = now;
         }
-        if overload.is_confirmed && latest == Latency::Late {
+        // A queue delays every write. Single late ones would keep an overload alive on a server that is merely slow and uneven.
+        if overload.is_confirmed && late >= 3 {
             overload.last_harm = now;
         }
-        let is_delayed = latest == Latency::Late || overload.is_confirmed && latest == Latency::Slow;
-        if is_delayed && now - overload.last_harm < COOL_DOWN {
+        if latest == Latency::Late || overload.is_confirmed && latest == Latency::Slow {
             overload.last_symptom = now;
         }
     }
@@ -202,16 +228,32 @@ impl Detector {
         ttls.get(ttls.len() / 10).copied().unwrap_or(default)
     }
 
-    fn has_written_within(&self, time: Duration) -> bool {
-        self.last_write.is_some_and(|at| at.elapsed() < time)
+    fn has_sample_within(&self, time: Duration) -> bool {
+        self.last_sample.is_some_and(|at| at.elapsed() < time)
     }
 
-    /// Adds a sample, and returns how many recent writes were late. A single late write may be an outlier, so `late_since` needs two.
-    fn record(&mut self, latency: Latency) -> usize {
+    fn late_samples(&self) -> usize {
+        self.recent.iter().filter(|it| **it == Latency::Late).count()
+    }
+
+    fn record(&mut self, latency: Latency) {
+        let now = Instant::now();
         self.recent.rotate_right(1);
         self.recent[0] = latency;
-        let late = self.recent.iter().filter(|it| **it == Latency::Late).count();
-        self.late_since = (late >= 2).then(|| self.late_since.unwrap_or_else(Instant::now));
-        late
+        self.slow_since = (latency >= Latency::Slow).then(|| self.slow_since.unwrap_or(now));
+        if latency == Latency::Late {
+            let began = match self.spell {
+                Some(spell) if now - spell.last_late < SUSTAINED => spell.began,
+                // A growing queue makes replies slow, then late, and then ends them. The late ones alone often span too little time.
+                _ => self
+                    .slow_since
+                    .filter(|at| now - *at < RENEWAL_INTERVAL)
+                    .unwrap_or(now),
+            };
+            self.spell = Some(Spell {
+                began,
+                last_late: now,
+            });
+        }
     }
 }

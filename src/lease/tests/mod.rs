@@ -1,6 +1,7 @@
 //! The whole Lease service on paused time, also with an elector on top.
 
 mod connections;
+mod detector;
 mod exact_names;
 mod overload;
 mod permissions;

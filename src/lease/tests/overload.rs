@@ -15,7 +15,7 @@ use super::{
     process::{Fault, HOUR, Process, SECOND},
     server::{SEATS, Server},
 };
-use crate::{InstanceId, LeaderElector, LockService, lease::overload::Detector, support::mutex::lock};
+use crate::{InstanceId, LeaderElector, LockService, support::mutex::lock};
 
 #[derive(Debug, Clone, Copy)]
 enum Load {
@@ -201,13 +201,14 @@ async fn an_overload_holds_back_a_service_and_says_so_but_lets_a_job_run() {
     let process = &cluster.processes[0];
     cluster.run(Load::Healthy, 3).await;
     cluster.run(Load::Queues(4), 150).await;
-    cluster.run(Load::Webhook(2000, 2000), 5).await;
     let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
     assert!(refusal.contains("not sent: this process holds back"), "{refusal}");
+    cluster.run(Load::Webhook(2000, 2000), 5).await;
     let elector = LeaderElector::new(process.locks.clone());
     let jobs = async { tokio::join!(elector.try_lead("job"), process.acquire("raw", 15)) };
     let (job, raw) = timeout(SECOND * 7, jobs).await.unwrap();
     assert!(job.is_ok() && raw.is_ok());
+    assert!(process.locks.api.admission.is_overloaded());
 }
 
 #[tokio::test(start_paused = true)]
@@ -237,41 +238,36 @@ async fn a_stall_of_a_server_whose_writes_are_always_late_is_no_overload() {
     }
 }
 
-async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
-    let sent = Instant::now();
-    sleep(SECOND * seconds).await;
-    detector.answered(sent, sent, SECOND * ttl, true);
-}
-
 #[tokio::test(start_paused = true)]
-async fn a_rare_or_former_long_ttl_does_not_hide_an_overload() {
-    let mut detector = Detector::default();
-    for ttl in [[60; 300], [5; 300]].concat() {
-        write(&mut detector, ttl, 0).await;
-    }
-    for ttl in [5, 5, 15, 5, 3600, 5, 5, 5] {
-        write(&mut detector, ttl, 2).await;
-    }
-    detector.ended(Instant::now(), true);
-    assert!(detector.is_overloaded());
-}
-
-#[tokio::test(start_paused = true)]
-async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
-    let mut detector = Detector::default();
-    for _ in 0..4 {
-        write(&mut detector, 15, 6).await;
-    }
-    detector.ended(Instant::now(), true);
-    assert!(detector.is_overloaded());
-    for ttl in [15, 15, 60, 10].repeat(5) {
-        write(&mut detector, ttl, 4).await;
-    }
-    assert!(!detector.is_overloaded());
+async fn after_a_stall_that_looked_like_an_overload_slow_acquisitions_run_side_by_side() {
+    let cluster = Cluster::new(40, 1);
+    cluster.run(Load::Healthy, 24).await;
+    cluster.run(Load::Webhook(5000, 5000), 12).await;
+    cluster.run(Load::Silent, 28).await;
+    assert!(cluster.processes[0].locks.api.admission.is_overloaded());
+    cluster.run(Load::Webhook(3000, 3000), 50).await;
+    assert_eq!(cluster.stable(0), 40);
 }
 
 mod long {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_of_a_server_whose_writes_are_often_late_is_no_overload() {
+        for least in [1000, 3000, 4000] {
+            let cluster = Cluster::new(60, 2);
+            let webhook = Load::Webhook(least, 6000);
+            for (load, seconds) in [
+                (Load::Healthy, 6),
+                (webhook, 45),
+                (Load::Silent, 28),
+                (webhook, 45),
+            ] {
+                cluster.run(load, seconds).await;
+            }
+            assert_eq!(cluster.stable(0), 60, "{least}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn also_with_a_quarter_and_with_four_fifths() {

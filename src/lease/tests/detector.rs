@@ -1,0 +1,109 @@
+//! The latencies and timeouts that begin an overload, and those that do not.
+
+use tokio::time::{Instant, sleep};
+
+use super::process::SECOND;
+use crate::lease::overload::Detector;
+
+/// Each second brings a reply with the next of the `latencies`, in seconds.
+async fn reply(detector: &mut Detector, latencies: &[u32], has_written: bool) {
+    for &latency in latencies {
+        sleep(SECOND).await;
+        let sent = Instant::now() - SECOND * latency;
+        detector.answered(sent, sent, SECOND * 15, has_written);
+    }
+}
+
+/// Whether an overload begins if a call times out this many seconds after the replies.
+async fn is_overload(latencies: &[u32], has_written: bool, silence: u32) -> bool {
+    let mut detector = Detector::default();
+    reply(&mut detector, latencies, has_written).await;
+    sleep(SECOND * silence).await;
+    detector.ended(Instant::now(), true);
+    detector.is_overloaded()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_grows_until_no_reply_comes_is_an_overload() {
+    for has_written in [true, false] {
+        for silence in [6, 19] {
+            let is_overload = is_overload(&[1, 2, 3, 4, 5, 6, 7], has_written, silence).await;
+            assert!(is_overload, "{has_written} {silence}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spike_is_no_overload_whether_the_server_was_quick_or_slow() {
+    for usual in [0, 3] {
+        let latencies = [&[usual; 10][..], &[7; 3]].concat();
+        assert!(!is_overload(&latencies, true, 10).await, "{usual}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_overtake_the_queue_do_not_hide_an_overload() {
+    assert!(is_overload(&[5, 6, 6, 7, 4, 4, 4, 4, 7, 7], true, 2).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_is_no_overload_if_the_delay_is_over_or_long_ago() {
+    assert!(!is_overload(&[5, 6, 6, 7, 0, 0, 0, 0], true, 10).await);
+    assert!(!is_overload(&[5, 6, 6, 7], true, 3600).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_is_no_overload_if_some_writes_have_long_been_late() {
+    let latencies = [[2, 1, 3, 2, 5, 6]; 5].concat();
+    for start in 0..6 {
+        assert!(!is_overload(&latencies[start..], true, 10).await, "{start}");
+    }
+}
+
+async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
+    let sent = Instant::now();
+    sleep(SECOND * seconds).await;
+    detector.answered(sent, sent, SECOND * ttl, true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_or_former_long_ttl_does_not_hide_an_overload() {
+    let mut detector = Detector::default();
+    for ttl in [[60; 300], [5; 300]].concat() {
+        write(&mut detector, ttl, 0).await;
+    }
+    for ttl in [5, 5, 15, 5, 3600, 5, 5, 5] {
+        write(&mut detector, ttl, 2).await;
+    }
+    detector.ended(Instant::now(), true);
+    assert!(detector.is_overloaded());
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
+    let mut detector = Detector::default();
+    for _ in 0..3 {
+        write(&mut detector, 15, 6).await;
+    }
+    detector.ended(Instant::now(), true);
+    assert!(detector.is_overloaded());
+    for ttl in [15, 15, 60, 10].repeat(5) {
+        write(&mut detector, ttl, 4).await;
+    }
+    assert!(!detector.is_overloaded());
+}
+
+#[tokio::test(start_paused = true)]
+async fn delays_that_do_no_harm_stop_acquisitions_for_one_minute_and_limit_them_for_two() {
+    let mut detector = Detector::default();
+    reply(&mut detector, &[6; 11], true).await;
+    detector.ended(Instant::now(), true);
+    // The queue drains, and grows again. That confirms the overload.
+    reply(&mut detector, &[1, 1, 1, 1, 1, 1, 3], true).await;
+    let mut limits = vec![];
+    for _ in 0..3 {
+        limits.push((0..32).find(|&in_flight| detector.holds_back(in_flight).is_some()));
+        reply(&mut detector, &[[3, 1, 6]; 20].concat(), true).await;
+    }
+    assert_eq!(limits, [Some(0), Some(1), None]);
+}
