@@ -54,6 +54,11 @@ async fn a_standby_logs_a_refusal_outlasts_an_outage_and_gives_up_at_the_next_re
     let answer = within("it gives up", leading).await.unwrap();
     assert!(matches!(answer, Err(LockError::ActionRequired(_))), "{answer:?}");
     if has_read_the_first {
+        // The listener gets its events through a queue, so the last one may arrive after the result.
+        eventually("the second refusal", async || {
+            (replica.told(is_refusal) > 1).then_some(())
+        })
+        .await;
         assert_eq!(replica.told(is_refusal), 2, "{:?}", replica.events());
     }
     eventually("the warning", async || {
