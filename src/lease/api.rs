@@ -316,12 +316,8 @@ fn is_not_found(status: &Status, name: &str) -> bool {
 
 /// Whether a 403 says that the namespace is being deleted.
 pub(crate) fn is_terminating(status: &Status) -> bool {
-    status.details.as_ref().is_some_and(|details| {
-        details
-            .causes
-            .iter()
-            .any(|cause| cause.reason == "NamespaceTerminating")
-    })
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    causes.any(|cause| cause.reason == "NamespaceTerminating")
 }
 
 /// Whether a 403 comes from a quota or an admission webhook, so that no permission would help.

@@ -150,14 +150,9 @@ pub(crate) fn is_namespace(text: &str) -> bool {
 }
 
 fn is_dns_label(text: &str, max: usize) -> bool {
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let bytes = text.as_bytes();
-    match (bytes.first(), bytes.last()) {
-        (Some(&first), Some(&last)) => {
-            bytes.len() <= max && inner(first) && inner(last) && bytes.iter().all(|&b| inner(b) || b == b'-')
-        }
-        _ => false,
-    }
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
+    let has_outer_dash = text.starts_with('-') || text.ends_with('-');
+    (1..=max).contains(&text.len()) && text.bytes().all(is_allowed) && !has_outer_dash
 }
 
 fn looks_encoded(text: &str) -> bool {
@@ -173,17 +168,10 @@ fn looks_encoded(text: &str) -> bool {
 }
 
 fn encode(raw: &str) -> String {
-    let mut slug = String::with_capacity(SLUG_MAX);
-    for c in raw.chars().map(|c| c.to_ascii_lowercase()) {
-        if slug.len() == SLUG_MAX {
-            break;
-        }
-        if c.is_ascii_lowercase() || c.is_ascii_digit() {
-            slug.push(c);
-        } else if !slug.is_empty() && !slug.ends_with('-') {
-            slug.push('-');
-        }
-    }
+    let words = raw.split(|c: char| !c.is_ascii_alphanumeric());
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    let mut slug = words.join("-").to_ascii_lowercase();
+    slug.truncate(SLUG_MAX);
     let slug = slug.trim_end_matches('-');
     let slug = if slug.is_empty() { "stream" } else { slug };
     let hash = BASE32_NOPAD.encode(&Sha256::digest(raw)).to_lowercase();

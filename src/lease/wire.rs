@@ -5,7 +5,7 @@
 
 use std::time::SystemTime;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::{Map, Value};
 
 use super::{mark::MarkHash, time};
@@ -105,7 +105,8 @@ pub(crate) struct Annotations {
     /// The acquisition that the other annotations belong to. Each of our writes sets it, so an invalid one need not be kept.
     #[serde(
         rename = "leasewarden.dev/term",
-        with = "json_text",
+        serialize_with = "to_json_text",
+        deserialize_with = "from_json_text",
         skip_serializing_if = "Option::is_none"
     )]
     pub(crate) term: Option<Term>,
@@ -178,10 +179,7 @@ impl Lease {
     /// Whether the Lease has our labels.
     pub(crate) fn is_labelled(&self) -> bool {
         let labels = &self.metadata.labels;
-        [&labels.managed_by, &labels.component]
-            .into_iter()
-            .zip(LABELS)
-            .all(|(found, (_, value))| found.as_deref() == Some(value))
+        [labels.managed_by.as_deref(), labels.component.as_deref()] == LABELS.map(|(_, value)| Some(value))
     }
 }
 
@@ -207,26 +205,16 @@ fn spec_written<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Sys
         .and_then(|times| times.into_iter().max()))
 }
 
-/// Stores a value as JSON text. Invalid text is read as `None`.
-mod json_text {
-    use super::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+/// Stores a value as JSON text.
+fn to_json_text<T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+    let text = serde_json::to_string(value).map_err(ser::Error::custom)?;
+    serializer.serialize_str(&text)
+}
 
-    pub(super) fn serialize<T: Serialize, S: Serializer>(
-        value: &T,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        let text = serde_json::to_string(value).map_err(ser::Error::custom)?;
-        serializer.serialize_str(&text)
-    }
-
-    pub(super) fn deserialize<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
-    where
-        T: de::DeserializeOwned,
-        D: Deserializer<'de>,
-    {
-        let text = String::deserialize(deserializer)?;
-        Ok(serde_json::from_str(&text).ok())
-    }
+/// Invalid text is read as `None`.
+fn from_json_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Term>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    Ok(serde_json::from_str(&text).ok())
 }
 
 #[cfg(test)]
