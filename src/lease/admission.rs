@@ -192,14 +192,6 @@ impl Permit {
     pub(super) fn end<T>(mut self, result: &Result<T, LockError>, has_retry_after: bool) {
         if !matches!(result, Err(LockError::Unknown(_))) {
             self.times_out = None;
-            // Keep the slot for as long again, which halves the rate. The renewals of a new lock raise the latency only later, and at
-            // full speed the process would by then have taken too many.
-            if self.call == Call::Acquisition
-                && result.is_ok()
-                && lock(&self.admission.detector).is_congested()
-            {
-                return_after(self.slot.take(), self.due.elapsed());
-            }
         } else if has_retry_after {
             if !lock(&self.admission.detector).refused() {
                 self.times_out = None;

@@ -95,18 +95,14 @@ impl Detector {
         self.overload.as_mut()
     }
 
-    /// Whether our own load has overloaded the server, and writes still queue.
-    pub(super) fn is_congested(&mut self) -> bool {
-        self.recent[0] != Latency::Idle && self.overload().is_some_and(|it| it.is_confirmed)
-    }
-
     /// Returns why no acquisition may begin beside the `in_flight` ones, or `None` if one may.
     pub(super) fn holds_back(&mut self, in_flight: usize) -> Option<&'static str> {
-        let is_congested = self.is_congested();
+        let is_idle = self.recent[0] == Latency::Idle;
         let limit = match self.overload() {
             // Let the queue drain, but only for a while after the last harm. Later delays may come from a webhook.
             Some(overload)
-                if is_congested
+                if overload.is_confirmed
+                    && !is_idle
                     && overload.last_symptom.elapsed() < RENEWAL_INTERVAL
                     && overload.last_harm.elapsed() < COOL_DOWN =>
             {
@@ -132,8 +128,13 @@ impl Detector {
             took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
+        // After a stall, what was learned about the server no longer holds.
         if !self.has_sample_within(SUSTAINED) {
             self.recent = [Latency::Slow; 4];
+            if let Some(overload) = &mut self.overload {
+                overload.is_confirmed = false;
+                overload.best = Latency::Late;
+            }
         }
         self.last_sample = Some(Instant::now());
         self.record(latency);

@@ -249,6 +249,17 @@ async fn after_a_stall_that_looked_like_an_overload_slow_acquisitions_run_side_b
     assert_eq!(cluster.stable(0), 40);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_overload_that_ends_in_a_stall_does_not_slow_down_the_recovery() {
+    let cluster = Cluster::new(40, 1);
+    cluster.run(Load::Healthy, 3).await;
+    cluster.run(Load::Queues(4), 70).await;
+    assert!(cluster.processes[0].locks.api.admission.is_overloaded());
+    cluster.run(Load::Silent, 28).await;
+    cluster.run(Load::Webhook(1000, 1000), 30).await;
+    assert_eq!(cluster.stable(0), 40);
+}
+
 mod long {
     use super::*;
 
