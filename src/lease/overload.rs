@@ -128,13 +128,15 @@ impl Detector {
             took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
-        // After a stall, what was learned about the server no longer holds.
         if !self.has_sample_within(SUSTAINED) {
             self.recent = [Latency::Slow; 4];
-            if let Some(overload) = &mut self.overload {
-                overload.is_confirmed = false;
-                overload.best = Latency::Late;
-            }
+        }
+        // A queue seldom silences the server for so long. After a stall, what was learned about it no longer holds.
+        if !self.has_sample_within(SUSTAINED * 2)
+            && let Some(overload) = &mut self.overload
+        {
+            overload.is_confirmed = false;
+            overload.best = Latency::Late;
         }
         self.last_sample = Some(Instant::now());
         self.record(latency);

@@ -184,7 +184,7 @@ async fn a_refused_release_is_repeated_while_acquisitions_wait() {
     let process = &cluster.processes[0];
     let leadership = process.lead(HOUR).await.unwrap();
     cluster.run(Load::Down, 30).await;
-    cluster.run(Load::Queues(4), 60).await;
+    cluster.run(Load::Queues(4), 150).await;
     let refusal = process.acquire_as_service("other").await.unwrap_err().to_string();
     assert!(refusal.contains("too busy"), "{refusal}");
     let id = InstanceId::new(leadership.instance()).unwrap();
