@@ -6,6 +6,8 @@
 
 use std::{sync::Mutex, time::Duration};
 
+use http::StatusCode;
+
 use super::{
     admission::wait_for_retry_after,
     instance::InstanceState,
@@ -82,7 +84,7 @@ impl LeaseLockService {
         wait_for_retry_after(self.api.retry_after.end(&twin.lease), limit).await?;
         let reply = match self.api.get(&twin.lease, deadline.since(self.clock.now())).await {
             // A Role may list only the Lease that its programs use.
-            Err(LockError::ActionRequired(_)) => None,
+            Err(error) if error.denial() == Some(StatusCode::FORBIDDEN) => None,
             reply => reply?,
         };
         let (now, wall) = (self.clock.now(), self.clock.wall());

@@ -108,7 +108,7 @@ async fn a_pause_on_the_other_lease_keeps_out_work_but_no_second_pause() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_denial_excuses_the_read_of_the_other_lease() {
-    for (code, leads) in [(403, true), (503, false)] {
+    for (code, leads) in [(403, true), (401, false), (503, false)] {
         let a = Process::with_naming(&Server::new(), "a", Naming::Exact);
         let mut reads = 0..;
         a.disturb(move |sent| {
