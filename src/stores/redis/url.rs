@@ -201,12 +201,10 @@ impl Address {
         tls: Option<&TlsFiles>,
     ) -> Result<Client, String> {
         let address = match self.clone() {
-            Self::Tcp(host, port) if tls.is_some() => ConnectionAddr::TcpTls {
-                host,
-                port,
-                insecure: false,
-                tls_params: None,
-            },
+            Self::Tcp(host, port) if tls.is_some() => {
+                preload_system_certificates();
+                tls_address(host, port)
+            }
             Self::Tcp(host, port) => ConnectionAddr::Tcp(host, port),
             Self::Unix(path) => ConnectionAddr::Unix(path),
         };
@@ -221,6 +219,23 @@ impl Address {
         });
         client.map_err(|error| error.to_string())
     }
+}
+
+fn tls_address(host: String, port: u16) -> ConnectionAddr {
+    ConnectionAddr::TcpTls {
+        host,
+        port,
+        insecure: false,
+        tls_params: None,
+    }
+}
+
+/// The driver reads hundreds of files for its first TLS connection, even with a private CA, and caches them. On a busy disk, that would block
+/// the thread that renews all locks, and use up the timeout of the connection.
+fn preload_system_certificates() {
+    // The driver has no function for this. It reads them, and then rejects the empty host name without opening a socket. If it cannot read
+    // them, the real connection reports that.
+    let _ = Client::open(tls_address(String::new(), 0)).and_then(|client| client.get_connection());
 }
 
 impl fmt::Display for Address {

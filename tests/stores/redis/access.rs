@@ -1,6 +1,7 @@
 //! URLs, passwords, TLS and rights. Each password in these tests contains `secret`.
 
 use leasewarden::{LockError, LockService};
+use leasewarden_harness::{Process, command, leasewarden};
 
 use super::{
     cluster,
@@ -206,4 +207,23 @@ async fn tls_works_with_a_private_ca_and_a_client_certificate() {
             assert!(error.to_string().contains(cause), "{url}: {error}");
         }
     }
+}
+
+/// A named pipe stands for a disk that does not answer. The warning comes from the thread that renews locks, and shows that it still runs.
+#[tokio::test]
+async fn reading_the_certificates_of_the_system_does_not_block_renewals() {
+    let folder = certificates();
+    let [ca, cert, key, pipe] =
+        ["ca", "cert", "key", "pipe"].map(|name| format!("{}/{name}.pem", folder.path().display()));
+    assert!(command("mkfifo").arg(&pipe).status().unwrap().success());
+    let config = format!("tls-cert-file {cert}\ntls-key-file {key}\ntls-auth-clients no");
+    let server = Redis::start(&config).await;
+    let mut run = Process::start(
+        leasewarden(&["run", "orders", "--ttl=1h", "--", "true"])
+            .env("LEASEWARDEN_STORE", format!("rediss://{}", address(&server)))
+            .env("SSL_CERT_FILE", &pipe),
+    );
+    run.logs("no usable answer from Redis within").await;
+    let _disk = Process::start(command("cp").args([ca, pipe]));
+    assert_eq!(run.code().await, Some(0));
 }
