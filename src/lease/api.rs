@@ -185,22 +185,25 @@ impl Api {
     async fn send_once(&self, name: &str, request: &Request<Vec<u8>>) -> Reply {
         let method = request.method();
         let log = RequestLog::begin(Subject::Lease, name, method.as_str());
-        let request = request.clone().map(Body::from);
-        let reply = match self.client.send(request).await {
-            Ok(reply) => reply,
-            Err(error) => {
-                let error = chain(&error);
-                log.end(&error);
-                return unknown(format!("the request to the API server failed: {error}"));
+        let exchange = async {
+            let reply = self.client.send(request.clone().map(Body::from)).await;
+            let reply =
+                reply.map_err(|error| format!("the request to the API server failed: {}", chain(&error)))?;
+            self.retry_after.note(name, &reply);
+            let (head, body) = reply.into_parts();
+            match Limited::new(body, BODY_MAX).collect().await {
+                Ok(body) => Ok((head, body.to_bytes())),
+                Err(error) => Err(format!("the API server's reply was cut off: {error}")),
             }
         };
-        log.end(reply.status());
-        self.retry_after.note(name, &reply);
-        let (head, body) = reply.into_parts();
-        let body = match Limited::new(body, BODY_MAX).collect().await {
-            Ok(body) => body.to_bytes(),
-            Err(error) => return unknown(format!("the API server's reply was cut off: {error}")),
+        let (head, body) = match exchange.await {
+            Ok(reply) => reply,
+            Err(error) => {
+                log.end(&error);
+                return unknown(error);
+            }
         };
+        log.end(head.status);
         self.classify(method, name, head.status, server_time(&head.headers), &body)
     }
 
