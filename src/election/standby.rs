@@ -226,7 +226,7 @@ impl Instance {
         }
         Err(best_error.unwrap_or_else(|| {
             LockError::Unknown(format!(
-                "the store does not respond, or needs more than {:.0?} for a lock. `leasewarden doctor` looks for the reason",
+                "the store does not respond, or needs more than {:.0?} for the locks that this process has asked for. `leasewarden doctor` looks for the reason",
                 began.elapsed()
             ))
         }))

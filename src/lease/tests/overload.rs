@@ -212,6 +212,17 @@ async fn an_overload_holds_back_a_service_and_says_so_but_lets_a_job_run() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stall_holds_back_a_service_without_blaming_the_renewals() {
+    let cluster = Cluster::new(40, 1);
+    cluster.run(Load::Healthy, 3).await;
+    cluster.run(Load::Silent, 40).await;
+    let refusal = cluster.processes[0].acquire_as_service("other").await;
+    let refusal = refusal.unwrap_err().to_string();
+    let cause = "not sent: this process holds back acquisitions while the API server does not answer";
+    assert!(refusal.contains(cause), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stall_that_begins_with_a_few_late_writes_is_no_overload() {
     let cluster = Cluster::new(40, 1);
     cluster.run(Load::Healthy, 20).await;
