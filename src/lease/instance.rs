@@ -42,6 +42,12 @@ impl InstanceState {
         }
     }
 
+    /// The end of the grant, if that is still valid.
+    pub(super) fn held_until(&self, now: Moment) -> Option<Moment> {
+        let end = self.grant.as_ref()?.valid_until;
+        (now < end).then_some(end)
+    }
+
     /// Begins a call. A release has no TTL.
     pub(crate) fn begin(&mut self, operation: Operation, ttl: Option<Ttl>) {
         self.ttl = ttl.unwrap_or(self.ttl);

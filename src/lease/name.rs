@@ -156,15 +156,9 @@ fn is_dns_label(text: &str, max: usize) -> bool {
 }
 
 fn looks_encoded(text: &str) -> bool {
-    text.len()
-        .checked_sub(HASH_LEN)
-        .and_then(|at| text.split_at_checked(at))
-        .is_some_and(|(slug, hash)| {
-            slug.ends_with(MARK)
-                && hash
-                    .bytes()
-                    .all(|b| b.is_ascii_lowercase() || (b'2'..=b'7').contains(&b))
-        })
+    let is_base32 = |b: u8| b.is_ascii_lowercase() || (b'2'..=b'7').contains(&b);
+    text.rsplit_once(MARK)
+        .is_some_and(|(_, hash)| hash.len() == HASH_LEN && hash.bytes().all(is_base32))
 }
 
 fn encode(raw: &str) -> String {

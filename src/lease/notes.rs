@@ -210,18 +210,15 @@ impl Backend for LeaseLockService {
                 let holder = known.lease.as_ref().and_then(Lease::holder_who_may_act);
                 if holder.is_some() && self.clock.now() < known.expires() {
                     tell(holder);
-                    Some(known.expires())
+                    known.expires()
                 } else {
                     tell(None);
-                    None
+                    Moment::NEVER
                 }
             };
-            match expires {
-                Some(expires) => tokio::select! {
-                    () = changed => {}
-                    () = self.clock.sleep_until(expires) => {}
-                },
-                None => changed.await,
+            tokio::select! {
+                () = changed => {}
+                () = self.clock.sleep_until(expires) => {}
             }
         }
     }

@@ -224,11 +224,7 @@ impl LeaseLockService {
         let own = stream.instance(id, self.clock.now());
         let mut own = own.lock().await; // one call of an instance at a time
         let started = self.clock.now();
-        let held_until = own
-            .grant
-            .as_ref()
-            .map(|grant| grant.valid_until)
-            .filter(|end| started < *end);
+        let held_until = own.held_until(started);
         let was_releasing = matches!(&own.unconfirmed, Some(write) if write.grant.is_none());
         if operation == Operation::Release {
             stream.known().releasing(&own);
@@ -288,10 +284,7 @@ impl LeaseLockService {
         let mut is_fresh = false;
         let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
         let mut may_lack_outcome = has_ended && own.unconfirmed.is_some();
-        let is_leader = own
-            .grant
-            .as_ref()
-            .is_some_and(|grant| self.clock.now() < grant.valid_until);
+        let is_leader = own.held_until(self.clock.now()).is_some();
         let mut unchecked_twin = if operation == Operation::Acquire && !is_leader {
             stream.twin.as_deref()
         } else {
