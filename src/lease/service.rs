@@ -329,8 +329,12 @@ impl LeaseLockService {
                     let reply = pin!(self.api.create(&lease, limit));
                     warn_if_slow(&self.api, &stream.lease, reply).await?
                 }
-                // This renewal would be confirmed after the grant has ended, so it would only add load.
-                Step::Write(_) if operation == Operation::Renew && self.api.queue_time() > Some(limit) => {
+                // This renewal would probably be too late. Without an overload it is still worth a try, because the delay may just have ended.
+                Step::Write(_)
+                    if operation == Operation::Renew
+                        && self.api.admission.is_overloaded()
+                        && self.api.queue_time() > Some(limit) =>
+                {
                     return Err(LockError::Unknown(
                         "the API server needs longer for a write than the lock has left".to_owned(),
                     ));

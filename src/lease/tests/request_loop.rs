@@ -1,5 +1,6 @@
 //! Branches of `LeaseLockService::run_steps` that the model lacks. `docs/dev/proof.md` lists them.
 
+use futures_util::future::try_join_all;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -34,7 +35,7 @@ async fn an_outcome_is_written_after_a_lost_reply() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_would_be_late_is_not_sent() {
+async fn a_renewal_succeeds_right_after_a_spell_of_slow_writes() {
     let a = Process::new(&Server::new(), "a");
     a.fail("update", usize::MAX, Fault::Queued(SECOND * 3));
     // After 16 slow writes, the process expects the next one to take 3 s too.
@@ -42,6 +43,29 @@ async fn a_renewal_that_would_be_late_is_not_sent() {
         a.acquire("other", 60).await.unwrap();
     }
     // This grant has 2.4 s left when it arrives.
+    a.acquire("orders", 6).await.unwrap();
+    a.disturb(|_| None);
+    a.renew("orders", 6).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_an_overload_a_renewal_that_would_be_late_is_not_sent() {
+    let a = Process::new(&Server::new(), "a");
+    // Late writes for many streams, and then a timeout, begin an overload.
+    a.fail("update", usize::MAX, Fault::Queued(SECOND * 3));
+    let names: Vec<_> = (0..18).map(|n| format!("s{n}")).collect();
+    for names in names.chunks(6) {
+        try_join_all(names.iter().map(|name| a.acquire(name, 6)))
+            .await
+            .unwrap();
+    }
+    a.fail("update", usize::MAX, Fault::Late(HOUR));
+    for is_overloaded in [false, true] {
+        let error = a.acquire("other", 6).await.unwrap_err().to_string();
+        assert_eq!(error.contains("too busy"), is_overloaded, "{error}");
+    }
+
+    a.fail("update", usize::MAX, Fault::Queued(SECOND * 3));
     a.acquire("orders", 6).await.unwrap();
     let writes = a.sent("update").len();
     let error = a.renew("orders", 6).await.unwrap_err();
