@@ -140,16 +140,20 @@ impl Detector {
         }
         self.last_sample = Some(Instant::now());
         self.record(latency);
+        if latency == Latency::Late {
+            self.extend_spell();
+        }
         self.learn(due);
     }
 
-    /// Records a reply with `Retry-After`. Returns whether it indicates load: a server that accepts no writes at all may just be
-    /// restarting.
+    /// Records a reply with `Retry-After`. Returns whether it indicates load.
     pub(super) fn refused(&mut self) -> bool {
-        let is_load = self.has_sample_within(Duration::from_secs(1));
+        let is_load = self.accepts_writes();
         if is_load {
             self.record(Latency::Late);
+            // Scattered refusals are no sign of a queue, and would make a later spike look sustained.
             if self.late_samples() >= 3 {
+                self.extend_spell();
                 self.learn(Instant::now());
             }
         }
@@ -159,7 +163,8 @@ impl Detector {
     /// Records the end of a call. A timeout may begin an overload, because a renewal that times out usually loses its lock.
     pub(super) fn ended(&mut self, due: Instant, has_timed_out: bool) {
         self.awaits_answer = has_timed_out;
-        if !has_timed_out {
+        // A restarting server can refuse a renewal until it has no time left. Its last try then times out at once.
+        if !has_timed_out || due.elapsed() <= IDLE && !self.accepts_writes() {
             return;
         }
         let now = Instant::now();
@@ -231,6 +236,11 @@ impl Detector {
         ttls.get(ttls.len() / 10).copied().unwrap_or(default)
     }
 
+    /// Tells a busy server from a restarting one, which refuses all writes.
+    fn accepts_writes(&self) -> bool {
+        self.has_sample_within(Duration::from_secs(1))
+    }
+
     fn has_sample_within(&self, time: Duration) -> bool {
         self.last_sample.is_some_and(|at| at.elapsed() < time)
     }
@@ -240,23 +250,24 @@ impl Detector {
     }
 
     fn record(&mut self, latency: Latency) {
-        let now = Instant::now();
         self.recent.rotate_right(1);
         self.recent[0] = latency;
-        self.slow_since = (latency >= Latency::Slow).then(|| self.slow_since.unwrap_or(now));
-        if latency == Latency::Late {
-            let began = match self.spell {
-                Some(spell) if now - spell.last_late < SUSTAINED => spell.began,
-                // A growing queue makes replies slow, then late, and then ends them. The late ones alone often span too little time.
-                _ => self
-                    .slow_since
-                    .filter(|at| now - *at < RENEWAL_INTERVAL)
-                    .unwrap_or(now),
-            };
-            self.spell = Some(Spell {
-                began,
-                last_late: now,
-            });
-        }
+        self.slow_since = (latency >= Latency::Slow).then(|| self.slow_since.unwrap_or_else(Instant::now));
+    }
+
+    fn extend_spell(&mut self) {
+        let now = Instant::now();
+        let began = match self.spell {
+            Some(spell) if now - spell.last_late < SUSTAINED => spell.began,
+            // A growing queue makes replies slow, then late, and then ends them. The late ones alone often span too little time.
+            _ => self
+                .slow_since
+                .filter(|at| now - *at < RENEWAL_INTERVAL)
+                .unwrap_or(now),
+        };
+        self.spell = Some(Spell {
+            began,
+            last_late: now,
+        });
     }
 }

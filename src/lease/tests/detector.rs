@@ -14,12 +14,16 @@ async fn reply(detector: &mut Detector, latencies: &[u32], has_written: bool) {
     }
 }
 
+fn time_out(detector: &mut Detector) {
+    detector.ended(Instant::now() - SECOND * 8, true);
+}
+
 /// Whether an overload begins if a call times out this many seconds after the replies.
 async fn is_overload(latencies: &[u32], has_written: bool, silence: u32) -> bool {
     let mut detector = Detector::default();
     reply(&mut detector, latencies, has_written).await;
     sleep(SECOND * silence).await;
-    detector.ended(Instant::now(), true);
+    time_out(&mut detector);
     detector.is_overloaded()
 }
 
@@ -60,6 +64,37 @@ async fn a_timeout_is_no_overload_if_some_writes_have_long_been_late() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_spike_after_scattered_refusals_is_no_overload() {
+    let mut detector = Detector::default();
+    for _ in 0..3 {
+        reply(&mut detector, &[1; 4], true).await;
+        detector.refused();
+    }
+    reply(&mut detector, &[5; 3], true).await;
+    time_out(&mut detector);
+    assert!(!detector.is_overloaded());
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusals_that_use_up_a_grant_are_an_overload_unless_the_server_restarts() {
+    for restarts in [true, false] {
+        let mut detector = Detector::default();
+        for second in 0..12 {
+            if restarts && second >= 4 {
+                sleep(SECOND).await;
+            } else {
+                reply(&mut detector, &[1], true).await;
+            }
+            for _ in 0..3 {
+                detector.refused();
+            }
+        }
+        detector.ended(Instant::now(), true);
+        assert_eq!(detector.is_overloaded(), !restarts);
+    }
+}
+
 async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
     let sent = Instant::now();
     sleep(SECOND * seconds).await;
@@ -75,7 +110,7 @@ async fn a_rare_or_former_long_ttl_does_not_hide_an_overload() {
     for ttl in [5, 5, 15, 5, 3600, 5, 5, 5] {
         write(&mut detector, ttl, 2).await;
     }
-    detector.ended(Instant::now(), true);
+    time_out(&mut detector);
     assert!(detector.is_overloaded());
 }
 
@@ -85,7 +120,7 @@ async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
     for _ in 0..3 {
         write(&mut detector, 15, 6).await;
     }
-    detector.ended(Instant::now(), true);
+    time_out(&mut detector);
     assert!(detector.is_overloaded());
     for ttl in [15, 15, 60, 10].repeat(5) {
         write(&mut detector, ttl, 4).await;
@@ -97,7 +132,7 @@ async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
 async fn delays_that_do_no_harm_stop_acquisitions_for_one_minute_and_limit_them_for_two() {
     let mut detector = Detector::default();
     reply(&mut detector, &[6; 11], true).await;
-    detector.ended(Instant::now(), true);
+    time_out(&mut detector);
     // The queue drains, and grows again. That confirms the overload.
     reply(&mut detector, &[1, 1, 1, 1, 1, 1, 3], true).await;
     let mut limits = vec![];
