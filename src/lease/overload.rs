@@ -8,6 +8,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use tokio::time::Instant;
 
+use super::window::TARGET;
 use crate::{
     lock::Ttl,
     support::{log::emit, telemetry::LEASE},
@@ -37,7 +38,8 @@ enum Latency {
     /// Up to half a [`RENEWAL_INTERVAL`], which leaves room for the renewals of new locks.
     Quick,
     Slow,
-    /// Over 3/10 of the usual TTL, so that a renewal ends about when the next one is due. A refused write counts as late too.
+    /// Over 3/10 of the usual TTL, so that a renewal ends about when the next one is due. A write that is refused, or that
+    /// queues in the window, counts as late too.
     Late,
 }
 
@@ -121,7 +123,9 @@ impl Detector {
         self.ttls.truncate(255);
         self.ttls.push_front(ttl);
         let latency = match sent.elapsed() {
-            _ if due.elapsed() > IDLE && due.elapsed() > self.usual_ttl() * 3 / 10 => Latency::Late,
+            // With hundreds of locks, the window keeps writes quick until the server is full, so only the wait for it shows the queue.
+            _ if sent - due > TARGET => Latency::Late,
+            took if took > IDLE && took > self.usual_ttl() * 3 / 10 => Latency::Late,
             took if took > RENEWAL_INTERVAL / 2 => Latency::Slow,
             // A quick read or conflict says nothing about the latency of writes, which may have their own queue.
             _ if !has_written => return,

@@ -26,7 +26,7 @@ const SLOTS_MIN: usize = 16;
 const SLOTS_MAX: usize = 256;
 
 /// Kubernetes' own objective for the latency of a write. The window shrinks above it, and grows below it.
-const TARGET: Duration = Duration::from_secs(1);
+pub(super) const TARGET: Duration = Duration::from_secs(1);
 
 /// How many latencies are remembered.
 const SAMPLES: usize = 16;

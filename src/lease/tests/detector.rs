@@ -38,6 +38,20 @@ async fn a_queue_that_grows_until_no_reply_comes_is_an_overload() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn quick_renewals_that_queue_in_the_window_are_an_overload() {
+    for (waited, is_overload) in [(SECOND / 2, false), (SECOND * 2, true)] {
+        let mut detector = Detector::default();
+        for _ in 0..12 {
+            sleep(SECOND).await;
+            let sent = Instant::now() - SECOND;
+            detector.answered(sent - waited, sent, SECOND * 15, true);
+        }
+        time_out(&mut detector);
+        assert_eq!(detector.is_overloaded(), is_overload, "{waited:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_spike_is_no_overload_whether_the_server_was_quick_or_slow() {
     for usual in [0, 3] {
         let latencies = [&[usual; 10][..], &[7; 3]].concat();

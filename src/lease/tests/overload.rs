@@ -374,3 +374,18 @@ mod long {
         assert_eq!(cluster.stable(0), 40);
     }
 }
+
+mod nightly {
+    use super::*;
+
+    /// With so many streams, the queue forms in the window of each process, and the server's replies stay quick.
+    #[tokio::test(start_paused = true)]
+    async fn with_ten_times_the_streams_those_that_fit_keep_their_leaders() {
+        let cluster = Cluster::new(1000, 3);
+        cluster.run(Load::Healthy, 6).await;
+        cluster.run(Load::Queues(100), 300).await;
+        let stable = cluster.stable(120);
+        println!("{stable} stable");
+        assert!(stable >= 400);
+    }
+}
