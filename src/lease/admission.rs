@@ -112,6 +112,7 @@ impl Admission {
             call,
             ttl: ttl.as_duration(),
             due,
+            waited: due.elapsed(),
             // The caller's own timer may end the call a moment before its limit.
             times_out: (streams > FEW_STREAMS).then(|| due + limit * 9 / 10),
             slot,
@@ -166,6 +167,8 @@ pub(super) struct Permit {
     call: Call,
     ttl: Duration,
     due: Instant,
+    /// How long a renewal has waited in the window.
+    waited: Duration,
     /// A call that ends without an answer at or after this time counts as timed out. `None` if it must not count.
     times_out: Option<Instant>,
     slot: Slot,
@@ -175,16 +178,13 @@ impl Permit {
     /// Reports the latency of one answered request to the window and the detector.
     pub(super) fn answered(&mut self, sent: Instant, has_written: bool) {
         let admission = &self.admission;
-        let mut due = sent;
         let latency = sent.elapsed();
         if has_written && self.call == Call::Renewal {
             admission.window.written(&mut self.slot, latency);
-            // The window moves the queue from the server into this process, so the wait for a slot counts as latency too.
-            due = self.due;
         } else if has_written && self.call != Call::Release {
             admission.window.written(&mut None, latency);
         }
-        lock(&admission.detector).answered(due, sent, self.ttl, has_written);
+        lock(&admission.detector).answered(sent - self.waited, sent, self.ttl, has_written);
         admission.changed.notify_waiters();
     }
 
@@ -239,5 +239,24 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(begun.elapsed(), Duration::from_millis(6500));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_earlier_requests_of_a_renewal_do_not_make_its_write_late() {
+        let admission = Admission::new();
+        let left = Duration::from_secs(8);
+        let stream = StreamName::new("orders").unwrap();
+        let renewal = || admission.admit(Call::Renewal, &stream, Ttl::DEFAULT, None, left, 100);
+        for _ in 0..6 {
+            let mut permit = renewal().await.unwrap();
+            // A conflict and a read take this long.
+            tokio::time::sleep(left / 4).await;
+            permit.answered(Instant::now(), true);
+            permit.end(&Ok(()), false);
+        }
+        let unanswered = renewal().await.unwrap();
+        tokio::time::sleep(left).await;
+        drop(unanswered);
+        assert!(!admission.is_overloaded());
     }
 }
