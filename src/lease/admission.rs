@@ -79,9 +79,6 @@ impl Admission {
         mut limit: Duration,
         streams: usize,
     ) -> Result<Permit, LockError> {
-        if retry_at.is_some() {
-            log_wait(stream, "the API server has asked for a pause (Retry-After)");
-        }
         if call == Call::Renewal {
             // At `end`, the elector cancels this call to make its last attempt.
             let end = Instant::now() + limit.saturating_sub(ttl.last_reply_margin());
@@ -92,7 +89,7 @@ impl Admission {
             }
             limit = end.saturating_duration_since(Instant::now());
         } else {
-            wait_for_retry_after(retry_at, limit).await?;
+            wait_for_retry_after(stream, retry_at, limit).await?;
         }
         let asked = Instant::now();
         // A grant runs out while its renewal waits for a slot. The timeout of an acquisition starts only once it has a slot.
@@ -211,6 +208,7 @@ impl Drop for Permit {
 
 /// Sleeps until `retry_at`. Fails at once if that would take more than half of the call's timeout `limit`.
 pub(super) async fn wait_for_retry_after(
+    stream: &StreamName,
     retry_at: Option<Instant>,
     limit: Duration,
 ) -> Result<(), LockError> {
@@ -221,6 +219,7 @@ pub(super) async fn wait_for_retry_after(
             "the API server is busy, and has asked to wait for another {rest:.0?} (Retry-After)"
         )));
     }
+    log_wait(stream, "the API server has asked for a pause (Retry-After)");
     sleep_until(end).await;
     Ok(())
 }

@@ -375,7 +375,8 @@ impl LeaseLockService {
     }
 
     async fn read(&self, stream: &StreamState) -> Result<Option<LockState>, LockError> {
-        wait_for_retry_after(self.api.retry_after.end(&stream.lease), READ_TIMEOUT).await?;
+        let name = stream.known().stream().clone();
+        wait_for_retry_after(&name, self.api.retry_after.end(&stream.lease), READ_TIMEOUT).await?;
         let version = stream.known().version();
         let Some(lease) = self.api.get(&stream.lease, READ_TIMEOUT).await? else {
             self.learn_missing(stream, version);

@@ -81,7 +81,8 @@ impl LeaseLockService {
     ) -> Result<Option<FencingToken>, LockError> {
         let version = lock(&twin.seen).known.version();
         let deadline = self.clock.now() + limit;
-        wait_for_retry_after(self.api.retry_after.end(&twin.lease), limit).await?;
+        let stream = lock(&twin.seen).known.stream().clone();
+        wait_for_retry_after(&stream, self.api.retry_after.end(&twin.lease), limit).await?;
         let reply = match self.api.get(&twin.lease, deadline.since(self.clock.now())).await {
             // A Role may list only the Lease that its programs use.
             Err(error) if error.denial() == Some(StatusCode::FORBIDDEN) => None,

@@ -89,14 +89,13 @@ pub(super) async fn watch(
     };
     let namespace = client.default_namespace().to_owned();
     let client = obeying_retry_after(client);
-    let fields = name.map(|name| format!("metadata.name={name}"));
     let mut position = Position::default();
     let leases = api::leases(&namespace);
     let mut failures = 0;
     let mut last_logged = LastLogged::default();
     loop {
         let began = Instant::now();
-        let Err(error) = list_and_watch(&client, &leases, fields.clone(), &mut position, &on_update).await;
+        let Err(error) = list_and_watch(&client, &leases, name, &mut position, &on_update).await;
         let code = match &error {
             kube::Error::Api(status) => Some(status.code),
             _ => None,
@@ -146,10 +145,12 @@ pub(super) async fn watch(
 async fn list_and_watch(
     client: &Client,
     leases: &Request,
-    field_selector: Option<String>,
+    name: Option<&str>,
     Position { next_page, version }: &mut Position,
     on_update: &(impl Fn(Update) + Sync),
 ) -> kube::Result<Infallible> {
+    let field_selector = name.map(|name| format!("metadata.name={name}"));
+    let name = name.unwrap_or("*");
     while version.is_none() {
         let mut params = ListParams::default()
             .labels(LOCK_AND_NOTE_SELECTOR)
@@ -158,7 +159,7 @@ async fn list_and_watch(
         params.field_selector.clone_from(&field_selector);
         let request = leases.list(&params).map_err(kube::Error::BuildRequest)?;
         let list = within(REQUEST_TIMEOUT, client.request::<ObjectList<Lease>>(request));
-        let list = logged(Subject::Lease, "*", "LIST", list).await?;
+        let list = logged(Subject::Lease, name, "LIST", list).await?;
         *next_page = list.metadata.continue_.filter(|token| !token.is_empty());
         let is_last = next_page.is_none();
         *version = is_last.then(|| list.metadata.resource_version.unwrap_or_default());
@@ -179,7 +180,7 @@ async fn list_and_watch(
             .watch(&params, version.as_deref().unwrap_or_default())
             .map_err(kube::Error::BuildRequest)?;
         let events = within(REQUEST_TIMEOUT, client.request_events::<Lease>(request));
-        let mut events = std::pin::pin!(logged(Subject::Lease, "*", "WATCH", events).await?);
+        let mut events = std::pin::pin!(logged(Subject::Lease, name, "WATCH", events).await?);
         // An idle timeout leads to a new list. Just watching again would not help behind a proxy that buffers replies.
         while let Some(event) = within(IDLE_TIMEOUT, events.try_next()).await? {
             match event {
