@@ -104,10 +104,9 @@ impl Api {
 
     /// A read without hedges, and without a timeout.
     pub(super) async fn get_once(&self, name: &str) -> Reply {
-        match leases(&self.namespace).get(name, &GetParams::default()) {
-            Ok(request) => self.send_once(name, &request).await,
-            Err(error) => unknown(error.to_string()),
-        }
+        let request = leases(&self.namespace).get(name, &GetParams::default());
+        let request = request.map_err(|error| LockError::Unknown(error.to_string()))?;
+        self.send_once(name, &request).await
     }
 
     pub(super) async fn create(&self, lease: &Lease, limit: Duration) -> Reply {
@@ -166,8 +165,9 @@ impl Api {
                     // server.
                     Err(error) if !attempts.is_empty() => failure = Some(error),
                     reply => {
-                        self.hedge_won.store(!is_first, Relaxed);
-                        if reply.is_ok() && !is_first {
+                        let has_hedge_won = reply.is_ok() && !is_first;
+                        self.hedge_won.store(has_hedge_won, Relaxed);
+                        if has_hedge_won {
                             hedge.permit = None;
                         }
                         return reply;
@@ -197,14 +197,12 @@ impl Api {
                 Err(error) => Err(format!("the API server's reply was cut off: {error}")),
             }
         };
-        let (head, body) = match exchange.await {
-            Ok(reply) => reply,
-            Err(error) => {
-                log.end(&error);
-                return unknown(error);
-            }
-        };
-        log.end(head.status);
+        let reply = exchange.await;
+        match &reply {
+            Ok((head, _)) => log.end(head.status),
+            Err(error) => log.end(error),
+        }
+        let (head, body) = reply.map_err(LockError::Unknown)?;
         self.classify(method, name, head.status, server_time(&head.headers), &body)
     }
 
@@ -338,9 +336,7 @@ pub(crate) fn is_admission_error(message: &str) -> bool {
 
 fn unusable(status: StatusCode, body: &[u8]) -> Reply {
     let text: String = String::from_utf8_lossy(body).chars().take(200).collect();
-    unknown(format!("the API server answered {status}: {text}"))
-}
-
-fn unknown(problem: String) -> Reply {
-    Err(LockError::Unknown(problem))
+    Err(LockError::Unknown(format!(
+        "the API server answered {status}: {text}"
+    )))
 }
