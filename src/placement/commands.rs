@@ -144,7 +144,7 @@ impl Command {
             let stream = &self.stream;
             return Err(LockError::Unknown(format!(
                 "the leader of {stream} has stopped, but no replica has taken over, so the lock is free. That is normal after a job or a \
-                 plain lock. If {stream} is a service, start a replica"
+                 plain lock. If {stream} is a service, the logs of its replicas say why they wait. If none runs, start one"
             )));
         }
         moved.unwrap_or_else(|| {

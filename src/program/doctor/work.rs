@@ -48,8 +48,8 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
     let (state, why) = stream.state(now);
     let work = stream.work.as_deref();
     let text = format!("{}: {state}. {why}", stream.name);
-    let replica = stream.timeline.terms().find_map(|term| term.replica());
-    let replica = replica.unwrap_or("the last leader");
+    let last_leader = stream.timeline.terms().find_map(|term| term.replica());
+    let replica = last_leader.unwrap_or("the last leader");
     let left = stream
         .expires_at
         .and_then(|at| at.duration_since(now).try_into().ok());
@@ -75,6 +75,7 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
         State::Failing if stream.leader().is_some() => Fix(format!(
             "{text} Read the logs of its replicas. {replica} has the lock now"
         )),
+        State::Failing if last_leader.is_none() => Fix(format!("{text} Read the logs of its replicas")),
         State::Failing => Fix(format!(
             "{text} Read the logs of its replicas. The last leader was {replica}"
         )),
@@ -106,7 +107,7 @@ pub(super) fn check(stream: &ObservedStream, is_named: bool, now: Timestamp) -> 
                     )
                 });
             Fix(format!(
-                "{text} Find out why {replica} has gone, and start a replica{}",
+                "{text} Find out why {replica} has gone, and start a replica. If replicas run, their logs say why they wait{}",
                 retire.unwrap_or_default()
             ))
         }
@@ -172,6 +173,19 @@ mod tests {
                 }
             });
             assert_eq!(found, expected, "{now} {lease:?}");
+        }
+    }
+
+    #[test]
+    fn the_advice_names_the_last_leader_only_if_it_is_known() {
+        let lease = reporting(lease("", 1, 100), json!({"outcome": "failed", "failures": 3}));
+        let mut stream = stream(&lease, 110);
+        for is_known in [true, false] {
+            let Some(Fix(advice)) = check(&stream, false, second(110)) else {
+                panic!("a failing stream needs a fix");
+            };
+            assert_eq!(advice.contains("The last leader was"), is_known, "{advice}");
+            stream.timeline.past.clear();
         }
     }
 
