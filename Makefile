@@ -202,10 +202,9 @@ test-1.18 test-1.32:
 test-release:
 	@hack/test.sh release $(ARGS)
 
-# So many stories need an optimized library. In the profile `dev`, the dependencies are not compiled again.
+# The stories spend most of their time in the dependencies, so optimizing those too is quicker than running them as they are.
 test-recovery:
-	LEASEWARDEN_TEST_RECOVERIES=500 cargo test $(WORKSPACE) --config profile.dev.package.leasewarden.opt-level=1 --lib -- \
-	  --nocapture lease::tests::recovery::long::leaders_come_back_
+	LEASEWARDEN_TEST_RECOVERIES=500 cargo test --locked --release --lib -- --nocapture lease::tests::recovery::long::leaders_come_back_
 
 test-bare:
 	hack/bare.sh make demo test
