@@ -1,8 +1,8 @@
 //! How long a standby backs off before it races for a free lock.
 //!
-//! With many standbys, a random backoff avoids a thundering herd. With a few replicas that lead in rotation, it would starve the losers,
-//! because the last winner does not back off. So the backoff doubles after a lost race, and shrinks when this process wins or a recent
-//! holder leads again.
+//! With many standbys, a random backoff avoids a thundering herd. It doubles after a lost race, and shrinks after a win. That alone would
+//! starve the losers on a busy lock, so the replica that has waited longest does not back off. Waiting replicas see the same holders, and so
+//! they usually agree on which one that is.
 
 use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -13,39 +13,62 @@ use crate::lock::replica_name;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// How many leaders are remembered. If one of them leads again, few replicas seem to compete.
-const RECENT_LEADERS: usize = 3;
+/// How many leaders are remembered. This bounds memory if each holder has a new name.
+const LEADERS_MAX: usize = 128;
 
 #[derive(Default)]
 pub(super) struct Races {
     backoff: Duration,
     /// The hash of the latest holder's instance id.
     holder: u64,
-    /// The hashes of the last replicas that have led, the latest first.
-    replicas: [u64; RECENT_LEADERS],
+    /// The hashes of the replicas that have led, the least recent first.
+    leaders: Vec<u64>,
+    /// Whether the latest holder has led before. If so, any replica that has not led yet has waited longer.
+    is_repeat: bool,
 }
 
 impl Races {
-    /// Records `holder`, and returns the upper bound of the random backoff after its release.
-    pub(super) fn backoff_after(&mut self, holder: &str) -> Duration {
-        if !holder.is_empty() && self.holder != hash(holder) {
-            self.holder = hash(holder);
-            let replica = hash(replica_name(holder));
-            let earlier = self.replicas.iter().position(|&other| other == replica);
-            self.replicas[..=earlier.unwrap_or(RECENT_LEADERS - 1)].rotate_right(1);
-            self.replicas[0] = replica;
-            if earlier.is_some() {
-                self.shrink_backoff();
-            }
+    /// Records `holder`, and returns the upper bound of the random backoff of `standby` after that holder's release.
+    pub(super) fn backoff_after(&mut self, holder: &str, standby: &str) -> Duration {
+        self.record(holder);
+        let has_waited_longest = match self.position(hash(replica_name(standby))) {
+            Some(position) => position == 0,
+            None => self.is_repeat,
+        };
+        if has_waited_longest {
+            Duration::ZERO
+        } else {
+            self.backoff
         }
-        self.backoff
     }
 
-    pub(super) fn grow_backoff(&mut self) {
+    fn record(&mut self, holder: &str) {
+        if holder.is_empty() || self.holder == hash(holder) {
+            return;
+        }
+        self.holder = hash(holder);
+        let leader = hash(replica_name(holder));
+        let position = self.position(leader);
+        self.is_repeat = position.is_some();
+        // A replica that has missed its turn may be gone, and must not block the line. If it still waits, it now counts as new.
+        let has_overtaken = position.is_some_and(|position| position > 0);
+        self.leaders.retain(|&other| other != leader);
+        if has_overtaken || self.leaders.len() == LEADERS_MAX {
+            self.leaders.remove(0);
+        }
+        self.leaders.push(leader);
+    }
+
+    fn position(&self, replica: u64) -> Option<usize> {
+        self.leaders.iter().position(|&other| other == replica)
+    }
+
+    pub(super) fn lost(&mut self) {
         self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
     }
 
-    pub(super) fn shrink_backoff(&mut self) {
+    pub(super) fn won(&mut self, winner: &str) {
+        self.record(winner);
         self.backoff /= 4;
         // Even a millisecond loses most races against a standby that does not wait.
         if self.backoff < BACKOFF_MIN {
@@ -67,34 +90,54 @@ mod tests {
         InstanceId::unique(&format!("pod-{replica}")).unwrap().to_string()
     }
 
-    #[test]
-    fn replicas_that_take_turns_each_get_at_least_half_of_their_share() {
+    /// Lets these replicas want the lock without a break. Returns the turns of each, and the lost races.
+    fn compete(replicas: &mut [Races], turns: usize) -> (Vec<usize>, usize) {
         let mut random = fastrand::Rng::with_seed(1);
-        for count in [2, 3, 5, 30] {
-            let mut replicas: Vec<_> = (0..count).map(|_| (Races::default(), 0)).collect();
-            let mut holder = String::new();
-            for _ in 0..200 * count {
-                // Each learns of the release within 2 ms, and of the winner 10 ms after its write.
-                let writes: Vec<_> = replicas
-                    .iter_mut()
-                    .map(|(races, _)| {
-                        races.backoff_after(&holder).mul_f64(random.f64())
-                            + Duration::from_micros(random.u64(..2000))
-                    })
-                    .collect();
-                let winner = (0..count).min_by_key(|&index| writes[index]).unwrap();
-                holder = instance_of(winner);
-                for (index, (races, turns)) in replicas.iter_mut().enumerate() {
-                    if index == winner {
-                        races.shrink_backoff();
-                        *turns += 1;
-                    } else if writes[index] < writes[winner] + Duration::from_millis(10) {
-                        races.grow_backoff();
-                    }
+        let mut wins = vec![0; replicas.len()];
+        let mut conflicts = 0;
+        let standbys: Vec<_> = (0..replicas.len()).map(instance_of).collect();
+        let mut last = 0;
+        let mut holder = instance_of(last);
+        for _ in 0..turns {
+            // Each learns of the release within 2 ms, and of the winner 10 ms after its write.
+            let writes = replicas.iter_mut().enumerate().map(|(index, races)| {
+                // The next caller in the holder's own process does not wait, and so does not back off.
+                let backoff = if index == last {
+                    Duration::ZERO
+                } else {
+                    races.backoff_after(&holder, &standbys[index])
+                };
+                backoff.mul_f64(random.f64()) + Duration::from_micros(random.u64(..2000))
+            });
+            let writes: Vec<_> = writes.collect();
+            last = (0..writes.len()).min_by_key(|&index| writes[index]).unwrap();
+            holder = instance_of(last);
+            wins[last] += 1;
+            for (index, races) in replicas.iter_mut().enumerate() {
+                if index == last {
+                    races.won(&holder);
+                } else if writes[index] < writes[last] + Duration::from_millis(10) {
+                    races.lost();
+                    conflicts += 1;
                 }
             }
-            let turns: Vec<_> = replicas.iter().map(|(_, turns)| *turns).collect();
-            assert!(turns.iter().all(|&turns| turns >= 100), "{turns:?}");
+        }
+        (wins, conflicts)
+    }
+
+    #[test]
+    fn each_replica_gets_at_least_half_of_its_share_and_few_of_them_race() {
+        for count in [2, 3, 5, 30] {
+            let mut replicas: Vec<_> = (0..count).map(|_| Races::default()).collect();
+            // Then half of them leave.
+            for count in [count, count / 2] {
+                let (wins, conflicts) = compete(&mut replicas[..count], 100 * count);
+                assert!(wins.iter().all(|&wins| wins >= 50), "{wins:?}");
+                assert!(
+                    conflicts <= 100 * count * (3 + count / 10),
+                    "{count}: {conflicts}"
+                );
+            }
         }
     }
 
@@ -102,10 +145,10 @@ mod tests {
     fn renewals_and_ever_new_holders_do_not_shrink_the_backoff() {
         let mut races = Races::default();
         for (replica, millis) in [10, 20, 40, 80, 160, 320, 500, 500].into_iter().enumerate() {
-            races.grow_backoff();
+            races.lost();
             let holder = instance_of(replica);
             for seen in [&holder, &holder, ""] {
-                assert_eq!(races.backoff_after(seen).as_millis(), millis);
+                assert_eq!(races.backoff_after(seen, "standby").as_millis(), millis);
             }
         }
     }

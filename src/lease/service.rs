@@ -165,7 +165,7 @@ lock_service!(
         /// Checks the cached Lease first, so that a change before this call is not missed.
         ///
         /// After a release, a single standby writes at once. If there are many, a standby that has already lost a race for the lock first
-        /// waits for a random time, and writes nothing if another one was quicker.
+        /// waits for a random time, and writes nothing if another one was quicker. The one that has waited longest writes at once.
         async fn changed(&self, name: &StreamName, instance: &InstanceId, held: bool) {
             let stream = self.stream(name);
             if !held && let Some(error) = stream.known().held_by_deleted(self.clock.now(), self.clock.wall(), instance) {
@@ -192,7 +192,7 @@ lock_service!(
                 if due == Moment::NEVER {
                     changed.await; // a leader needs no timer here, and a timer needs memory
                 } else if due > self.clock.now() {
-                    backoff = stream.backoff();
+                    backoff = stream.backoff(instance);
                     tokio::select! {
                         () = changed => {}
                         () = self.clock.sleep_until(due) => {}
@@ -319,7 +319,7 @@ impl LeaseLockService {
                         continue;
                     }
                     if operation == Operation::Acquire && answer.is_ok() {
-                        stream.races().shrink_backoff();
+                        stream.races().won(own.id.as_str());
                     }
                     return answer;
                 }
@@ -363,7 +363,7 @@ impl LeaseLockService {
                 // Another contender or a hedge of this write was first. The next read shows which.
                 stream.known().mark_stale();
                 if operation == Operation::Acquire {
-                    stream.races().grow_backoff();
+                    stream.races().lost();
                 }
             }
         }

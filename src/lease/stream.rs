@@ -93,10 +93,10 @@ impl StreamState {
     }
 
     /// The upper bound of the random backoff after the current holder's release.
-    pub(super) fn backoff(&self) -> Duration {
+    pub(super) fn backoff(&self, standby: &InstanceId) -> Duration {
         let known = self.known();
         self.races()
-            .backoff_after(known.lease.as_ref().map_or("", Lease::holder))
+            .backoff_after(known.lease.as_ref().map_or("", Lease::holder), standby.as_str())
     }
 
     pub(super) fn races(&self) -> MutexGuard<'_, Races> {
