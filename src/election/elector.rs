@@ -62,6 +62,7 @@ pub struct LeaderElector {
     pub(super) tries_once: bool,
     /// Whether the work is known to end by itself, as a job or a plain lock does.
     pub(super) is_finite: bool,
+    pub(super) is_last_in_line: bool,
     pub(super) crash_takeover: bool,
     pub(super) watchdog: Option<Duration>,
     /// `None` stands for the TTL.
@@ -98,6 +99,7 @@ impl LeaderElector {
             store_timeout: Duration::MAX,
             tries_once: false,
             is_finite: false,
+            is_last_in_line: false,
             crash_takeover: false,
             watchdog: None,
             drain_timeout: None,
@@ -301,6 +303,12 @@ impl LeaderElector {
     /// finish.
     pub(crate) fn for_finite_work(mut self) -> Self {
         self.is_finite = true;
+        self
+    }
+
+    /// Gives other replicas a head start whenever a lock becomes free. This suits a process that will soon exit.
+    pub(crate) fn last_in_line(mut self) -> Self {
+        self.is_last_in_line = true;
         self
     }
 

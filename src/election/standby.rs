@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     instance::Instance,
-    queue::Waiter,
+    queue::{Waiter, YIELD},
     schedule::{clamp_backoff, last_try},
 };
 use crate::{
@@ -98,7 +98,7 @@ impl Instance {
     }
 
     /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
-    /// current holder, the head start of other replicas after a stall, and placement.
+    /// current holder, the head start of other replicas in a shutdown or after a stall, and placement.
     async fn wait_before_acquire(&self, waiter: &mut Waiter<'_>, seat: Option<&Seat>, has_asked: bool) {
         waiter
             .wait(
@@ -106,6 +106,13 @@ impl Instance {
                 self.elector.locks.changed(&self.stream, &self.id, false),
             )
             .await;
+        if self.elector.is_last_in_line && has_asked {
+            log_wait(
+                &self.stream,
+                "this process is stopping, so other replicas get a head start",
+            );
+            sleep(YIELD).await;
+        }
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
         if let Some(stall) = stall
             && self.clock().now() < stall.forget_at

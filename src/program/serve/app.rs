@@ -35,6 +35,8 @@ type Sessions = HashMap<(StreamName, String), Option<ClientWork>>;
 pub(super) struct App {
     pub(super) locks: Arc<dyn LockService>,
     pub(super) elector: LeaderElector,
+    /// Leads the services that begin during a shutdown. `elector` has left placement by then, and would miss a pause or a transfer.
+    pub(super) late_elector: LeaderElector,
     pub(super) held: Held,
     pub(super) sessions: Mutex<Sessions>,
     /// Whether all clients run on this machine.
@@ -47,8 +49,10 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn new(locks: Arc<dyn LockService>, is_local: bool) -> Self {
+        let elector = LeaderElector::new(locks.clone());
         Self {
-            elector: LeaderElector::new(locks.clone()).with_placement(),
+            elector: elector.clone().with_placement(),
+            late_elector: elector.with_placement().last_in_line(),
             held: Held::new(locks.clone()),
             locks,
             sessions: Mutex::default(),

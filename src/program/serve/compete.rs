@@ -30,7 +30,12 @@ impl App {
         options: Options,
         sender: &watch::Sender<Line>,
     ) -> Result<Leadership, Problem> {
-        let mut elector = self.elector.clone().ttl(options.ttl).min_hold(options.min_hold);
+        let elector = if self.shutdown.has_begun() && !options.kind.is_finite() {
+            &self.late_elector
+        } else {
+            &self.elector
+        };
+        let mut elector = elector.clone().ttl(options.ttl).min_hold(options.min_hold);
         let last_error = LastError::default();
         elector = elector.on_event_immediately(track_last_error(Arc::clone(&last_error)));
         if options.kind.is_finite() {

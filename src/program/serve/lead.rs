@@ -115,7 +115,8 @@ impl App {
     /// Leads until the client has closed its connection, which also closes `sender`, or until leadership is lost.
     async fn lead(&self, stream: &StreamName, options: Options, asked: Moment, sender: watch::Sender<Line>) {
         // A shutdown waits for `drain_guard` up to its drain timeout, and for `finite_work_guard` without a timeout.
-        let mut drain_guard = Some(self.shutdown.leads.token());
+        let mut drain_guard = Some(self.shutdown.track(options.kind));
+        let abandoned = self.shutdown.abandoned(options.kind);
         let leadership = match self.compete(stream, options, &sender).await {
             Ok(leadership) => leadership,
             Err(problem) => {
@@ -149,7 +150,7 @@ impl App {
             }
             // The client has gone, so a shutdown must no longer wait for it without a timeout.
             drop(finite_work_guard.take());
-            if self.shutdown.abandoned(options.kind).is_cancelled() {
+            if abandoned.is_cancelled() {
                 drop(drain_guard.take());
             }
             self.locks.clock().sleep_until(promised).await;
@@ -189,6 +190,7 @@ impl App {
         // With a watchdog, a drain may take as long as it shows progress.
         let has_stop_deadline = options.kind == Kind::Service && options.watchdog.is_none();
         let (_work_guard, asked_to_stop) = self.shutdown.begin_work(options);
+        let abandoned = self.shutdown.abandoned(options.kind);
         let mut asked_to_stop = Box::pin(asked_to_stop.fuse());
         let mut promised = Moment::ORIGIN;
         let ending = loop {
@@ -229,7 +231,7 @@ impl App {
                     sender.send_replace(Line::Ended(Problem::new(StatusCode::CONFLICT, Code::Moved, text)));
                     break Some(Ending::failed("did not stop within a TTL, for a move or a pause"));
                 }
-                () = self.shutdown.abandoned(options.kind).cancelled() => {
+                () = abandoned.cancelled() => {
                     let text = format!("the server is shutting down, and no longer waits for the work on {stream}");
                     sender.send_replace(Line::Ended(Problem::unavailable(Code::Stopping, text)));
                     break Some(Ending::failed("did not stop before its server"));

@@ -11,7 +11,6 @@ use super::{
     app::App,
     held::{Activity, ClientTerm, Grant},
     json::{Json, StreamPath},
-    kind::Kind,
     problem::{Code, Problem},
     work::{Reports, WorkOutcome},
 };
@@ -148,8 +147,10 @@ pub(super) async fn acquire(
     reports: Reports,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    // A shutdown waits for this client only as long as for a service, so the same admission rule applies.
-    app.shutdown.admit(Kind::Service)?;
+    // This client may begin a migration. A shutdown could neither ask it to stop, nor would it wait for its end.
+    if app.shutdown.has_begun() {
+        return Err(Problem::stopping());
+    }
     app.claim(Operation::Acquire, &stream, claim, reports).await
 }
 

@@ -24,9 +24,9 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
     guard.register(&mut registry);
     registry.register_collector(Box::new(app.held.clone()));
     registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
-    let stop = app.shutdown.requested.clone();
+    let probed = Arc::clone(app);
     let state = move || {
-        if stop.is_cancelled() {
+        if probed.shutdown.has_begun() {
             Err("stopping".to_owned())
         } else {
             Ok("serving")

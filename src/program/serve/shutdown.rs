@@ -1,6 +1,6 @@
 //! Decides what a stopping server waits for, and which locks it still grants meanwhile.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::OnceLock, time::Duration};
 
 use futures_util::FutureExt;
 use tokio::{
@@ -22,24 +22,53 @@ pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 /// After this time, a shutdown starts to log the job or plain lock that it waits for.
 const FIRST_REMINDER: Duration = Duration::from_secs(1);
 
+/// The clients that a shutdown asks to stop together, and then waits for.
+#[derive(Default)]
+struct Drain {
+    requested: CancellationToken,
+    /// Tracks each `/lead` request until its lock is released. A drain waits for these for at most [`DRAIN_TIMEOUT`].
+    leads: TaskTracker,
+    services_abandoned: CancellationToken,
+}
+
 #[derive(Default)]
 pub(super) struct Shutdown {
-    pub(super) requested: CancellationToken,
-    /// Tracks each `/lead` request until its lock is released. A shutdown waits for these for at most [`DRAIN_TIMEOUT`].
-    pub(super) leads: TaskTracker,
-    /// Also tracks each job and plain lock that has begun. A shutdown waits for these without a timeout.
+    /// Begins with the signal.
+    first: Drain,
+    /// Set if a job or a plain lock outlasts the first drain. Services may then lead until that work ends, because their clients
+    /// may have no other server.
+    second: OnceLock<Drain>,
+    /// Tracks each job and plain lock that has begun. A shutdown waits for these without a timeout.
     pub(super) finite_leads: TaskTracker,
     /// Tracks the running jobs and plain locks that began before the signal.
     early_work: TaskTracker,
-    services_abandoned: CancellationToken,
+    /// Tracks those that began later, unless they are nested. A service could take nested locks without end.
+    late_work: TaskTracker,
     finite_abandoned: CancellationToken,
 }
 
 impl Shutdown {
-    /// Cancelled when the server no longer waits for work of this kind.
+    pub(super) fn has_begun(&self) -> bool {
+        self.first.requested.is_cancelled()
+    }
+
+    /// The drain that will stop work of this kind, if that work begins now.
+    fn drain_of(&self, kind: Kind) -> &Drain {
+        match (kind, self.second.get()) {
+            (Kind::Service, Some(second)) => second,
+            _ => &self.first,
+        }
+    }
+
+    /// Registers a `/lead` request. Keep the token until its lock is released.
+    pub(super) fn track(&self, kind: Kind) -> TaskTrackerToken {
+        self.drain_of(kind).leads.token()
+    }
+
+    /// Cancelled when the server no longer waits for work of this kind that begins now.
     pub(super) fn abandoned(&self, kind: Kind) -> &CancellationToken {
         match kind {
-            Kind::Service => &self.services_abandoned,
+            Kind::Service => &self.drain_of(kind).services_abandoned,
             Kind::Finite | Kind::Nested => &self.finite_abandoned,
         }
     }
@@ -47,7 +76,7 @@ impl Shutdown {
     /// Completes when the server grants no more locks of this kind.
     pub(super) async fn admission_closed(&self, kind: Kind) {
         match kind {
-            Kind::Service => self.requested.cancelled().await,
+            Kind::Service => self.drain_of(kind).requested.cancelled().await,
             // Running work may need this lock to finish: a client cannot mark a lock as nested from another thread or process. So
             // keep granting while work from before the signal runs. If later work counted too, a steady flow of locks would keep
             // the server from ever stopping.
@@ -69,11 +98,11 @@ impl Shutdown {
         &self,
         options: Options,
     ) -> (Option<TaskTrackerToken>, impl Future<Output = ()>) {
-        let is_finite = options.kind.is_finite();
-        let is_late = is_finite && self.requested.is_cancelled();
+        let requested = &self.drain_of(options.kind).requested;
+        let is_late = options.kind.is_finite() && self.has_begun();
         let asked_to_stop = async move {
             if !is_late {
-                self.requested.cancelled().await;
+                requested.cancelled().await;
             } else if options.min_hold.is_zero() {
                 // The lock was granted during the shutdown. Delay the stop request, because a client does not begin work that is
                 // already asked to stop.
@@ -83,10 +112,10 @@ impl Shutdown {
                 pending::<()>().await;
             }
         };
-        let token = if is_finite && !is_late {
-            Some(self.early_work.token())
-        } else {
-            None
+        let token = match (options.kind, is_late) {
+            (Kind::Finite | Kind::Nested, false) => Some(self.early_work.token()),
+            (Kind::Finite, true) => Some(self.late_work.token()),
+            (Kind::Service, _) | (Kind::Nested, true) => None,
         };
         (token, asked_to_stop)
     }
@@ -113,27 +142,41 @@ impl App {
             pending::<()>().await;
         };
         select! {
-            () = self.drain() => {}
+            () = self.end_all_work() => {}
             () = abandon => {}
         }
         shutdown.finite_abandoned.cancel();
         self.sessions().is_empty() && self.held.now().is_empty()
     }
 
-    async fn drain(&self) {
+    async fn end_all_work(&self) {
         let shutdown = &self.shutdown;
         self.elector.leave(STEP_TIMEOUT).await;
-        shutdown.requested.cancel();
         shutdown.early_work.close();
-        shutdown.leads.close();
+        shutdown.late_work.close();
         shutdown.finite_leads.close();
+        self.drain(&shutdown.first).await;
+        if !(shutdown.early_work.is_empty() && shutdown.late_work.is_empty()) {
+            let second = shutdown.second.get_or_init(Drain::default);
+            emit(
+                || tracing::info!(target: targets::SERVE, "services can lead again, until the running jobs and plain locks have ended"),
+            );
+            shutdown.early_work.wait().await;
+            shutdown.late_work.wait().await;
+            self.drain(second).await;
+        }
+        shutdown.finite_leads.wait().await;
+    }
+
+    async fn drain(&self, drain: &Drain) {
+        drain.requested.cancel();
+        drain.leads.close();
         let released = async {
-            shutdown.leads.wait().await;
+            drain.leads.wait().await;
             self.held.all_released().await;
         };
         let _ = timeout(DRAIN_TIMEOUT, released).await;
-        shutdown.services_abandoned.cancel();
-        shutdown.finite_leads.wait().await;
+        drain.services_abandoned.cancel();
     }
 
     fn log_finite_work(&self) {
@@ -147,7 +190,7 @@ impl App {
             emit(move || {
                 tracing::info!(
                     target: targets::SERVE, %stream, others,
-                    "waiting for the job or plain lock {stream} to end. No service can lead through this server meanwhile. A second signal ends this wait, but the work may then run twice"
+                    "waiting for the job or plain lock {stream} to end. A second signal ends this wait, but the work may then run twice"
                 );
             });
         }

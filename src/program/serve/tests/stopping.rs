@@ -20,15 +20,135 @@ async fn a_service_beside_a_job_is_replaced_while_the_server_waits_for_the_job()
             let run = service.work(600.0, Ignores).await;
             assert_eq!(run.heard, "stopping, ended: stopping");
             assert_took(began, 21.0);
-            let refusal = server.ask("orders", Work::Service, json!({})).await.next().await;
-            assert_eq!(refusal["code"], "stopping");
             Server::new(store).hold("orders", Work::Service).await;
             assert_took(run.promised, 0.0);
         };
-        let (run, (_, has_released), ()) = join!(job.work(80.0, Ignores), server.terminate(1.0), takeover);
+        let refusal = async {
+            sleep(secs(20.0)).await;
+            let line = server.ask("orders", Work::Service, json!({})).await.next().await;
+            assert_eq!(line["code"], "stopping");
+        };
+        let (run, (_, has_released), (), ()) =
+            join!(job.work(80.0, Ignores), server.terminate(1.0), takeover, refusal);
         assert!(run.heard == "stopping, finished" && has_released);
         assert_took(began, 80.0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_without_another_server_leads_again_until_a_long_job_ends() {
+    for (is_local, manner, heard) in [
+        (true, Obeys, "stopping, stopped"),
+        (false, Obeys, "stopping, stopped"),
+        (true, Ignores, "stopping, ended: stopping"),
+    ] {
+        let server = Server::for_clients(Store::new(), is_local);
+        let service = server.hold("orders", Work::Service).await;
+        let job = server.hold("report", Work::Job).await;
+        let began = Instant::now();
+        let again = async {
+            service.work(600.0, Obeys).await;
+            sleep_until(began + secs(21.1)).await;
+            server
+                .hold("orders", Work::Service)
+                .await
+                .work(600.0, manner)
+                .await
+        };
+        let (service, job, (exit, has_released)) =
+            join!(again, job.work(300.0, Ignores), server.terminate(1.0));
+        assert_eq!(job.heard, "stopping, finished");
+        assert_eq!(service.heard, heard);
+        let drain = if manner == Obeys { 0 } else { 20 };
+        assert_eq!((service.ended - job.ended).as_secs(), drain);
+        let free = if is_local { service.ended } else { service.promised };
+        assert!((free..free + secs(0.5)).contains(&exit));
+        assert_eq!(has_released, manner == Obeys);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_waits_for_a_job_leaves_a_service_to_other_servers_and_refuses_adapters() {
+    let store = Store::new();
+    let [stopping, healthy] = [(); 2].map(|()| Server::new(store.clone()));
+    let job = stopping.hold("report", Work::Job).await;
+    let mut leader = healthy.hold("orders", Work::Service).await;
+    let handovers = async {
+        sleep(secs(30.0)).await;
+        let mut adapter = stopping.post("acquire", json!({"instance": "migration"})).await;
+        assert_eq!(adapter.next().await["code"], "stopping");
+        let _standby = stopping.ask("orders", Work::Service, json!({})).await;
+        for _ in 0..10 {
+            let other = Server::new(store.clone());
+            let next = timeout(secs(6.0), other.hold("orders", Work::Service));
+            leader = join!(leader.work(5.0, Obeys), next).1.unwrap();
+        }
+    };
+    join!(handovers, job.work(300.0, Ignores), stopping.terminate(1.0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_second_signal_a_service_that_leads_again_can_finish() {
+    let server = Server::new(Store::new());
+    let job = server.hold("report", Work::Job).await;
+    let began = Instant::now();
+    let again = async {
+        sleep(secs(30.0)).await;
+        server
+            .hold("orders", Work::Service)
+            .await
+            .work(15.0, Ignores)
+            .await
+    };
+    let stop = server.app.shut_down(sleep(secs(40.0)));
+    let (service, job, has_released) = join!(again, job.work(80.0, Ignores), stop);
+    assert_took(began, 45.0);
+    assert_eq!(service.heard, "stopping, finished");
+    assert!(job.heard == "stopping, ended: stopping" && !has_released);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_leads_again_obeys_a_pause() {
+    let locks = seeded_locks();
+    let server = Server::new(locks.clone());
+    let job = server.hold("report", Work::Job).await;
+    let again = async {
+        sleep(secs(30.0)).await;
+        let service = server.hold("orders", Work::Service).await;
+        let paused = pause(locks);
+        assert_eq!(service.work(10.0, Obeys).await.heard, "stopping, stopped");
+        paused.await.unwrap()
+    };
+    let (paused, job, _) = join!(again, job.work(300.0, Ignores), server.terminate(1.0));
+    assert!(paused < job.ended);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_leads_again_beside_a_late_job_but_its_own_locks_do_not_delay_the_stop() {
+    let server = Server::new(Store::new());
+    let first = server.hold("schema", Work::Lock).await;
+    let began = Instant::now();
+    let late = async {
+        sleep(secs(2.0)).await;
+        server.hold("report", Work::Job).await.work(80.0, Obeys).await
+    };
+    let again = async {
+        sleep(secs(30.0)).await;
+        let service = server.hold("orders", Work::Service).await;
+        let overlapping_locks = async {
+            let mut held = server.hold("inner-0", Work::Nested).await;
+            for number in 1.. {
+                sleep(secs(1.0)).await;
+                let next = server.hold(&format!("inner-{number}"), Work::Nested).await;
+                drop(std::mem::replace(&mut held, next));
+            }
+        };
+        service.work_until(overlapping_locks, Obeys).await
+    };
+    let (service, _, _, (_, has_released)) =
+        join!(again, late, first.work(3.0, Ignores), server.terminate(1.0));
+    assert!(service.heard == "stopping, stopped" && has_released);
+    assert_took(began, 82.0);
 }
 
 #[tokio::test(start_paused = true)]
