@@ -7,6 +7,7 @@
 /** @import { Options } from "./options.js" */
 /** @import { Kind } from "./server.js" */
 const { Leadership } = require("./leadership.js");
+const { isServiceFinishing, noteService } = require("./nesting.js");
 const { checkOptions } = require("./options.js");
 const { Reports } = require("./reports.js");
 const { LockError, Server } = require("./server.js");
@@ -34,7 +35,7 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
   let reported;
   for (;;) {
     signal?.throwIfAborted();
-    const server = new Server(url, stream, kind);
+    const server = new Server(url, stream, kind === "lock" && isServiceFinishing() ? "nested" : kind);
     const connection = new AbortController();
     const close = () => connection.abort();
     const silence = setTimeout(() => connection.abort(new Error("the server does not answer, or the event loop was blocked")), SILENCE_MS);
@@ -61,6 +62,7 @@ async function compete(stream, { ttlMs, url, signal, watchdogMs, waitMs, minHold
         ignoreSignal();
         const reports = new Reports(url, stream, term);
         const leadership = new Leadership(stream, term, terms, connection, reports, signal, kind);
+        if (!kind) noteService(leadership);
         await reports.begin(leadership.remaining());
         if (leadership.isUndisturbed()) return leadership;
         await leadership.finish("unknown");

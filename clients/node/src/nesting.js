@@ -1,4 +1,4 @@
-// Tells whether a call is inside a job or a plain lock. A stopping server waits for that work, so it must still grant the inner lock.
+// Tells whether a call is inside other work. A stopping server waits for that work, so it must still grant the inner lock.
 
 "use strict";
 
@@ -29,4 +29,16 @@ const tracked = (work) => async (leadership) => {
   }
 };
 
-module.exports = { isNested, tracked };
+/** Tracking a service would slow down every promise for good. @type {Set<api.Leadership>} */
+const services = new Set();
+
+/** @param {api.Leadership} leadership */
+function noteService(leadership) {
+  services.add(leadership);
+  leadership.lost.addEventListener("abort", () => services.delete(leadership));
+}
+
+/** @returns {boolean} whether a service was asked to stop, and still runs. Any lock may then be one that it needs to finish */
+const isServiceFinishing = () => [...services].some((service) => service.stopping.aborted);
+
+module.exports = { isNested, isServiceFinishing, noteService, tracked };

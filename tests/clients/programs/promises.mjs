@@ -155,6 +155,15 @@ const promises = {
     assert.equal(await ask(stream, "kinds"), "lock,none,job,lock,nested,lock,");
   },
 
+  async a_lock_counts_as_nested_while_a_service_finishes(stream) {
+    await leadOnce(stream, async ({ stopping }) => {
+      await ask(stream, "stop").then(() => aborted(stopping));
+      await withLock(`${stream}2`, () => {});
+    });
+    await leadOnce(stream, () => withLock(`${stream}2`, () => {}));
+    assert.equal(await ask(`${stream}2`, "kinds"), "nested,lock,");
+  },
+
   async a_stop_that_the_work_cannot_have_seen_is_excused_except_for_a_service(stream) {
     await withLock(stream, (leadership) => stopUnseen(stream, leadership));
     await leadOnce(stream, (leadership) => stopUnseen(stream, leadership));
