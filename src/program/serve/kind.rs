@@ -9,8 +9,10 @@ pub(super) enum Kind {
     /// Work that runs until it is asked to stop. If it ignores that request, it loses its lock.
     #[default]
     Service,
-    /// A job or a plain lock. It ends by itself and may never check its leadership, so it keeps its lock while it is connected.
-    Finite,
+    /// Work that ends by itself and may never check its leadership, so it keeps its lock while it is connected.
+    Job,
+    /// Code under a plain lock. It keeps its lock as a job does.
+    Lock,
     /// A job or a plain lock inside other work of the client. The outer work cannot finish without it, so a shutdown still grants
     /// it.
     Nested,
@@ -20,8 +22,8 @@ impl Kind {
     pub(super) const HEADER: &str = "Leasewarden-Kind";
     pub(super) const VALUES: [(&str, Self); 4] = [
         ("service", Self::Service),
-        ("job", Self::Finite),
-        ("lock", Self::Finite),
+        ("job", Self::Job),
+        ("lock", Self::Lock),
         ("nested", Self::Nested),
     ];
 

@@ -44,11 +44,7 @@ impl Options {
         let min_hold = time("min_hold_ms", lead.min_hold_ms.as_ref(), "have no minimum hold")?;
         let wait = time("wait_ms", lead.wait_ms.as_ref(), "wait without a limit")?;
         // If the client sends no kind, infer it from the wait. A minimum hold is no hint, because a service can have one too.
-        let guess = if wait.is_some() {
-            Kind::Finite
-        } else {
-            Kind::Service
-        };
+        let guess = if wait.is_some() { Kind::Job } else { Kind::Service };
         Ok(Self {
             ttl: ttl(lead.ttl_ms)?,
             watchdog: watchdog.map(check_watchdog).transpose()?,

@@ -42,8 +42,8 @@ pub(super) struct Shutdown {
     pub(super) finite_leads: TaskTracker,
     /// Tracks the running jobs and plain locks that began before the signal.
     early_work: TaskTracker,
-    /// Tracks those that began later, unless they are nested. A service could take nested locks without end.
-    late_work: TaskTracker,
+    /// Tracks the running jobs that began after the signal. No more begin once `early_work` has ended.
+    late_jobs: TaskTracker,
     finite_abandoned: CancellationToken,
 }
 
@@ -69,7 +69,7 @@ impl Shutdown {
     pub(super) fn abandoned(&self, kind: Kind) -> &CancellationToken {
         match kind {
             Kind::Service => &self.drain_of(kind).services_abandoned,
-            Kind::Finite | Kind::Nested => &self.finite_abandoned,
+            Kind::Job | Kind::Lock | Kind::Nested => &self.finite_abandoned,
         }
     }
 
@@ -77,12 +77,17 @@ impl Shutdown {
     pub(super) async fn admission_closed(&self, kind: Kind) {
         match kind {
             Kind::Service => self.drain_of(kind).requested.cancelled().await,
-            // Running work may need this lock to finish: a client cannot mark a lock as nested from another thread or process. So
-            // keep granting while work from before the signal runs. If later work counted too, a steady flow of locks would keep
-            // the server from ever stopping.
-            Kind::Finite => self.early_work.wait().await,
+            // Running work may need these to finish: a client cannot mark them as nested from another thread or process. Late
+            // work never keeps its own kind open, or a steady flow of it would keep the server from ever stopping.
+            Kind::Job => self.early_work.wait().await,
+            Kind::Lock => self.long_work_ended().await,
             Kind::Nested => self.finite_abandoned.cancelled().await,
         }
+    }
+
+    async fn long_work_ended(&self) {
+        self.early_work.wait().await;
+        self.late_jobs.wait().await;
     }
 
     pub(super) fn admit(&self, kind: Kind) -> Result<(), Problem> {
@@ -113,9 +118,9 @@ impl Shutdown {
             }
         };
         let token = match (options.kind, is_late) {
-            (Kind::Finite | Kind::Nested, false) => Some(self.early_work.token()),
-            (Kind::Finite, true) => Some(self.late_work.token()),
-            (Kind::Service, _) | (Kind::Nested, true) => None,
+            (Kind::Job | Kind::Lock | Kind::Nested, false) => Some(self.early_work.token()),
+            (Kind::Job, true) => Some(self.late_jobs.token()),
+            (Kind::Service, _) | (Kind::Lock | Kind::Nested, true) => None,
         };
         (token, asked_to_stop)
     }
@@ -153,16 +158,15 @@ impl App {
         let shutdown = &self.shutdown;
         self.elector.leave(STEP_TIMEOUT).await;
         shutdown.early_work.close();
-        shutdown.late_work.close();
+        shutdown.late_jobs.close();
         shutdown.finite_leads.close();
         self.drain(&shutdown.first).await;
-        if !(shutdown.early_work.is_empty() && shutdown.late_work.is_empty()) {
+        if shutdown.long_work_ended().now_or_never().is_none() {
             let second = shutdown.second.get_or_init(Drain::default);
             emit(
                 || tracing::info!(target: targets::SERVE, "services can lead again, until the running jobs and plain locks have ended"),
             );
-            shutdown.early_work.wait().await;
-            shutdown.late_work.wait().await;
+            shutdown.long_work_ended().await;
             self.drain(second).await;
         }
         shutdown.finite_leads.wait().await;

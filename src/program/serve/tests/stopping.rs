@@ -176,6 +176,30 @@ async fn work_that_is_finishing_gets_its_inner_locks_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_that_begins_during_the_stop_gets_a_lock_from_another_thread_but_no_further_job_begins() {
+    let server = Server::new(Store::new());
+    let first = server.hold("orders", Work::Lock).await;
+    let began = Instant::now();
+    let in_pool = async {
+        sleep(secs(10.0)).await;
+        let refusal = server.try_hold("next", Work::Job, json!({})).await;
+        assert_eq!(refusal.err().unwrap()["code"], "stopping");
+        server.hold("inner", Work::Lock).await.work(1.0, Obeys).await;
+    };
+    let late = async {
+        sleep(secs(2.0)).await;
+        server
+            .hold("report", Work::Job)
+            .await
+            .work_until(in_pool, Obeys)
+            .await
+    };
+    let (_, run, (_, has_released)) = join!(first.work(3.0, Ignores), late, server.terminate(1.0));
+    assert!(run.heard == "finished" && has_released);
+    assert_took(began, 13.0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_only_waits_does_not_delay_the_stop() {
     let store = Store::new();
     let _elsewhere = store.elector(15).lead("schema").await.unwrap();
