@@ -1,5 +1,6 @@
 //! The whole Lease service on paused time, also with an elector on top.
 
+mod caller;
 mod connections;
 mod detector;
 mod exact_names;

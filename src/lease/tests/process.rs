@@ -57,6 +57,12 @@ pub(super) struct Sent {
     pub(super) at: Instant,
 }
 
+impl Sent {
+    pub(super) fn is_write(self) -> bool {
+        matches!(self.verb, "create" | "update")
+    }
+}
+
 type Faults = Box<dyn FnMut(Sent) -> Option<Fault> + Send>;
 
 #[derive(Default)]

@@ -16,8 +16,8 @@ const QUICK_ENOUGH: Duration = Duration::from_secs(30);
 const NEVER_LONGER: Duration = Duration::from_secs(180);
 const TTL: Duration = Duration::from_secs(15);
 
-/// Returns how many recoveries were quick enough, and have run all their jobs. Prints the stories of the others.
-fn quick_recoveries(what: &str, seeds: Range<u64>, story: fn(u64) -> Story) -> usize {
+/// Plays the story of each seed, on two threads.
+fn play_all(seeds: Range<u64>, story: fn(u64) -> Story) -> Vec<(u64, Recovery)> {
     let recover = |seed| {
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -27,12 +27,16 @@ fn quick_recoveries(what: &str, seeds: Range<u64>, story: fn(u64) -> Story) -> u
     };
     let half =
         |first| -> Vec<(u64, Recovery)> { seeds.clone().skip(first).step_by(2).map(recover).collect() };
-    let mut all = thread::scope(|scope| {
+    thread::scope(|scope| {
         let other = scope.spawn(|| half(1));
         let mut own = half(0);
         own.extend(other.join().unwrap());
         own
-    });
+    })
+}
+
+/// Returns how many recoveries were quick enough, and have run all their jobs. Prints the stories of the others.
+fn quick_recoveries(what: &str, all: &mut [(u64, Recovery)]) -> usize {
     all.sort_by_key(|(_, recovery)| recovery.took);
     let (quick, slow): (Vec<_>, Vec<_>) = all
         .iter()
@@ -126,45 +130,91 @@ async fn if_requests_always_take_three_seconds_a_spike_holds_nothing_back() {
 }
 
 /// A minute of slow requests, which no quick second follows.
-fn slow_spell(streams: usize, latency: Duration) -> Story {
-    let mut story = story(streams, 2, Kind::SlowSpell, 60, latency);
+fn slow_disk(streams: usize, latency: Duration) -> Story {
+    let mut story = story(streams, 2, Kind::SlowDisk, 60, latency);
     story.outages[0].quick = Duration::ZERO;
     story
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_spell_that_looks_like_an_overload_is_soon_forgotten() {
-    recovers_within(QUICK_ENOUGH * 3 / 2, slow_spell(40, SECOND * 2)).await;
+async fn a_slow_disk_that_looks_like_an_overload_is_soon_forgotten() {
+    recovers_within(QUICK_ENOUGH * 3 / 2, slow_disk(40, SECOND * 2)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_spell_holds_nothing_back_in_a_process_with_few_streams() {
-    recovers_within(QUICK_ENOUGH, slow_spell(16, SECOND * 3)).await;
+async fn a_slow_disk_holds_nothing_back_in_a_process_with_few_streams() {
+    recovers_within(QUICK_ENOUGH, slow_disk(16, SECOND * 3)).await;
 }
 
 mod long {
     use super::*;
 
     /// A few stories show that none takes over three minutes. `make test-recovery` plays enough of them to count the quick ones.
+    fn count() -> u64 {
+        env::var("LEASEWARDEN_TEST_RECOVERIES").map_or(4, |count| count.parse().unwrap())
+    }
+
+    fn check(what: &str, seeds: Range<u64>, percent: usize, story: fn(u64) -> Story) -> Vec<(u64, Recovery)> {
+        let mut all = play_all(seeds, story);
+        let (quick, count) = (quick_recoveries(what, &mut all), all.len());
+        assert!(
+            count < 100 || quick * 100 >= count * percent,
+            "{quick} of {count}"
+        );
+        all
+    }
+
     #[test]
     fn leaders_come_back_after_random_outages() {
-        let count = env::var("LEASEWARDEN_TEST_RECOVERIES").map_or(4, |count| count.parse().unwrap());
-        let check = |what, seeds: Range<u64>, percent, story: fn(u64) -> Story| {
-            let count = seeds.end - seeds.start;
-            let quick = quick_recoveries(what, seeds, story) as u64;
-            assert!(
-                count < 100 || quick * 100 >= count * percent,
-                "{quick} of {count}"
-            );
-        };
+        let count = count();
         check("requests of up to 2 s", 0..count, 97, |seed| {
             Story::random(seed, SECOND * 2)
         });
         check("up to 4 s", count..count * 2, 90, |seed| {
             Story::random(seed, SECOND * 4)
         });
-        check("up to 2 s, with a slow spell", 0..count.div_ceil(5), 90, |seed| {
-            Story::with_slow_spell(seed, SECOND * 2)
+        check("up to 2 s, with a slow disk", 0..count.div_ceil(5), 90, |seed| {
+            Story::with_slow_disk(seed, SECOND * 2)
+        });
+    }
+
+    #[test]
+    fn leaders_come_back_after_a_dead_webhook_and_all_callers_get_their_locks_meanwhile() {
+        let all = check(
+            "up to 2 s, after a dead webhook",
+            0..count().div_ceil(5),
+            90,
+            |seed| Story::with_long_fault(seed, Kind::DeadWebhook),
+        );
+        for (seed, recovery) in all {
+            assert!(recovery.callers.len() >= 9);
+            let skipped = recovery.callers.iter().find(|(_, result)| result.is_err());
+            assert!(skipped.is_none(), "seed {seed}: {skipped:?}");
+        }
+    }
+
+    #[test]
+    fn leaders_come_back_after_erratic_writes_and_the_detector_costs_little_meanwhile() {
+        let seeds = 0..count().div_ceil(5).max(8);
+        let with = check(
+            "up to 2 s, after erratic writes",
+            seeds.clone(),
+            90,
+            Story::with_erratic_writes,
+        );
+        let without = play_all(seeds, |seed| Story {
+            lacks_detector: true,
+            ..Story::with_erratic_writes(seed)
+        });
+        let compare = |what: &str, figure: fn(&Recovery) -> usize| {
+            let [with, without] =
+                [&with, &without].map(|all| all.iter().map(|(_, it)| figure(it)).sum::<usize>());
+            println!("{what}: {with} with the detector, {without} without");
+            assert!(with * 10 >= without * 9, "{what}");
+        };
+        compare("seconds with a leader", |it| it.led_seconds);
+        compare("callers that got their locks", |it| {
+            it.callers.iter().filter(|(_, result)| result.is_ok()).count()
         });
     }
 }

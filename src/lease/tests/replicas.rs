@@ -15,11 +15,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    caller::Caller,
     process::{Fault, Process, SECOND},
     server::Server,
     story::Story,
 };
-use crate::{LeaderElector, Leadership, LockError, Ttl, support::mutex::lock};
+use crate::{
+    LeaderElector, Leadership, LeaseLockService, LockError, Ttl, lease::overload::Detector,
+    support::mutex::lock,
+};
 
 /// A stream has recovered once it has kept a leader for this long. After a shorter leadership, its wait goes on.
 const KEPT: Duration = Duration::from_secs(15);
@@ -31,7 +35,11 @@ pub(super) struct Recovery {
     /// The longest wait of a stream or a plain lock. It counts from the end of the last outage or spike, or from a later hand-over.
     pub(super) took: Duration,
     pub(super) skipped_jobs: Vec<LockError>,
-    /// How many streams had a leader, every five seconds after the last outage.
+    /// Whether each job and limited wait that was due during an outage got its lock.
+    pub(super) callers: Vec<(Caller, Result<(), LockError>)>,
+    /// The seconds for which streams had a leader, summed over the streams. It counts from the first outage until [`KEPT`] after the last.
+    pub(super) led_seconds: usize,
+    /// How many streams had a leader, every five seconds.
     led: Vec<usize>,
 }
 
@@ -98,9 +106,12 @@ impl Stage {
             board.requests += 1;
             Some(match board.spike {
                 Some((end, latency)) if sent.at < end => Fault::Queued(latency),
-                _ => story.fault(board.requests, sent.at - began),
+                _ => story.fault(board.requests, sent.at - began, sent.is_write()),
             })
         });
+        if self.story.lacks_detector {
+            lock(&self.tasks).spawn(keep_resetting_detector(process.locks.clone()));
+        }
         let elector = LeaderElector::new(process.locks);
         let stop = CancellationToken::new();
         for (n, ttl) in (0..self.story.streams).zip(self.story.ttls.iter().cycle()) {
@@ -138,17 +149,37 @@ impl Stage {
         };
         let runs = (0..5).map(async |run| {
             sleep(SECOND * 5 * run).await;
-            // As `serve` asks for a job.
-            let job = |replica: &Replica| {
-                let elector = replica.elector.clone().min_hold(hold);
-                let elector = elector.wait_at_most(Duration::ZERO, SECOND * 5);
-                async move { elector.lead(format!("job-{run}")).await.err() }
-            };
-            let tries = join_all(lock(&self.replicas).iter().map(job).collect::<Vec<_>>());
-            let errors: Option<Vec<_>> = tries.await.into_iter().collect();
-            errors?.pop()
+            self.call(Caller::Job(hold), &format!("job-{run}")).await.err()
         });
         join_all(runs).await.into_iter().flatten().collect()
+    }
+
+    /// Each kind of caller is due every 20 s during the outages.
+    async fn callers_in_outages(&self) -> Vec<(Caller, Result<(), LockError>)> {
+        let outages = self
+            .story
+            .outages
+            .iter()
+            .filter(|_| self.story.has_callers_in_outages);
+        let seconds = outages.flat_map(|it| (it.begin.as_secs() + 1..it.end.as_secs()).step_by(20));
+        let due = seconds.flat_map(|second| Caller::USUAL.map(|caller| (second, caller)));
+        let calls = due.enumerate().map(async |(n, (second, caller))| {
+            let name = format!("caller-{n}");
+            self.call(Caller::Job(Duration::ZERO), &name).await.unwrap();
+            sleep_until(self.began + Duration::from_secs(second)).await;
+            (caller, self.call(caller, &name).await)
+        });
+        join_all(calls).await
+    }
+
+    /// All replicas ask for the lock at once. Fails if none gets it.
+    async fn call(&self, caller: Caller, name: &str) -> Result<(), LockError> {
+        let ask = |replica: &Replica| {
+            let elector = caller.elector(&replica.elector);
+            async move { elector.lead(name).await.map(drop) }
+        };
+        let tries = join_all(lock(&self.replicas).iter().map(ask).collect::<Vec<_>>());
+        tries.await.into_iter().reduce(Result::or).unwrap()
     }
 
     /// Completes when all streams are led, but not before a lock that the trouble has cost would be lost.
@@ -172,6 +203,7 @@ impl Stage {
     }
 
     async fn recover(&self) -> Vec<LockError> {
+        sleep_until(self.began + self.story.end()).await;
         let (skipped, ()) = tokio::join!(self.jobs(), self.rolling_update());
         // The last replica has yet to hand over.
         sleep(SECOND).await;
@@ -183,6 +215,14 @@ impl Stage {
             self.until_led().await;
         }
         skipped
+    }
+}
+
+/// A detector that forgets everything each second never finds an overload.
+async fn keep_resetting_detector(locks: LeaseLockService) {
+    loop {
+        *lock(&locks.api.admission.detector) = Detector::default();
+        sleep(SECOND).await;
     }
 }
 
@@ -254,16 +294,15 @@ pub(super) async fn play(story: Story) -> Recovery {
         let elector = lock(&stage.replicas)[0].elector.clone();
         lock(&stage.tasks).spawn(take_short_locks(elector, thread, Arc::clone(&stage.board)));
     }
-    sleep_until(calm).await;
     let mut led = Vec::new();
     let count = async {
         loop {
             led.push(lock(&stage.board).leaders.len());
-            sleep(SECOND * 5).await;
+            sleep(SECOND).await;
         }
     };
-    let skipped_jobs = tokio::select! {
-        skipped = stage.recover() => skipped,
+    let (skipped_jobs, callers) = tokio::select! {
+        both = async { tokio::join!(stage.recover(), stage.callers_in_outages()) } => both,
         never = count => never,
     };
     // Passes on the panic of a task.
@@ -271,10 +310,14 @@ pub(super) async fn play(story: Story) -> Recovery {
         ended.unwrap();
     }
     let took = lock(&stage.board).longest_wait;
+    let second = |time: Duration| usize::try_from(time.as_secs()).unwrap();
+    let trouble = second(stage.story.outages[0].begin)..second(stage.story.end() + KEPT);
     Recovery {
         story: stage.story,
         took,
         skipped_jobs,
-        led,
+        callers,
+        led_seconds: led[trouble].iter().sum(),
+        led: led.into_iter().step_by(5).collect(),
     }
 }

@@ -18,6 +18,10 @@ pub(super) struct Story {
     pub(super) refuses: bool,
     /// After the last outage, a job with this minimum hold is due on all replicas every five seconds. Each run has a free lock.
     pub(super) job_hold: Option<Duration>,
+    /// Whether jobs and limited waits are also due during each outage. Their Leases exist, and their locks are free.
+    pub(super) has_callers_in_outages: bool,
+    /// Switches off the overload detector, for a comparison.
+    pub(super) lacks_detector: bool,
     /// So many threads of the first replica take one short lock after another.
     pub(super) plain_locks: usize,
     /// This long after the last outage, the replicas are replaced one by one.
@@ -46,7 +50,11 @@ pub(super) enum Kind {
     /// Requests fail with this status code, and a `Retry-After` of so many seconds.
     Restart(u16, u64),
     /// Requests take between 5 and 10 s, as with a slow disk. Some succeed and some are too late, just as in an overload.
-    SlowSpell,
+    SlowDisk,
+    /// The latency of writes is log-normal, with this median and this sigma, whatever the load. Reads are quick.
+    Erratic(Duration, f64),
+    /// Each write waits 10 s for an admission webhook that does not answer, and then succeeds. Reads are quick.
+    DeadWebhook,
 }
 
 const QUICK: Duration = Duration::from_millis(5);
@@ -54,6 +62,11 @@ const QUICK: Duration = Duration::from_millis(5);
 fn between(rng: &mut Rng, least: Duration, most: Duration) -> Duration {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap();
     Duration::from_millis(rng.u64(millis(least)..=millis(most)))
+}
+
+fn log_normal(median: Duration, sigma: f64) -> Duration {
+    let normal = (0..12).map(|_| fastrand::f64()).sum::<f64>() - 6.0;
+    median.mul_f64((normal * sigma).exp())
 }
 
 impl Story {
@@ -100,15 +113,33 @@ impl Story {
                 (length, between(rng, SECOND * 3, SECOND * 10))
             }),
             grace_period: SECOND / 2 * u32::from(rng.bool()),
+            ..Self::default()
         }
     }
 
-    /// Like [`random`](Self::random), but one of the outages is a slow spell.
-    pub(super) fn with_slow_spell(seed: u64, longest: Duration) -> Self {
+    /// Like [`random`](Self::random), but one of the outages is a slow disk.
+    pub(super) fn with_slow_disk(seed: u64, longest: Duration) -> Self {
         let mut story = Self::random(seed, longest);
         let nth = usize::try_from(seed).unwrap() % story.outages.len();
-        story.outages[nth].kind = Kind::SlowSpell;
+        story.outages[nth].kind = Kind::SlowDisk;
         story
+    }
+
+    /// Like [`random`](Self::random), but with one fault of one to three minutes, during which jobs and limited waits are due.
+    pub(super) fn with_long_fault(seed: u64, kind: Kind) -> Self {
+        let mut story = Self::random(seed, SECOND * 2);
+        story.outages.truncate(1);
+        let outage = &mut story.outages[0];
+        outage.kind = kind;
+        outage.end = outage.begin + between(&mut Rng::with_seed(!seed), SECOND * 60, SECOND * 180);
+        story.has_callers_in_outages = true;
+        story
+    }
+
+    pub(super) fn with_erratic_writes(seed: u64) -> Self {
+        let rng = &mut Rng::with_seed(seed + (1 << 32));
+        let median = between(rng, SECOND * 2, SECOND * 5);
+        Self::with_long_fault(seed, Kind::Erratic(median, 0.5 + rng.f64() * 0.7))
     }
 
     /// When the last outage ends.
@@ -117,7 +148,7 @@ impl Story {
     }
 
     /// Decides how the server treats the `nth` request, which is `sent` at this time.
-    pub(super) fn fault(&self, nth: u64, sent: Duration) -> Fault {
+    pub(super) fn fault(&self, nth: u64, sent: Duration, is_write: bool) -> Fault {
         let latest = |at: Duration| self.outages.iter().rfind(|outage| outage.begin <= at);
         let latency = |at: Duration| match latest(at) {
             Some(outage) if at >= outage.end + outage.quick => {
@@ -130,7 +161,10 @@ impl Story {
             Some(outage) if sent < outage.end => match outage.kind {
                 Kind::Stall => Fault::Queued((outage.end + latency(outage.end)).saturating_sub(sent)),
                 Kind::Restart(code, pause) => Fault::Refuse(code, pause),
-                Kind::SlowSpell => Fault::Queued(between(&mut Rng::new(), SECOND * 5, SECOND * 10)),
+                Kind::SlowDisk => Fault::Queued(between(&mut Rng::new(), SECOND * 5, SECOND * 10)),
+                Kind::Erratic(median, sigma) if is_write => Fault::Queued(log_normal(median, sigma)),
+                Kind::DeadWebhook if is_write => Fault::Queued(SECOND * 10),
+                Kind::Erratic(..) | Kind::DeadWebhook => Fault::Queued(QUICK),
             },
             Some(_) if self.refuses && nth.is_multiple_of(10) => Fault::Refuse(429, 1),
             _ => Fault::Queued(done.saturating_sub(sent)),
