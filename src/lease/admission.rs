@@ -48,7 +48,7 @@ pub(super) enum Call {
 
 pub(super) struct Admission {
     window: Window,
-    detector: Mutex<Detector>,
+    pub(super) detector: Mutex<Detector>,
     jobs: Arc<Semaphore>,
     acquisitions: Arc<Semaphore>,
     /// Held by the acquisition at the head of the queue, which alone polls the detector. Tokio's mutex is fair, so the queue is FIFO.
@@ -190,9 +190,6 @@ impl Permit {
         if !matches!(result, Err(LockError::Unknown(_))) {
             self.times_out = None;
         } else if has_retry_after {
-            if !lock(&self.admission.detector).refused() {
-                self.times_out = None;
-            }
             return_after(self.slot.take(), REFUSAL_BACKOFF);
         }
     }

@@ -1,8 +1,8 @@
 //! Decides when a process holds back acquisitions, so that it takes on no more locks than the API server can carry.
 //!
-//! Each lock adds renewals. If every lost lock were acquired again at once, an overloaded server would renew none in time. But a server
-//! that is merely slow has the same latency, and throttling would then only leave streams without a leader. So an overload begins only when
-//! a call times out after sustained late writes, and ends after a cool-down. `docs/dev/protocol.md` has the rules.
+//! Each lock adds renewals. If every lost lock were acquired again at once, an overloaded server would renew none in time. But holding back
+//! only leaves streams without a leader if the server is slow for another reason. A queue delays every write, whereas an erratic server
+//! answers some quickly. So an overload begins only when a call times out after all writes have been slow for a while.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -14,16 +14,15 @@ use crate::{
     support::{log::emit, telemetry::LEASE},
 };
 
-/// How long a [`Spell`] must have lasted before a timeout begins an overload. A stall or a latency spike is over sooner.
+/// For how long no write may have been quick, before a timeout begins an overload. A latency spike is over sooner.
 const SUSTAINED: Duration = Duration::from_secs(10);
 /// With the default TTL, each lock is renewed once in this time.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// A write within this latency has not queued, so it never counts as late, however short its TTL is.
 const IDLE: Duration = Duration::from_millis(200);
-/// An overload ends after this long without a delayed write, or after twice as long without harm.
+/// An overload ends after this long without a delayed write, or after twice as long without congestion. It lasts at most ten times as
+/// long, because the server may by then be slow for another reason, and only the full load can show that.
 const COOL_DOWN: Duration = Duration::from_secs(60);
-/// The longest overload. The server may by now be slow for another reason, and only the full load can show that.
-const OVERLOAD_MAX: Duration = Duration::from_secs(600);
 /// The concurrency of acquisitions while the server seems to recover. It is high enough to reveal a queue before the new locks overload the
 /// server again.
 const PROBES: usize = 8;
@@ -38,8 +37,7 @@ enum Latency {
     /// Up to half a [`RENEWAL_INTERVAL`], which leaves room for the renewals of new locks.
     Quick,
     Slow,
-    /// Over 3/10 of the usual TTL, so that a renewal ends about when the next one is due. A write that is refused, or that
-    /// queues in the window, counts as late too.
+    /// Over 3/10 of the usual TTL, so that a renewal ends about when the next one is due. A wait in the window makes a write late too.
     Late,
 }
 
@@ -48,22 +46,14 @@ enum Latency {
 pub(super) struct Detector {
     /// The TTLs of the locks that the last answers were for.
     ttls: VecDeque<Duration>,
-    /// The last samples, the latest one first. A sample is a write, a refusal, or any slow reply.
+    /// The last samples, the latest one first. A sample is a write, or any slow reply.
     recent: [Latency; 4],
     last_sample: Option<Instant>,
     /// Since when each sample has been slow or late.
     slow_since: Option<Instant>,
-    spell: Option<Spell>,
     /// Whether the latest call to end has timed out, and no answer has come since.
     awaits_answer: bool,
     overload: Option<Overload>,
-}
-
-/// A time in which replies keep arriving late. Timely ones in between do not end it, because latency varies.
-#[derive(Clone, Copy)]
-struct Spell {
-    began: Instant,
-    last_late: Instant,
 }
 
 struct Overload {
@@ -73,10 +63,10 @@ struct Overload {
     best_since: Instant,
     /// Whether latency rose above `best` again as acquisitions resumed. That shows that our load causes the delay.
     is_confirmed: bool,
-    /// When a call has last timed out. Once the overload is confirmed, a run of late writes counts too.
-    last_harm: Instant,
-    /// The later of `last_harm` and the last delayed write.
-    last_symptom: Instant,
+    /// When a call has last timed out among late writes. Once the overload is confirmed, a run of late writes counts too.
+    last_congestion: Instant,
+    /// The later of `last_congestion` and the last delayed write.
+    last_delay: Instant,
 }
 
 impl Detector {
@@ -87,9 +77,9 @@ impl Detector {
     /// Returns the current overload. An expired one is cleared here, so that the detector needs no timer.
     fn overload(&mut self) -> Option<&mut Overload> {
         let is_over = |it: &mut Overload| {
-            it.last_symptom.elapsed() >= COOL_DOWN
-                || it.last_harm.elapsed() >= COOL_DOWN * 2
-                || it.began.elapsed() >= OVERLOAD_MAX
+            it.last_delay.elapsed() >= COOL_DOWN
+                || it.last_congestion.elapsed() >= COOL_DOWN * 2
+                || it.began.elapsed() >= COOL_DOWN * 10
         };
         if self.overload.take_if(is_over).is_some() {
             emit(|| tracing::info!(target: LEASE, "this process no longer holds back acquisitions"));
@@ -101,17 +91,18 @@ impl Detector {
     pub(super) fn holds_back(&mut self, in_flight: usize) -> Option<&'static str> {
         let is_idle = self.recent[0] == Latency::Idle;
         let limit = match self.overload() {
-            // Let the queue drain, but only for a while after the last harm. Later delays may come from a webhook.
+            // Let the queue drain, but only for a while after the last congestion. Later delays may come from a webhook.
             Some(overload)
                 if overload.is_confirmed
                     && !is_idle
-                    && overload.last_symptom.elapsed() < RENEWAL_INTERVAL
-                    && overload.last_harm.elapsed() < COOL_DOWN =>
+                    && overload.last_delay.elapsed() < RENEWAL_INTERVAL
+                    && overload.last_congestion.elapsed() < COOL_DOWN =>
             {
                 0
             }
             Some(overload) if !overload.is_confirmed && overload.best < Latency::Late => PROBES,
             Some(_) => 1,
+            // Many unanswered requests would use up the hedges, and then hang on after the outage.
             None => return (in_flight > 0 && self.awaits_answer).then_some(NO_ANSWER),
         };
         (in_flight >= limit).then_some(OVERLOAD)
@@ -132,60 +123,38 @@ impl Detector {
             took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
-        if !self.has_sample_within(SUSTAINED) {
-            self.recent = [Latency::Slow; 4];
-        }
-        // A queue seldom silences the server for so long. After a stall, what was learned about it no longer holds.
-        if !self.has_sample_within(SUSTAINED * 2)
+        // After a stall, what was learned about the queue no longer holds.
+        if self.has_stalled()
             && let Some(overload) = &mut self.overload
         {
             overload.is_confirmed = false;
             overload.best = Latency::Late;
         }
         self.last_sample = Some(Instant::now());
-        self.record(latency);
-        if latency == Latency::Late {
-            self.extend_spell();
-        }
+        self.recent.rotate_right(1);
+        self.recent[0] = latency;
+        self.slow_since = (latency >= Latency::Slow).then(|| self.slow_since.unwrap_or_else(Instant::now));
         self.learn(due);
-    }
-
-    /// Records a reply with `Retry-After`. Returns whether it indicates load.
-    pub(super) fn refused(&mut self) -> bool {
-        let is_load = self.accepts_writes();
-        if is_load {
-            self.record(Latency::Late);
-            // Scattered refusals are no sign of a queue, and would make a later spike look sustained.
-            if self.late_samples() >= 3 {
-                self.extend_spell();
-                self.learn(Instant::now());
-            }
-        }
-        is_load
     }
 
     /// Records the end of a call. A timeout may begin an overload, because a renewal that times out usually loses its lock.
     pub(super) fn ended(&mut self, due: Instant, has_timed_out: bool) {
         self.awaits_answer = has_timed_out;
-        // A restarting server can refuse a renewal until it has no time left. Its last try then times out at once.
-        if !has_timed_out || due.elapsed() <= IDLE && !self.accepts_writes() {
+        if !has_timed_out {
             return;
         }
         let now = Instant::now();
         let is_late = self.late_samples() >= 2;
-        let is_sustained = match &mut self.spell {
-            // Replies have long been late without a timeout, so this one probably has another cause, such as a stall. Restart the count: a
+        let is_sustained = match self.slow_since.zip(self.last_sample) {
+            // Writes have long been slow without a timeout, so this one probably has another cause, such as a stall. Restart the count: a
             // real overload will cause another timeout.
-            Some(spell) if spell.last_late > spell.began + SUSTAINED + RENEWAL_INTERVAL => {
-                spell.began = now;
+            Some((first, last)) if last - first > SUSTAINED + RENEWAL_INTERVAL => {
+                self.slow_since = Some(now);
                 false
             }
-            // Late replies need not continue until now, because a growing queue ends all replies. But they must span some time, so that a
+            // Slow replies need not continue until now, because a growing queue ends all replies. But they must span some time, so that a
             // few just before a stall do not count.
-            Some(spell) => {
-                (spell.began + SUSTAINED..spell.last_late + SUSTAINED * 2).contains(&now)
-                    && spell.last_late >= spell.began + RENEWAL_INTERVAL / 2
-            }
+            Some((first, last)) => now - first >= SUSTAINED && last - first >= RENEWAL_INTERVAL / 2,
             None => false,
         };
         if let Some(overload) = self.overload() {
@@ -194,17 +163,17 @@ impl Detector {
                 overload.best = Latency::Late;
             }
             if is_late {
-                overload.last_harm = now;
-                overload.last_symptom = now;
+                overload.last_congestion = now;
+                overload.last_delay = now;
             }
-        } else if is_late && is_sustained {
+        } else if is_late && is_sustained && !self.has_stalled() {
             self.overload = Some(Overload {
                 began: now,
                 best: Latency::Late,
                 best_since: now,
                 is_confirmed: false,
-                last_harm: now,
-                last_symptom: now,
+                last_congestion: now,
+                last_delay: now,
             });
             emit(|| tracing::warn!(target: LEASE, "{OVERLOAD}"));
         }
@@ -224,10 +193,10 @@ impl Detector {
         }
         // A queue delays every write. Single late ones would keep an overload alive on a server that is merely slow and uneven.
         if overload.is_confirmed && late >= 3 {
-            overload.last_harm = now;
+            overload.last_congestion = now;
         }
         if latest == Latency::Late || overload.is_confirmed && latest == Latency::Slow {
-            overload.last_symptom = now;
+            overload.last_delay = now;
         }
     }
 
@@ -240,38 +209,12 @@ impl Detector {
         ttls.get(ttls.len() / 10).copied().unwrap_or(default)
     }
 
-    /// Tells a busy server from a restarting one, which refuses all writes.
-    fn accepts_writes(&self) -> bool {
-        self.has_sample_within(Duration::from_secs(1))
-    }
-
-    fn has_sample_within(&self, time: Duration) -> bool {
-        self.last_sample.is_some_and(|at| at.elapsed() < time)
+    /// A queue seldom silences the server for so long.
+    fn has_stalled(&self) -> bool {
+        self.last_sample.is_none_or(|at| at.elapsed() >= SUSTAINED * 2)
     }
 
     fn late_samples(&self) -> usize {
         self.recent.iter().filter(|it| **it == Latency::Late).count()
-    }
-
-    fn record(&mut self, latency: Latency) {
-        self.recent.rotate_right(1);
-        self.recent[0] = latency;
-        self.slow_since = (latency >= Latency::Slow).then(|| self.slow_since.unwrap_or_else(Instant::now));
-    }
-
-    fn extend_spell(&mut self) {
-        let now = Instant::now();
-        let began = match self.spell {
-            Some(spell) if now - spell.last_late < SUSTAINED => spell.began,
-            // A growing queue makes replies slow, then late, and then ends them. The late ones alone often span too little time.
-            _ => self
-                .slow_since
-                .filter(|at| now - *at < RENEWAL_INTERVAL)
-                .unwrap_or(now),
-        };
-        self.spell = Some(Spell {
-            began,
-            last_late: now,
-        });
     }
 }

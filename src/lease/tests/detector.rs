@@ -54,7 +54,7 @@ async fn quick_renewals_that_queue_in_the_window_are_an_overload() {
 #[tokio::test(start_paused = true)]
 async fn a_spike_is_no_overload_whether_the_server_was_quick_or_slow() {
     for usual in [0, 3] {
-        let latencies = [&[usual; 10][..], &[7; 3]].concat();
+        let latencies = [&[usual; 20][..], &[7; 3]].concat();
         assert!(!is_overload(&latencies, true, 10).await, "{usual}");
     }
 }
@@ -79,34 +79,9 @@ async fn a_timeout_is_no_overload_if_some_writes_have_long_been_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spike_after_scattered_refusals_is_no_overload() {
-    let mut detector = Detector::default();
-    for _ in 0..3 {
-        reply(&mut detector, &[1; 4], true).await;
-        detector.refused();
-    }
-    reply(&mut detector, &[5; 3], true).await;
-    time_out(&mut detector);
-    assert!(!detector.is_overloaded());
-}
-
-#[tokio::test(start_paused = true)]
-async fn refusals_that_use_up_a_grant_are_an_overload_unless_the_server_restarts() {
-    for restarts in [true, false] {
-        let mut detector = Detector::default();
-        for second in 0..12 {
-            if restarts && second >= 4 {
-                sleep(SECOND).await;
-            } else {
-                reply(&mut detector, &[1], true).await;
-            }
-            for _ in 0..3 {
-                detector.refused();
-            }
-        }
-        detector.ended(Instant::now(), true);
-        assert_eq!(detector.is_overloaded(), !restarts);
-    }
+async fn one_quick_write_shows_that_late_ones_are_erratic_and_not_queued() {
+    assert!(is_overload(&[6; 12], true, 0).await);
+    assert!(!is_overload(&[6, 6, 6, 6, 6, 2, 6, 6, 6, 6, 6, 6], true, 0).await);
 }
 
 async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {
@@ -143,7 +118,7 @@ async fn locks_with_a_short_ttl_do_not_prolong_an_overload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn delays_that_do_no_harm_stop_acquisitions_for_one_minute_and_limit_them_for_two() {
+async fn delays_without_congestion_stop_acquisitions_for_one_minute_and_limit_them_for_two() {
     let mut detector = Detector::default();
     reply(&mut detector, &[6; 11], true).await;
     time_out(&mut detector);

@@ -37,8 +37,7 @@ enum Load {
 }
 
 impl Load {
-    fn fault(self, verb: &str, busy_until: &mut Instant) -> Option<Fault> {
-        let is_write = matches!(verb, "create" | "update");
+    fn fault(self, is_write: bool, busy_until: &mut Instant) -> Option<Fault> {
         let queue = busy_until.saturating_duration_since(Instant::now());
         match self {
             Self::Healthy => Some(Fault::Queued(Duration::from_millis(fastrand::u64(0..10)))),
@@ -97,7 +96,7 @@ impl Cluster {
         let busy_until = Arc::new(Mutex::new(Instant::now()));
         for process in &self.processes {
             let busy_until = Arc::clone(&busy_until);
-            process.disturb(move |sent| load.fault(sent.verb, &mut lock(&busy_until)));
+            process.disturb(move |sent| load.fault(sent.is_write(), &mut lock(&busy_until)));
         }
         sleep(SECOND * seconds).await;
     }
@@ -313,10 +312,24 @@ mod long {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn also_if_reads_are_quick_or_the_excess_is_rejected() {
+    async fn also_if_reads_are_quick() {
         carries_what_fits(0, Load::QueuesWrites, &[10]).await;
-        // Refusals alone must not hold back much, because a server that restarts sends them too. So the count varies around 37.
-        assert!(stable_after(0, Load::Rejects(10)).await >= 30);
+    }
+
+    /// A server that restarts sends 429 too.
+    #[tokio::test(start_paused = true)]
+    async fn refusals_alone_hold_nothing_back() {
+        let cluster = Cluster::new(100, 3);
+        cluster.run(Load::Healthy, 6).await;
+        cluster.run(Load::Rejects(10), 120).await;
+        assert!(
+            !cluster
+                .processes
+                .iter()
+                .any(|it| it.locks.api.admission.is_overloaded())
+        );
+        cluster.run(Load::Healthy, 7).await;
+        assert_eq!(cluster.stable(0), 100);
     }
 
     #[tokio::test(start_paused = true)]
@@ -336,11 +349,11 @@ mod long {
 
     #[tokio::test(start_paused = true)]
     async fn after_a_silent_outage_no_request_that_hangs_holds_up_the_others() {
-        for outage in [20, 33, 47] {
+        for (outage, seconds) in [(20, 10), (26, 6), (33, 10), (47, 10)] {
             let cluster = Cluster::new(40, 1);
             cluster.run(Load::Healthy, 3).await;
             cluster.run(Load::Silent, outage).await;
-            cluster.run(Load::Healthy, 10).await;
+            cluster.run(Load::Healthy, seconds).await;
             assert_eq!(cluster.stable(0), 40, "{outage}");
         }
     }
