@@ -65,9 +65,10 @@ impl Instance {
             }
             let mut answer =
                 Box::pin(self.retry_acquire(&waiter, deadline, job_deadline, may_hold, &mut logged)).await;
+            let limit = self.retry_until(deadline).max(job_deadline);
             if answer
                 .as_ref()
-                .is_ok_and(|grant| self.is_too_late_to_renew(grant))
+                .is_ok_and(|grant| self.should_acquire_again(grant, limit))
             {
                 log_wait(
                     &self.stream,
@@ -92,9 +93,18 @@ impl Instance {
     }
 
     /// Whether a first renewal that is as slow as the acquisition would be too late. The work would then begin, and lose its lock.
-    fn is_too_late_to_renew(&self, grant: &Grant) -> bool {
+    ///
+    /// A second acquisition can take two such writes. If they do not fit before `limit`, the caller gets this grant, and not an error.
+    fn should_acquire_again(&self, grant: &Grant, limit: Moment) -> bool {
         let now = self.clock().now();
-        last_try(grant, self.elector.ttl, self.elector.grace_period).since(now) < now.since(grant.sent)
+        let latency = now.since(grant.sent);
+        last_try(grant, self.elector.ttl, self.elector.grace_period).since(now) < latency
+            && latency * 2 < limit.since(now)
+    }
+
+    /// The store gets its `store_timeout` even if the caller's wait ends sooner, at `deadline`.
+    fn retry_until(&self, deadline: Moment) -> Moment {
+        deadline.max(self.clock().now() + self.elector.store_timeout)
     }
 
     /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
@@ -107,11 +117,7 @@ impl Instance {
             )
             .await;
         if self.elector.is_last_in_line && has_asked {
-            log_wait(
-                &self.stream,
-                "this process is stopping, so other replicas get a head start",
-            );
-            sleep(YIELD).await;
+            self.give_head_start().await;
         }
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
         if let Some(stall) = stall
@@ -132,6 +138,14 @@ impl Instance {
         if let Some(seat) = seat {
             seat.wait_for_turn(&self.stream, &self.id).await;
         }
+    }
+
+    async fn give_head_start(&self) {
+        log_wait(
+            &self.stream,
+            "this process is stopping, so other replicas get a head start",
+        );
+        sleep(YIELD).await;
     }
 
     /// Records a [`Stall`], which delays this process's next acquisition of the stream.
@@ -160,7 +174,7 @@ impl Instance {
         logged: &mut Logged,
     ) -> Result<Grant, LockError> {
         let began = Instant::now();
-        let retry_until = deadline.max(self.clock().now() + self.elector.store_timeout);
+        let retry_until = self.retry_until(deadline);
         // `ActionRequired` has its own rate limit in the log, so that connection errors do not hide it.
         let mut logged_action = Logged::default();
         let mut best_error = None;

@@ -4,10 +4,12 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    caller::Caller,
     process::{Fault, HOUR, Process, SECOND, leads_after, stream},
     server::Server,
 };
 use crate::{
+    LeaderElector,
     lock::{LockError, LockService, Ttl},
     support::mutex::lock,
 };
@@ -146,12 +148,42 @@ async fn a_role_that_is_replaced_ends_no_leadership_and_no_standby() {
 
 #[tokio::test(start_paused = true)]
 async fn work_does_not_begin_on_a_grant_that_a_stall_has_nearly_used_up() {
-    let a = process();
-    let mut first = Some(SECOND * 23 / 2);
-    a.disturb(move |sent| (sent.verb == "update").then(|| Fault::Queued(first.take().unwrap_or(SECOND * 3))));
-    let leadership = a.lead(15).await.unwrap();
-    sleep(SECOND * 60).await;
-    assert!(leadership.is_valid());
+    let minute = SECOND * 60;
+    // Callers with less time get the first grant. They keep it if the writes after the stall are quick enough.
+    for (caller, latency) in [
+        (None, 3),
+        (Some(Caller::Wait(minute)), 3),
+        (Some(Caller::Job(minute * 2)), 3),
+        (Some(Caller::Wait(SECOND * 15)), 1),
+        (Some(Caller::Job(minute / 2)), 1),
+        (Some(Caller::Run), 1),
+    ] {
+        let a = process();
+        let mut first = Some(SECOND * 23 / 2);
+        a.disturb(move |sent| {
+            (sent.verb == "update").then(|| Fault::Queued(first.take().unwrap_or(SECOND * latency)))
+        });
+        let elector = LeaderElector::new(a.locks.clone());
+        let elector = caller.map_or(elector.clone(), |caller| caller.elector(&elector));
+        let leadership = elector.lead("orders").await.unwrap();
+        sleep(minute).await;
+        assert!(leadership.is_valid(), "{caller:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_a_dead_webhook_a_caller_with_little_time_gets_the_first_grant() {
+    for caller in Caller::USUAL {
+        let a = process();
+        a.disturb(|sent| (sent.verb == "update").then_some(Fault::Queued(SECOND * 10)));
+        let began = Instant::now();
+        let leadership = caller
+            .elector(&LeaderElector::new(a.locks.clone()))
+            .lead("orders")
+            .await;
+        assert!(leadership.unwrap().remaining() > SECOND * 3, "{caller:?}");
+        assert_eq!(began.elapsed().as_secs(), 10, "{caller:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
