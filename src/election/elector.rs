@@ -306,7 +306,8 @@ impl LeaderElector {
         self
     }
 
-    /// Gives other replicas a head start whenever a lock becomes free. This suits a process that will soon exit.
+    /// Gives other replicas a head start: for a service whenever its lock becomes free, and for finite work before its first request.
+    /// This suits a process that will soon exit.
     pub(crate) fn last_in_line(mut self) -> Self {
         self.is_last_in_line = true;
         self

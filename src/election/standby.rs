@@ -51,6 +51,9 @@ impl Instance {
         let job_deadline = clock.now() + (self.elector.min_hold / 2).min(JOB_RETRY_MAX);
         let mut logged = Logged::default();
         let mut has_asked = false;
+        if self.elector.is_last_in_line && self.elector.is_finite {
+            self.give_head_start().await;
+        }
         let mut waiter = Waiter::new(&self.elector.queues, &self.stream);
         loop {
             if clock.now() < deadline {
@@ -116,7 +119,7 @@ impl Instance {
                 self.elector.locks.changed(&self.stream, &self.id, false),
             )
             .await;
-        if self.elector.is_last_in_line && has_asked {
+        if self.elector.is_last_in_line && !self.elector.is_finite && has_asked {
             self.give_head_start().await;
         }
         let stall = lock(&self.elector.stalls).get(&self.stream).cloned();

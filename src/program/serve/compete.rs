@@ -11,14 +11,18 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{app::App, lead::Line, options::Options, problem::Problem, work::ClientWork};
+use super::{app::App, kind::Kind, lead::Line, options::Options, problem::Problem, work::ClientWork};
 use crate::{
     Leadership, LockError, StreamName,
-    election::ElectionEvent,
+    election::{ElectionEvent, YIELD},
     lock::Operation,
     program::targets,
     support::{log::emit, mutex::lock},
 };
+
+/// A stopping server may be killed during a job, so it leaves jobs with at least this minimum hold to other servers. A shorter hold could
+/// end during their head start, and the job would run twice.
+const YIELDING_HOLD: Duration = Duration::from_secs(5);
 
 /// The most useful error of the acquisitions since the store's last definite answer. Keepalives show it to the client.
 type LastError = Arc<Mutex<Option<LockError>>>;
@@ -41,6 +45,11 @@ impl App {
         if options.kind.is_finite() {
             elector = elector.for_finite_work();
         }
+        let mut head_start = Duration::ZERO;
+        if self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD {
+            elector = elector.last_in_line();
+            head_start = YIELD;
+        }
         if !options.has_reports() {
             elector = elector.without_reports();
         }
@@ -59,7 +68,7 @@ impl App {
             }
             elector = elector.wait_at_most(
                 wait.saturating_sub(began.elapsed()),
-                store_timeout.saturating_sub(began.elapsed()),
+                store_timeout.saturating_sub(began.elapsed() + head_start),
             );
         }
         let answer = elector

@@ -57,7 +57,7 @@ impl Server {
         }
         if work.is_job() {
             body["wait_ms"] = json!(0);
-            body["min_hold_ms"] = json!(500);
+            body["min_hold_ms"] = json!(body["min_hold_ms"].as_u64().unwrap_or(500));
         }
         self.send(request, body).await
     }

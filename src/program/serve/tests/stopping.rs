@@ -88,6 +88,62 @@ async fn a_server_that_waits_for_a_job_leaves_a_service_to_other_servers_and_ref
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopping_server_leaves_jobs_with_a_hold_to_a_healthy_server() {
+    let store = Store::new();
+    let [stopping, healthy] = [(); 2].map(|()| Server::new(store.clone()));
+    let job = stopping.hold("report", Work::Job).await;
+    let jobs = async {
+        for _ in 0..20 {
+            sleep(secs(6.0)).await;
+            let ask = async |server: &Server, delay| {
+                sleep(secs(delay)).await;
+                let job = server
+                    .try_hold("tick", Work::Job, json!({"min_hold_ms": 5000}))
+                    .await?;
+                Ok::<_, Value>(job.work(0.0, Ignores).await)
+            };
+            let (first, second) = join!(ask(&stopping, 0.0), ask(&healthy, 1.0));
+            assert!(first.unwrap_err()["code"] == "held" && second.is_ok());
+        }
+    };
+    join!(jobs, job.work(300.0, Ignores), stopping.terminate(1.0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopping_server_delays_only_jobs_with_a_hold_and_keeps_their_time_limit() {
+    for (work, hold, is_down, took) in [
+        (Work::Job, 5000, false, 1.1),
+        (Work::ReleasedJob, 5000, false, 1.1),
+        (Work::Job, 4999, false, 0.0),
+        (Work::Nested, 5000, false, 0.0),
+        (Work::Lock, 5000, false, 0.0),
+        // The reply waits 2 s for the release.
+        (Work::Job, 5000, true, 5.0 + 2.0),
+        (Work::Job, 30_000, true, 15.0 + 2.0),
+    ] {
+        let store = Store::new();
+        let server = Server::new(store.clone());
+        let job = server
+            .try_hold("report", Work::Job, json!({"ttl_ms": 600_000}))
+            .await
+            .unwrap();
+        let late = async {
+            sleep(secs(2.0)).await;
+            if is_down {
+                store.fail(Outage::Fails, 30.0);
+            }
+            let began = Instant::now();
+            let held = server
+                .try_hold("tick", work, json!({"min_hold_ms": hold, "ttl_ms": 3000}))
+                .await;
+            assert_eq!(held.is_err(), is_down);
+            assert_took(began, took);
+        };
+        join!(late, job.work(60.0, Ignores), server.terminate(1.0));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn after_a_second_signal_a_service_that_leads_again_can_finish() {
     let server = Server::new(Store::new());
     let job = server.hold("report", Work::Job).await;
