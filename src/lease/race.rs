@@ -25,17 +25,21 @@ pub(super) struct Races {
     leaders: Vec<u64>,
     /// Whether the latest holder has led before. If so, any replica that has not led yet has waited longer.
     is_repeat: bool,
+    /// Whether another process with this one's name has won a race since this one last did. The name then says nothing about who has waited.
+    shares_name: bool,
 }
 
 impl Races {
     /// Records `holder`, and returns the upper bound of the random backoff of `standby` after that holder's release.
     pub(super) fn backoff_after(&mut self, holder: &str, standby: &str) -> Duration {
+        let is_rival = self.holder != hash(holder) && !self.backoff.is_zero();
+        self.shares_name |= is_rival && replica_name(holder) == replica_name(standby);
         self.record(holder);
         let has_waited_longest = match self.position(hash(replica_name(standby))) {
             Some(position) => position == 0,
             None => self.is_repeat,
         };
-        if has_waited_longest {
+        if has_waited_longest && !self.shares_name {
             Duration::ZERO
         } else {
             self.backoff
@@ -69,6 +73,7 @@ impl Races {
 
     pub(super) fn won(&mut self, winner: &str) {
         self.record(winner);
+        self.shares_name = false;
         self.backoff /= 4;
         // Even a millisecond loses most races against a standby that does not wait.
         if self.backoff < BACKOFF_MIN {
@@ -139,6 +144,26 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn processes_that_share_a_name_back_off() {
+        for hosts in [1, 2, 3] {
+            let mut races = Races::default();
+            for race in 0..12 {
+                races.lost();
+                let backoff = races.backoff_after(&instance_of(race % hosts), &instance_of(0));
+                assert!(!backoff.is_zero(), "{hosts} {race}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_restarted_replica_does_not_lose_its_turn_to_its_former_self() {
+        let (mut races, standby) = (Races::default(), instance_of(0));
+        races.backoff_after(&instance_of(0), &standby);
+        races.lost();
+        assert!(races.backoff_after(&instance_of(1), &standby).is_zero());
     }
 
     #[test]
