@@ -1,6 +1,6 @@
 //! Enqueues objects after two changes that no watch reports: a leader becomes overdue, or an administrator upgrades the CRD.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use kube::api::PostParams;
 use tokio::time::{Instant, timeout};
@@ -21,7 +21,8 @@ use crate::{crd::ChangeStreamLeaderStatus, lock::random_below, program::observe:
 /// too. A requeue could also miss an overdue leader, because a renewal may arrive late.
 pub(super) async fn enqueue_overdue(controller: &Controller) {
     loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        // The controllers of listed namespaces share the limit. With a fixed interval, the same one would always use it up first.
+        tokio::time::sleep(Duration::from_millis(fastrand::u64(500..1500))).await;
         let now = controller.context.connection.now();
         let leases = controller
             .leases
@@ -31,10 +32,25 @@ pub(super) async fn enqueue_overdue(controller: &Controller) {
             .iter()
             .flat_map(|lease| controller.objects_of(&Key::of(&**lease)))
             .filter(|object| object.status.holder_identity.is_some() && object.state != Some(State::Overdue));
-        for object in unshown.take(OVERDUE_PER_SECOND.into()) {
-            controller.object_queue.add(Key::of(&*object));
+        let keys = interleave_namespaces(unshown.map(|object| Key::of(&*object)).collect());
+        for key in keys.into_iter().take(OVERDUE_PER_SECOND.into()) {
+            controller.object_queue.add(key);
         }
     }
+}
+
+/// Sorts one random key of each namespace first, then a second one of each, and so on. So objects whose writes keep failing cannot starve
+/// the others.
+fn interleave_namespaces(mut keys: Vec<Key>) -> Vec<Key> {
+    fastrand::shuffle(&mut keys);
+    let mut counts = HashMap::new();
+    keys.sort_by_cached_key(|key| {
+        *counts
+            .entry(key.namespace.clone())
+            .and_modify(|n| *n += 1)
+            .or_insert(0)
+    });
+    keys
 }
 
 /// Enqueues the objects that lack `status.expires` as soon as the CRD has that field, because their next requeue may be hours

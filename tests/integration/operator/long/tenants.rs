@@ -1,7 +1,8 @@
 //! One operator serves all namespaces. Whatever happens in one of them, it goes on serving the others, and its log names each refusal once.
 
 use k8s_openapi::api::core::v1::{Namespace as NamespaceObject, ResourceQuota};
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, ListParams};
+use leasewarden::crd::WORKING;
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 
 use crate::operator::{discovery::labels, permissions::grant, serving::SERVES, *};
@@ -254,6 +255,58 @@ async fn flood(plane: &ControlPlane, proxy: &FaultProxy, shop: &Namespace) {
     hanging.release();
     for n in 0..130 {
         shows(&tenant, &format!("s-{n}"), "b").await;
+    }
+}
+
+#[tokio::test]
+async fn overdue_leaders_whose_statuses_cannot_be_written_do_not_hide_those_of_another_namespace() {
+    let plane = ControlPlane::builder().without_controller_manager();
+    let plane = plane.start().await.unwrap();
+    for is_listed in [false, true] {
+        let (refusing, shop) = (
+            Namespace::on(&plane, "refusing").await,
+            Namespace::on(&plane, "shop").await,
+        );
+        install_crd(&shop.client).await;
+        let (proxy, kubeconfig) = (shop.proxy(), shop.folder().join("behind-the-proxy"));
+        proxy.write_kubeconfig(&kubeconfig).unwrap();
+        // To the operator, a leader with a TTL of 10 minutes is overdue from 8 s after a renewal.
+        proxy.rule(Match::any(), Fault::ShiftDate(392));
+        let namespaces = format!("--namespace={},{}", refusing.name(), shop.name());
+        let args = ["--status-policy=TransitionsOnly", &namespaces];
+        let _operator = Program::operator(&kubeconfig, &args[..=usize::from(is_listed)]);
+        let tenants = [(&refusing, 60), (&shop, 3)].map(|(tenant, count)| {
+            (
+                tenant,
+                count,
+                Instance::new(plane.kube_config(), tenant.name(), "a"),
+            )
+        });
+        for (tenant, count, leader) in &tenants {
+            for n in 0..*count {
+                leader.acquire(&format!("s-{n}"), Duration::from_secs(3600)).await;
+            }
+            for n in 0..*count {
+                shows(tenant, &format!("s-{n}"), "a").await;
+            }
+        }
+        let refusal = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
+        proxy.rule(Match::put(refusing.name()), Fault::Respond(refusal));
+        for (_, count, leader) in &tenants {
+            for n in 0..*count {
+                leader.renew(&format!("s-{n}"), Duration::from_secs(600)).await;
+            }
+        }
+        eventually(("the shop's leaders are overdue", is_listed), async || {
+            let objects = shop
+                .api::<ChangeStreamLeader>()
+                .list(&ListParams::default())
+                .await
+                .unwrap();
+            let mut statuses = objects.iter().map(|object| object.status.as_ref().unwrap());
+            statuses.all(|status| condition(status, WORKING).1 == "Overdue")
+        })
+        .await;
     }
 }
 
