@@ -50,6 +50,8 @@ const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 const POOL_SIZE: u32 = 100;
 const CONNECTING: u32 = 50;
 const IDLE: Duration = Duration::from_secs(60);
+/// The change stream keeps one connection, and so does the creation of the index while a member is down. Calls need a third.
+const POOL_SIZE_MIN: u32 = 3;
 
 pub(crate) struct Connection {
     pub(crate) url: ConnectionString,
@@ -72,9 +74,12 @@ pub(crate) struct Store {
 impl Connection {
     pub(super) fn new(mut url: ConnectionString) -> Self {
         let max_connecting = *url.max_connecting.get_or_insert(CONNECTING);
-        let pool_size = *url
-            .max_pool_size
-            .get_or_insert(POOL_SIZE.max(url.min_pool_size.unwrap_or(0)));
+        let pool_size = match url.max_pool_size {
+            // In other drivers, 0 means no limit.
+            None | Some(0) => POOL_SIZE.max(url.min_pool_size.unwrap_or(0)),
+            Some(size) => size.max(POOL_SIZE_MIN),
+        };
+        url.max_pool_size = Some(pool_size);
         url.max_idle_time.get_or_insert(IDLE);
         Self {
             admission: Arc::new(Admission::new(pool_size, max_connecting)),

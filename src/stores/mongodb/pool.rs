@@ -15,12 +15,14 @@ use mongodb::{event::cmap::CmapEvent, options::ServerAddress};
 const CONNECTING_MIN: usize = 2;
 /// Forty jobs that are 0.4 s from the server open their connections at once.
 const ROUND_TRIP_PER_CONNECTING: Duration = Duration::from_millis(10);
+/// A request that runs for longer says nothing about the round trip now. The change stream's requests do.
+const LONG_REQUEST: Duration = Duration::from_secs(1);
 
 /// The driver's connections, as its events describe them.
 pub(super) struct Pool {
     /// The driver numbers the connections of each server.
     open: HashMap<(ServerAddress, u32), Usage>,
-    /// That of the quickest request on any open connection. It outlasts idle connections, so that the next jobs find it.
+    /// That of the quickest recent request on any open connection. It outlasts idle connections, so that the next jobs find it.
     round_trip: Duration,
     max_connecting: usize,
     max_calls: usize,
@@ -28,8 +30,8 @@ pub(super) struct Pool {
 
 struct Usage {
     checked_out: Option<Instant>,
-    /// The handshake counts as a request, because the first write can be slow on a nearby server too.
-    shortest: Duration,
+    /// The latencies of the last two requests, because one can be slow on a nearby server too. The handshake counts as a request.
+    latencies: [Duration; 2],
 }
 
 impl Pool {
@@ -48,7 +50,7 @@ impl Pool {
             CmapEvent::ConnectionReady(event) => {
                 let usage = Usage {
                     checked_out: None,
-                    shortest: event.duration,
+                    latencies: [event.duration; 2],
                 };
                 self.open.insert((event.address, event.connection_id), usage);
             }
@@ -61,9 +63,15 @@ impl Pool {
                 if let Some(usage) = self.open.get_mut(&(event.address, event.connection_id))
                     && let Some(began) = usage.checked_out.take()
                 {
-                    usage.shortest = usage.shortest.min(now - began);
-                    let shortest = self.open.values().map(|usage| usage.shortest).min();
-                    self.round_trip = shortest.unwrap_or_default();
+                    usage.latencies = [usage.latencies[1], now - began];
+                    let is_current =
+                        |usage: &&Usage| usage.checked_out.is_none_or(|at| now - at < LONG_REQUEST);
+                    let latencies = self
+                        .open
+                        .values()
+                        .filter(is_current)
+                        .flat_map(|usage| usage.latencies);
+                    self.round_trip = latencies.min().unwrap_or_default();
                 }
             }
             CmapEvent::ConnectionClosed(event) => {
@@ -130,5 +138,17 @@ pub(super) mod tests {
         assert_eq!(pool.calls(), 41);
         pool.observe(CmapEvent::ConnectionClosed(about(2)), now);
         assert_eq!(pool.calls(), 40);
+    }
+
+    #[test]
+    fn old_requests_are_forgotten_also_on_the_connection_of_the_change_stream() {
+        let mut pool = Pool::new(100, 50);
+        open(&mut pool, 1, 1);
+        open(&mut pool, 2, 1);
+        pool.observe(CmapEvent::ConnectionCheckedOut(about(2)), Instant::now());
+        for (millis, connecting) in [(400, 2), (1400, 40), (1, 2)] {
+            request(&mut pool, 1, millis);
+            assert_eq!(pool.calls(), 2 + connecting);
+        }
     }
 }

@@ -26,10 +26,12 @@ const IGNORED: &[&str] = &[
     "wtimeoutms",
     // These tune other drivers.
     "maxlifetimems",
+    "minheartbeatfrequencyms",
     "socketcheckintervalms",
     "streamtype",
     "uuidrepresentation",
     "waitqueuemultiple",
+    "waitqueuesize",
 ];
 
 const BAD_PASSWORD: &str = "the URL is invalid. In the user and the password, write each of the characters :/?#[]@% as % and its code, for \

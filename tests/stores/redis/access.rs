@@ -32,6 +32,18 @@ async fn add_documented_user(server: &Redis, name: &str) {
 }
 
 #[tokio::test]
+async fn the_limits_of_other_drivers_do_not_limit_locks() {
+    let server = Redis::start("").await;
+    for options in [
+        "max_connections=1&socket_timeout=0.000001&socket_connect_timeout=0.000001&health_check_interval=1",
+        "pool_size=1&max_active_conns=1&dial_timeout=1ns&read_timeout=1ns&conn_max_lifetime=1ns&max_retries=-1",
+        "timeout=1ns&connectTimeout=1&commandTimeout=1",
+    ] {
+        works(&format!("redis://{}?{options}", address(&server))).await;
+    }
+}
+
+#[tokio::test]
 async fn all_spellings_of_a_database_lead_to_one_lock() {
     let server = Redis::start("").await;
     let sentinel = sentinel("redis-server", &server, "").await;

@@ -16,7 +16,7 @@ use mongodb::{
 use tokio::time::{sleep, timeout};
 
 use super::support::long;
-use crate::{Mongo, eventually, instance, network::Network};
+use crate::{Mongo, eventually, instance, network::Network, orders};
 
 fn streams(count: usize) -> Vec<StreamName> {
     (0..count)
@@ -206,14 +206,54 @@ async fn three_replicas_with_a_password_get_forty_locks_from_a_server_that_admit
 }
 
 #[tokio::test]
-async fn forty_jobs_far_from_the_server_all_run() {
-    let mongo = Mongo::start_with(&[]).await;
-    let network = Network::to(mongo.members[0].port).await;
-    network.slow_down(Duration::from_millis(400));
-    let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
-    let elector = LeaderElector::new(MongoLockService::new(&url).unwrap());
-    let jobs = try_join_all((0..40).map(|n| elector.try_lead(format!("job{n}"))));
-    // `serve` gives the store this long for a job without a minimum hold.
-    let leaderships = timeout(Duration::from_secs(5), jobs).await;
-    leaderships.expect("all jobs begin in time").unwrap();
+async fn forty_jobs_far_from_the_server_all_run_even_if_it_was_near_before() {
+    let mongo = Mongo::replica_set().await;
+    for was_near in [false, true] {
+        let network = Network::to(mongo.members[0].port).await;
+        let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
+        let locks = MongoLockService::new(&url).unwrap();
+        if was_near {
+            // A standby opens the change stream, and reads after a second.
+            locks.changed(&orders(), &instance("standby"), false).await;
+        }
+        let elector = LeaderElector::new(locks);
+        network.slow_down(Duration::from_millis(400));
+        let jobs = try_join_all((0..40).map(|n| elector.try_lead(format!("job{n}-{was_near}"))));
+        // `serve` gives the store this long for a job without a minimum hold.
+        let leaderships = timeout(Duration::from_secs(5), jobs).await;
+        leaderships.expect("all jobs begin in time").unwrap();
+    }
+}
+
+#[tokio::test]
+async fn no_limit_in_the_url_keeps_a_process_that_stands_by_from_taking_and_renewing_locks() {
+    let mongo = Mongo::replica_set().await;
+    let (streams, me) = (streams(10), instance("me"));
+    for option in [
+        "maxPoolSize=0",
+        "maxPoolSize=1",
+        "maxPoolSize=2",
+        "maxPoolSize=1&minPoolSize=1&maxConnecting=1",
+        "maxIdleTimeMS=0",
+        "maxIdleTimeMS=1",
+        "connectTimeoutMS=0",
+        "heartbeatFrequencyMS=500&minHeartbeatFrequencyMS=10&localThresholdMS=0",
+        "serverSelectionTimeoutMS=1&socketTimeoutMS=1&timeoutMS=1&wTimeoutMS=1&maxLifeTimeMS=1",
+        "waitQueueTimeoutMS=1&waitQueueSize=1&waitQueueMultiple=1",
+    ] {
+        let network = Network::to(mongo.members[0].port).await;
+        let url = format!(
+            "mongodb://127.0.0.1:{}/shop?directConnection=true&{option}",
+            network.port
+        );
+        let locks = MongoLockService::new(&url).unwrap();
+        locks.changed(&orders(), &me, false).await;
+        eventually("the change stream waits", async || network.sent("getMore") > 0).await;
+        let jobs = streams.iter().map(async |stream| {
+            locks.try_acquire(stream, &me, long()).await?;
+            locks.renew(stream, &me, long()).await?;
+            locks.release(stream, &me).await
+        });
+        try_join_all(jobs).await.expect(option);
+    }
 }
