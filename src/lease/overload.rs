@@ -1,7 +1,7 @@
 //! Decides when a process holds back acquisitions, so that it takes on no more locks than the API server can carry.
 //!
-//! Each lock adds renewals. If every lost lock were acquired again at once, an overloaded server would renew none in time. But holding back
-//! only leaves streams without a leader if the server is slow for another reason. A queue delays every write, whereas an erratic server
+//! Each lock adds renewals. If every lost lock were acquired again at once, an overloaded server would renew none in time. But if the server
+//! is slow for another reason, holding back just leaves streams without a leader. A queue delays every write, whereas an erratic server
 //! answers some quickly. So an overload begins only when a call times out after all writes have been slow for a while.
 
 use std::{collections::VecDeque, time::Duration};
@@ -14,7 +14,7 @@ use crate::{
     support::{log::emit, telemetry::LEASE},
 };
 
-/// For how long no write may have been quick, before a timeout begins an overload. A latency spike is over sooner.
+/// For how long all writes must have seemed to queue, before a timeout begins an overload. A latency spike is over sooner.
 const SUSTAINED: Duration = Duration::from_secs(10);
 /// With the default TTL, each lock is renewed once in this time.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,8 +49,8 @@ pub(super) struct Detector {
     /// The last samples, the latest one first. A sample is a write, or any slow reply.
     recent: [Latency; 4],
     last_sample: Option<Instant>,
-    /// Since when each sample has been slow or late.
-    slow_since: Option<Instant>,
+    /// Since when each sample has looked as if it had queued, without a stall in between.
+    queued_since: Option<Instant>,
     /// Whether the latest call to end has timed out, and no answer has come since.
     awaits_answer: bool,
     overload: Option<Overload>,
@@ -123,17 +123,20 @@ impl Detector {
             took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
-        // After a stall, what was learned about the queue no longer holds.
-        if self.has_stalled()
+        // A queue seldom silences the server for so long. After a stall, what was learned about it no longer holds.
+        if !self.has_sample_within(SUSTAINED * 2)
             && let Some(overload) = &mut self.overload
         {
             overload.is_confirmed = false;
             overload.best = Latency::Late;
         }
+        // An erratic server often has ten seconds of merely slow writes, but a queue grows beyond that.
+        let may_be_queued = latency == Latency::Late || sent.elapsed() > RENEWAL_INTERVAL * 7 / 10;
+        let since = self.queued_since.filter(|_| self.has_sample_within(SUSTAINED));
+        self.queued_since = may_be_queued.then(|| since.unwrap_or_else(Instant::now));
         self.last_sample = Some(Instant::now());
         self.recent.rotate_right(1);
         self.recent[0] = latency;
-        self.slow_since = (latency >= Latency::Slow).then(|| self.slow_since.unwrap_or_else(Instant::now));
         self.learn(due);
     }
 
@@ -145,11 +148,11 @@ impl Detector {
         }
         let now = Instant::now();
         let is_late = self.late_samples() >= 2;
-        let is_sustained = match self.slow_since.zip(self.last_sample) {
+        let is_sustained = match self.queued_since.zip(self.last_sample) {
             // Writes have long been slow without a timeout, so this one probably has another cause, such as a stall. Restart the count: a
             // real overload will cause another timeout.
             Some((first, last)) if last - first > SUSTAINED + RENEWAL_INTERVAL => {
-                self.slow_since = Some(now);
+                self.queued_since = Some(now);
                 false
             }
             // Slow replies need not continue until now, because a growing queue ends all replies. But they must span some time, so that a
@@ -166,7 +169,7 @@ impl Detector {
                 overload.last_congestion = now;
                 overload.last_delay = now;
             }
-        } else if is_late && is_sustained && !self.has_stalled() {
+        } else if is_late && is_sustained && self.has_sample_within(SUSTAINED * 2) {
             self.overload = Some(Overload {
                 began: now,
                 best: Latency::Late,
@@ -209,9 +212,8 @@ impl Detector {
         ttls.get(ttls.len() / 10).copied().unwrap_or(default)
     }
 
-    /// A queue seldom silences the server for so long.
-    fn has_stalled(&self) -> bool {
-        self.last_sample.is_none_or(|at| at.elapsed() >= SUSTAINED * 2)
+    fn has_sample_within(&self, time: Duration) -> bool {
+        self.last_sample.is_some_and(|at| at.elapsed() < time)
     }
 
     fn late_samples(&self) -> usize {

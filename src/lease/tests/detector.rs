@@ -30,7 +30,7 @@ async fn is_overload(latencies: &[u32], has_written: bool, silence: u32) -> bool
 #[tokio::test(start_paused = true)]
 async fn a_queue_that_grows_until_no_reply_comes_is_an_overload() {
     for has_written in [true, false] {
-        for silence in [6, 19] {
+        for silence in [7, 19] {
             let is_overload = is_overload(&[1, 2, 3, 4, 5, 6, 7], has_written, silence).await;
             assert!(is_overload, "{has_written} {silence}");
         }
@@ -54,7 +54,7 @@ async fn quick_renewals_that_queue_in_the_window_are_an_overload() {
 #[tokio::test(start_paused = true)]
 async fn a_spike_is_no_overload_whether_the_server_was_quick_or_slow() {
     for usual in [0, 3] {
-        let latencies = [&[usual; 20][..], &[7; 3]].concat();
+        let latencies = [&[usual; 10][..], &[7; 3]].concat();
         assert!(!is_overload(&latencies, true, 10).await, "{usual}");
     }
 }
@@ -72,7 +72,7 @@ async fn a_timeout_is_no_overload_if_the_delay_is_over_or_long_ago() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timeout_is_no_overload_if_some_writes_have_long_been_late() {
-    let latencies = [[2, 1, 3, 2, 5, 6]; 5].concat();
+    let latencies = [[4, 4, 4, 4, 5, 6]; 5].concat();
     for start in 0..6 {
         assert!(!is_overload(&latencies[start..], true, 10).await, "{start}");
     }
@@ -82,6 +82,16 @@ async fn a_timeout_is_no_overload_if_some_writes_have_long_been_late() {
 async fn one_quick_write_shows_that_late_ones_are_erratic_and_not_queued() {
     assert!(is_overload(&[6; 12], true, 0).await);
     assert!(!is_overload(&[6, 6, 6, 6, 6, 2, 6, 6, 6, 6, 6, 6], true, 0).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stall_between_slow_writes_is_no_overload() {
+    let mut detector = Detector::default();
+    reply(&mut detector, &[4], true).await;
+    sleep(SECOND * 11).await;
+    reply(&mut detector, &[7, 7], true).await;
+    time_out(&mut detector);
+    assert!(!detector.is_overloaded());
 }
 
 async fn write(detector: &mut Detector, ttl: u32, seconds: u32) {

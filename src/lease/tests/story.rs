@@ -138,8 +138,8 @@ impl Story {
 
     pub(super) fn with_erratic_writes(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed + (1 << 32));
-        let median = between(rng, SECOND * 2, SECOND * 5);
-        Self::with_long_fault(seed, Kind::Erratic(median, 0.5 + rng.f64() * 0.7))
+        let median = between(rng, SECOND * 2, SECOND * 6);
+        Self::with_long_fault(seed, Kind::Erratic(median, 0.4 + rng.f64() * 0.8))
     }
 
     /// When the last outage ends.
