@@ -52,7 +52,7 @@ impl Admission {
         let pool = Pool::new(pool_size, max_connecting);
         Self {
             calls: Arc::new(Semaphore::new(pool.calls())),
-            acquisitions: Arc::new(Semaphore::new((pool_size / 2).max(1).into())),
+            acquisitions: Arc::new(Semaphore::new((pool_size / 2).into())),
             next_acquisition: Semaphore::new(1),
             spare: Arc::new(Semaphore::new(
                 (pool_size / 2).saturating_sub(ACQUISITIONS_MIN).into(),
@@ -159,7 +159,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn after_timeouts_few_acquisitions_run_at_once_for_a_while() {
-        for (pool_size, fewest, usual) in [(100, 5, 50), (1, 1, 1)] {
+        for (pool_size, fewest, usual) in [(100, 5, 50), (3, 1, 1)] {
             let admission = Admission::new(pool_size, 50);
             for _ in 0..100 {
                 admission.withhold(admission.admit_acquisition().await.unwrap().0);

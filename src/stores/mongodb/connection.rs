@@ -80,6 +80,10 @@ impl Connection {
             Some(size) => size.max(POOL_SIZE_MIN),
         };
         url.max_pool_size = Some(pool_size);
+        // The Java driver allows less than this one.
+        url.heartbeat_frequency = url
+            .heartbeat_frequency
+            .map(|it| it.max(Duration::from_millis(500)));
         url.max_idle_time.get_or_insert(IDLE);
         Self {
             admission: Arc::new(Admission::new(pool_size, max_connecting)),

@@ -15,63 +15,62 @@ use mongodb::{event::cmap::CmapEvent, options::ServerAddress};
 const CONNECTING_MIN: usize = 2;
 /// Forty jobs that are 0.4 s from the server open their connections at once.
 const ROUND_TRIP_PER_CONNECTING: Duration = Duration::from_millis(10);
-/// A request that runs for longer says nothing about the round trip now. The change stream's requests do.
-const LONG_REQUEST: Duration = Duration::from_secs(1);
+/// A connection that is opened after this long without a handshake begins a new burst.
+const BURST_GAP: Duration = Duration::from_millis(250);
 
 /// The driver's connections, as its events describe them.
+#[derive(Default)]
 pub(super) struct Pool {
-    /// The driver numbers the connections of each server.
-    open: HashMap<(ServerAddress, u32), Usage>,
-    /// That of the quickest recent request on any open connection. It outlasts idle connections, so that the next jobs find it.
+    /// When each busy connection was checked out. The driver numbers the connections of each server.
+    open: HashMap<(ServerAddress, u32), Option<Instant>>,
+    /// When a handshake has last begun or ended.
+    last_handshake: Option<Instant>,
+    /// The first measurement's time, and the least latency since then. Each burst measures anew, because the server may have moved away.
+    /// Handshakes count too, because writes can be slow on a nearby server.
+    measured: Option<(Instant, Duration)>,
     round_trip: Duration,
     max_connecting: usize,
     max_calls: usize,
 }
 
-struct Usage {
-    checked_out: Option<Instant>,
-    /// The latencies of the last two requests, because one can be slow on a nearby server too. The handshake counts as a request.
-    latencies: [Duration; 2],
-}
-
 impl Pool {
     pub(super) fn new(size: u16, max_connecting: u32) -> Self {
         Self {
-            open: HashMap::new(),
-            round_trip: Duration::ZERO,
             max_connecting: max_connecting.try_into().unwrap_or(usize::MAX),
             // The change stream keeps one connection.
             max_calls: size.saturating_sub(1).into(),
+            ..Self::default()
         }
     }
 
     pub(super) fn observe(&mut self, event: CmapEvent, now: Instant) {
         match event {
+            CmapEvent::ConnectionCreated(_) => {
+                let last = self.last_handshake.replace(now);
+                self.measured = self
+                    .measured
+                    .filter(|_| last.is_some_and(|at| now - at < BURST_GAP));
+            }
             CmapEvent::ConnectionReady(event) => {
-                let usage = Usage {
-                    checked_out: None,
-                    latencies: [event.duration; 2],
-                };
-                self.open.insert((event.address, event.connection_id), usage);
+                self.last_handshake = Some(now);
+                self.measure(now, event.duration);
+                self.open.insert((event.address, event.connection_id), None);
             }
             CmapEvent::ConnectionCheckedOut(event) => {
-                if let Some(usage) = self.open.get_mut(&(event.address, event.connection_id)) {
-                    usage.checked_out = Some(now);
-                }
+                let connection = self.open.entry((event.address, event.connection_id));
+                connection.and_modify(|checked_out| *checked_out = Some(now));
             }
             CmapEvent::ConnectionCheckedIn(event) => {
-                if let Some(usage) = self.open.get_mut(&(event.address, event.connection_id))
-                    && let Some(began) = usage.checked_out.take()
+                if let Some(began) = self
+                    .open
+                    .get_mut(&(event.address, event.connection_id))
+                    .and_then(Option::take)
                 {
-                    usage.latencies = [usage.latencies[1], now - began];
-                    let is_current =
-                        |usage: &&Usage| usage.checked_out.is_none_or(|at| now - at < LONG_REQUEST);
-                    let latencies = self
-                        .open
-                        .values()
-                        .filter(is_current)
-                        .flat_map(|usage| usage.latencies);
-                    self.round_trip = latencies.min().unwrap_or_default();
+                    let (first, least) = self.measure(now, now - began);
+                    // A stall delays all that is under way, so it takes a later request to show that the server is distant.
+                    if began >= first {
+                        self.round_trip = least;
+                    }
                 }
             }
             CmapEvent::ConnectionClosed(event) => {
@@ -79,6 +78,11 @@ impl Pool {
             }
             _ => {}
         }
+    }
+
+    fn measure(&mut self, now: Instant, latency: Duration) -> (Instant, Duration) {
+        let (first, least) = self.measured.unwrap_or((now, latency));
+        *self.measured.insert((first, least.min(latency)))
     }
 
     /// How many calls may run at once.
@@ -106,49 +110,72 @@ pub(super) mod tests {
         serde_json::from_value(serde_json::json!({ "connectionId": connection, "reason": "error" })).unwrap()
     }
 
-    fn open(pool: &mut Pool, connection: u32, millis: u64) {
-        let mut ready: ConnectionReadyEvent = about(connection);
-        ready.duration = Duration::from_millis(millis);
-        pool.observe(CmapEvent::ConnectionReady(ready), Instant::now());
-    }
+    /// A pool, and the time of its next event.
+    struct Timeline(Pool, Instant);
 
-    fn request(pool: &mut Pool, connection: u32, millis: u64) {
-        let began = Instant::now();
-        pool.observe(CmapEvent::ConnectionCheckedOut(about(connection)), began);
-        let ended = began + Duration::from_millis(millis);
-        pool.observe(CmapEvent::ConnectionCheckedIn(about(connection)), ended);
+    impl Timeline {
+        fn new() -> Self {
+            Self(Pool::new(100, 50), Instant::now())
+        }
+
+        fn after(&mut self, millis: u64, event: CmapEvent) {
+            self.1 += Duration::from_millis(millis);
+            self.0.observe(event, self.1);
+        }
+
+        fn open(&mut self, connection: u32, millis: u64) {
+            self.after(0, CmapEvent::ConnectionCreated(about(connection)));
+            let mut ready: ConnectionReadyEvent = about(connection);
+            ready.duration = Duration::from_millis(millis);
+            self.after(millis, CmapEvent::ConnectionReady(ready));
+        }
+
+        /// Returns how many connections may be opened after this request.
+        fn request(&mut self, connection: u32, millis: u64) -> usize {
+            self.after(0, CmapEvent::ConnectionCheckedOut(about(connection)));
+            self.after(millis, CmapEvent::ConnectionCheckedIn(about(connection)));
+            self.0.calls() - self.0.open.len()
+        }
     }
 
     #[test]
-    fn the_quickest_request_on_an_open_connection_decides_how_many_are_opened() {
-        let (mut pool, now) = (Pool::new(100, 50), Instant::now());
-        assert_eq!(pool.calls(), 2);
+    fn the_quickest_request_decides_how_many_connections_are_opened() {
+        let mut pool = Timeline::new();
+        assert_eq!(pool.0.calls(), 2);
         // A slow handshake alone may be the queue of a nearby server.
-        open(&mut pool, 1, 3000);
-        assert_eq!(pool.calls(), 1 + 2);
-        for (millis, connecting) in [(4000, 50), (400, 40), (1, 2), (4000, 2)] {
-            request(&mut pool, 1, millis);
-            assert_eq!(pool.calls(), 1 + connecting);
+        pool.open(1, 3000);
+        assert_eq!(pool.0.calls(), 1 + 2);
+        // The last two are as slow as those of the change stream.
+        for (millis, connecting) in [(4000, 50), (400, 40), (1, 2), (30_000, 2), (30_000, 2)] {
+            assert_eq!(pool.request(1, millis), connecting);
         }
 
         // A distant server takes over.
-        pool.observe(CmapEvent::ConnectionClosed(about(1)), now);
-        open(&mut pool, 2, 400);
-        request(&mut pool, 2, 4000);
-        assert_eq!(pool.calls(), 41);
-        pool.observe(CmapEvent::ConnectionClosed(about(2)), now);
-        assert_eq!(pool.calls(), 40);
+        pool.after(0, CmapEvent::ConnectionClosed(about(1)));
+        pool.open(2, 400);
+        assert_eq!(pool.request(2, 4000), 40);
+        pool.after(0, CmapEvent::ConnectionClosed(about(2)));
+        assert_eq!(pool.0.calls(), 40);
     }
 
     #[test]
-    fn old_requests_are_forgotten_also_on_the_connection_of_the_change_stream() {
-        let mut pool = Pool::new(100, 50);
-        open(&mut pool, 1, 1);
-        open(&mut pool, 2, 1);
-        pool.observe(CmapEvent::ConnectionCheckedOut(about(2)), Instant::now());
-        for (millis, connecting) in [(400, 2), (1400, 40), (1, 2)] {
-            request(&mut pool, 1, millis);
-            assert_eq!(pool.calls(), 2 + connecting);
+    fn a_new_burst_notices_a_longer_round_trip_but_not_a_stall() {
+        for (latencies, connecting) in [([400, 400], [2, 40]), ([2000, 1], [2, 2])] {
+            let mut pool = Timeline::new();
+            pool.open(1, 1);
+            pool.request(1, 1);
+            pool.after(1000, CmapEvent::ConnectionCreated(about(2)));
+            assert_eq!(latencies.map(|millis| pool.request(1, millis)), connecting);
         }
+    }
+
+    #[test]
+    fn slow_writes_and_a_queue_for_connections_do_not_make_a_nearby_server_distant() {
+        let mut pool = Timeline::new();
+        pool.open(1, 1);
+        for connection in 2..10 {
+            pool.open(connection, 400);
+        }
+        assert_eq!([400, 400].map(|millis| pool.request(9, millis)), [2, 2]);
     }
 }

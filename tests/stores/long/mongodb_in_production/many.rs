@@ -16,7 +16,7 @@ use mongodb::{
 use tokio::time::{sleep, timeout};
 
 use super::support::long;
-use crate::{Mongo, eventually, instance, network::Network, orders};
+use crate::{Mongo, call, eventually, instance, network::Network, orders};
 
 fn streams(count: usize) -> Vec<StreamName> {
     (0..count)
@@ -197,6 +197,17 @@ async fn three_replicas_get_forty_locks_from_a_server_that_admits_connections_sl
 }
 
 #[tokio::test]
+async fn slow_writes_do_not_make_a_process_flood_a_server_that_admits_connections_slowly() {
+    let mongo = Mongo::replica_set().await;
+    let slow = doc! { "failCommands": ["findAndModify"], "blockConnection": true, "blockTimeMS": 300 };
+    let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+    for command in [slow, admit_slowly()] {
+        mongo.members[0].run_command(command).await.unwrap();
+    }
+    three_replicas_compete(&mongo.url).await;
+}
+
+#[tokio::test]
 async fn three_replicas_with_a_password_get_forty_locks_from_a_server_that_admits_connections_slowly() {
     let mongo = SecuredMongo::replica_set().await;
     let rights = doc! { "resource": { "db": "", "collection": "" }, "actions": ["find", "insert", "update"] };
@@ -213,8 +224,10 @@ async fn forty_jobs_far_from_the_server_all_run_even_if_it_was_near_before() {
         let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
         let locks = MongoLockService::new(&url).unwrap();
         if was_near {
-            // A standby opens the change stream, and reads after a second.
-            locks.changed(&orders(), &instance("standby"), false).await;
+            // A standby opens the change stream, and reads once a second.
+            for _ in 0..2 {
+                locks.changed(&orders(), &instance("standby"), false).await;
+            }
         }
         let elector = LeaderElector::new(locks);
         network.slow_down(Duration::from_millis(400));
@@ -228,6 +241,10 @@ async fn forty_jobs_far_from_the_server_all_run_even_if_it_was_near_before() {
 #[tokio::test]
 async fn no_limit_in_the_url_keeps_a_process_that_stands_by_from_taking_and_renewing_locks() {
     let mongo = Mongo::replica_set().await;
+    // Creating an index waits while a member of the replica set is down.
+    let slow = doc! { "failCommands": ["createIndexes"], "blockConnection": true, "blockTimeMS": 600_000 };
+    let slow = doc! { "configureFailPoint": "failCommand", "mode": "alwaysOn", "data": slow };
+    mongo.members[0].run_command(slow).await.unwrap();
     let (streams, me) = (streams(10), instance("me"));
     for option in [
         "maxPoolSize=0",
@@ -237,7 +254,7 @@ async fn no_limit_in_the_url_keeps_a_process_that_stands_by_from_taking_and_rene
         "maxIdleTimeMS=0",
         "maxIdleTimeMS=1",
         "connectTimeoutMS=0",
-        "heartbeatFrequencyMS=500&minHeartbeatFrequencyMS=10&localThresholdMS=0",
+        "heartbeatFrequencyMS=10&minHeartbeatFrequencyMS=10&localThresholdMS=0",
         "serverSelectionTimeoutMS=1&socketTimeoutMS=1&timeoutMS=1&wTimeoutMS=1&maxLifeTimeMS=1",
         "waitQueueTimeoutMS=1&waitQueueSize=1&waitQueueMultiple=1",
     ] {
@@ -250,9 +267,9 @@ async fn no_limit_in_the_url_keeps_a_process_that_stands_by_from_taking_and_rene
         locks.changed(&orders(), &me, false).await;
         eventually("the change stream waits", async || network.sent("getMore") > 0).await;
         let jobs = streams.iter().map(async |stream| {
-            locks.try_acquire(stream, &me, long()).await?;
-            locks.renew(stream, &me, long()).await?;
-            locks.release(stream, &me).await
+            call(async || locks.try_acquire(stream, &me, long()).await).await?;
+            call(async || locks.renew(stream, &me, long()).await).await?;
+            call(async || locks.release(stream, &me).await).await
         });
         try_join_all(jobs).await.expect(option);
     }
