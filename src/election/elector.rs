@@ -19,7 +19,7 @@ use super::{
     leadership::Leadership,
     liveness::Liveness,
     outage::OutageTracker,
-    queue::Queues,
+    queue::{Queues, YIELD},
     release::Releases,
     standby::Stall,
     warnings::RetryWarnings,
@@ -307,9 +307,10 @@ impl LeaderElector {
     }
 
     /// Gives other replicas a head start: for a service whenever its lock becomes free, and for finite work before its first request.
-    /// This suits a process that will soon exit.
+    /// This suits a process that will soon exit. The head start counts towards the limits of an earlier `wait_at_most`.
     pub(crate) fn last_in_line(mut self) -> Self {
         self.is_last_in_line = true;
+        self.store_timeout = self.store_timeout.saturating_sub(YIELD.saturating_sub(self.wait));
         self
     }
 

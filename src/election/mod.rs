@@ -59,7 +59,6 @@ pub use fencing::{StaleToken, TokenChecker};
 pub use leader::Leader;
 pub use leadership::Leadership;
 pub(crate) use permissions::Permissions;
-pub(crate) use queue::YIELD;
 pub(crate) use signals::named_stop_signal;
 pub(crate) use stop::StopReason;
 pub use stream::{DeploymentMode, Role, StreamStatus, WorkEnd};

@@ -24,7 +24,7 @@ use crate::{
 const STREAK_WINS: u32 = 4;
 const STREAK_TIME: Duration = Duration::from_secs(10);
 /// How long to yield: a little more than the one second at which standbys poll a store without notifications.
-pub(crate) const YIELD: Duration = Duration::from_millis(1100);
+pub(super) const YIELD: Duration = Duration::from_millis(1100);
 
 #[derive(Clone, Default)]
 struct Queue {

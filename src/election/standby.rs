@@ -49,6 +49,7 @@ impl Instance {
         let clock = self.clock();
         let deadline = clock.now() + self.elector.wait;
         let job_deadline = clock.now() + (self.elector.min_hold / 2).min(JOB_RETRY_MAX);
+        let retry_until = || deadline.max(clock.now() + self.elector.store_timeout);
         let mut logged = Logged::default();
         let mut has_asked = false;
         if self.elector.is_last_in_line && self.elector.is_finite {
@@ -67,19 +68,19 @@ impl Instance {
                 }
             }
             let mut answer =
-                Box::pin(self.retry_acquire(&waiter, deadline, job_deadline, may_hold, &mut logged)).await;
-            let limit = self.retry_until(deadline).max(job_deadline);
-            if answer
-                .as_ref()
-                .is_ok_and(|grant| self.should_acquire_again(grant, limit))
+                Box::pin(self.retry_acquire(&waiter, retry_until(), job_deadline, may_hold, &mut logged))
+                    .await;
+            if let Ok(grant) = &answer
+                && self.should_acquire_again(grant, retry_until().max(job_deadline))
             {
                 log_wait(
                     &self.stream,
                     "the lock was granted late, and is acquired again before the work begins",
                 );
                 // Repeat only once, because on a slow store every grant arrives late.
-                answer = Box::pin(self.retry_acquire(&waiter, deadline, job_deadline, may_hold, &mut logged))
-                    .await;
+                answer =
+                    Box::pin(self.retry_acquire(&waiter, retry_until(), job_deadline, may_hold, &mut logged))
+                        .await;
             }
             match answer {
                 Err(error) if error.is_definite() && clock.now() < deadline => {
@@ -95,19 +96,13 @@ impl Instance {
         }
     }
 
-    /// Whether a first renewal that is as slow as the acquisition would be too late. The work would then begin, and lose its lock.
-    ///
-    /// A second acquisition can take two such writes. If they do not fit before `limit`, the caller gets this grant, and not an error.
+    /// Whether to acquire again, because the work would lose its lock if its first renewal were as slow as this acquisition. That can
+    /// take two such writes. If they do not fit before `limit`, a late grant is still better than an error.
     fn should_acquire_again(&self, grant: &Grant, limit: Moment) -> bool {
         let now = self.clock().now();
         let latency = now.since(grant.sent);
-        last_try(grant, self.elector.ttl, self.elector.grace_period).since(now) < latency
-            && latency * 2 < limit.since(now)
-    }
-
-    /// The store gets its `store_timeout` even if the caller's wait ends sooner, at `deadline`.
-    fn retry_until(&self, deadline: Moment) -> Moment {
-        deadline.max(self.clock().now() + self.elector.store_timeout)
+        let left = last_try(grant, self.elector.ttl, self.elector.grace_period).since(now);
+        left < latency && latency * 2 < limit.since(now)
     }
 
     /// Waits for everything in the election that delays an acquisition, in this order: earlier callers in this process, the
@@ -166,18 +161,17 @@ impl Instance {
 
     /// Retries the acquisition with backoff, until it gets a grant or a definite error.
     ///
-    /// It gives up with the most useful error once `deadline`, the elector's `store_timeout` and `job_deadline` have all passed.
+    /// It gives up with the most useful error once both `retry_until` and `job_deadline` have passed.
     /// [`LockError::ActionRequired`] ends the retries sooner: after it has lasted for a TTL, or without waiting for `job_deadline`.
     async fn retry_acquire(
         &self,
         waiter: &Waiter<'_>,
-        deadline: Moment,
+        retry_until: Moment,
         job_deadline: Moment,
         may_hold: &mut bool,
         logged: &mut Logged,
     ) -> Result<Grant, LockError> {
         let began = Instant::now();
-        let retry_until = self.retry_until(deadline);
         // `ActionRequired` has its own rate limit in the log, so that connection errors do not hide it.
         let mut logged_action = Logged::default();
         let mut best_error = None;

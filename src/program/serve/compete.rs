@@ -14,7 +14,7 @@ use tokio::{
 use super::{app::App, kind::Kind, lead::Line, options::Options, problem::Problem, work::ClientWork};
 use crate::{
     Leadership, LockError, StreamName,
-    election::{ElectionEvent, YIELD},
+    election::ElectionEvent,
     lock::Operation,
     program::targets,
     support::{log::emit, mutex::lock},
@@ -45,11 +45,6 @@ impl App {
         if options.kind.is_finite() {
             elector = elector.for_finite_work();
         }
-        let mut head_start = Duration::ZERO;
-        if self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD {
-            elector = elector.last_in_line();
-            head_start = YIELD;
-        }
         if !options.has_reports() {
             elector = elector.without_reports();
         }
@@ -68,8 +63,11 @@ impl App {
             }
             elector = elector.wait_at_most(
                 wait.saturating_sub(began.elapsed()),
-                store_timeout.saturating_sub(began.elapsed() + head_start),
+                store_timeout.saturating_sub(began.elapsed()),
             );
+        }
+        if self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD {
+            elector = elector.last_in_line();
         }
         let answer = elector
             .lead_unless(stream, self.send_keepalives(options, sender, &last_error))
