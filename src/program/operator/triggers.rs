@@ -32,25 +32,18 @@ pub(super) async fn enqueue_overdue(controller: &Controller) {
             .iter()
             .flat_map(|lease| controller.objects_of(&Key::of(&**lease)))
             .filter(|object| object.status.holder_identity.is_some() && object.state != Some(State::Overdue));
-        let keys = interleave_namespaces(unshown.map(|object| Key::of(&*object)).collect());
+        // Namespaces take turns, in a random order, so that objects whose writes keep failing cannot starve the others.
+        let mut keys: Vec<_> = unshown.map(|object| Key::of(&*object)).collect();
+        fastrand::shuffle(&mut keys);
+        let mut turns = HashMap::new();
+        keys.sort_by_cached_key(|key| {
+            let turn = turns.entry(key.namespace.clone()).and_modify(|turn| *turn += 1);
+            (*turn.or_insert(0), fastrand::u32(..))
+        });
         for key in keys.into_iter().take(OVERDUE_PER_SECOND.into()) {
             controller.object_queue.add(key);
         }
     }
-}
-
-/// Sorts one random key of each namespace first, then a second one of each, and so on. So objects whose writes keep failing cannot starve
-/// the others.
-fn interleave_namespaces(mut keys: Vec<Key>) -> Vec<Key> {
-    fastrand::shuffle(&mut keys);
-    let mut counts = HashMap::new();
-    keys.sort_by_cached_key(|key| {
-        *counts
-            .entry(key.namespace.clone())
-            .and_modify(|n| *n += 1)
-            .or_insert(0)
-    });
-    keys
 }
 
 /// Enqueues the objects that lack `status.expires` as soon as the CRD has that field, because their next requeue may be hours
