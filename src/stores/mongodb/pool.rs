@@ -11,6 +11,8 @@ use std::{
 
 use mongodb::{event::cmap::CmapEvent, options::ServerAddress};
 
+use super::connection::LIMIT;
+
 /// The driver's default for `maxConnecting`.
 const CONNECTING_MIN: usize = 2;
 /// Forty jobs that are 0.4 s from the server open their connections at once.
@@ -23,8 +25,8 @@ const BURST_GAP: Duration = Duration::from_millis(250);
 pub(super) struct Pool {
     /// When each busy connection was checked out. The driver numbers the connections of each server.
     open: HashMap<(ServerAddress, u32), Option<Instant>>,
-    /// When a handshake has last begun or ended.
-    last_handshake: Option<Instant>,
+    /// Until when a new connection belongs to the same burst as the last one.
+    burst_end: Option<Instant>,
     /// The first measurement's time, and the least latency since then. Each burst measures anew, because the server may have moved away.
     /// Handshakes count too, because writes can be slow on a nearby server.
     measured: Option<(Instant, Duration)>,
@@ -46,13 +48,11 @@ impl Pool {
     pub(super) fn observe(&mut self, event: CmapEvent, now: Instant) {
         match event {
             CmapEvent::ConnectionCreated(_) => {
-                let last = self.last_handshake.replace(now);
-                self.measured = self
-                    .measured
-                    .filter(|_| last.is_some_and(|at| now - at < BURST_GAP));
+                let end = self.burst_end.replace(now + LIMIT);
+                self.measured.take_if(|_| end < Some(now));
             }
             CmapEvent::ConnectionReady(event) => {
-                self.last_handshake = Some(now);
+                self.burst_end = Some(now + BURST_GAP);
                 self.measure(now, event.duration);
                 self.open.insert((event.address, event.connection_id), None);
             }
@@ -61,11 +61,8 @@ impl Pool {
                 connection.and_modify(|checked_out| *checked_out = Some(now));
             }
             CmapEvent::ConnectionCheckedIn(event) => {
-                if let Some(began) = self
-                    .open
-                    .get_mut(&(event.address, event.connection_id))
-                    .and_then(Option::take)
-                {
+                let connection = self.open.get_mut(&(event.address, event.connection_id));
+                if let Some(began) = connection.and_then(Option::take) {
                     let (first, least) = self.measure(now, now - began);
                     // A stall delays all that is under way, so it takes a later request to show that the server is distant.
                     if began >= first {
@@ -176,6 +173,9 @@ pub(super) mod tests {
         for connection in 2..10 {
             pool.open(connection, 400);
         }
+        // The driver may open one more while others wait.
+        pool.after(0, CmapEvent::ConnectionCreated(about(10)));
+        pool.after(1000, CmapEvent::ConnectionCreated(about(11)));
         assert_eq!([400, 400].map(|millis| pool.request(9, millis)), [2, 2]);
     }
 }
