@@ -221,7 +221,10 @@ async fn forty_jobs_far_from_the_server_all_run_even_if_it_was_near_before() {
     let mongo = Mongo::replica_set().await;
     for was_near in [false, true] {
         let network = Network::to(mongo.members[0].port).await;
-        let url = format!("mongodb://127.0.0.1:{}/shop?directConnection=true", network.port);
+        let url = format!(
+            "mongodb://127.0.0.1:{}/shop?directConnection=true&appName=distant",
+            network.port
+        );
         let locks = MongoLockService::new(&url).unwrap();
         if was_near {
             // A standby opens the change stream, and reads once a second.
@@ -235,6 +238,9 @@ async fn forty_jobs_far_from_the_server_all_run_even_if_it_was_near_before() {
         // `serve` gives the store this long for a job without a minimum hold.
         let leaderships = timeout(Duration::from_secs(5), jobs).await;
         leaderships.expect("all jobs begin in time").unwrap();
+        // Each handshake names the application. With two at a time, the jobs would be only just in time, and late with a password.
+        let connections = network.sent("distant");
+        assert!(connections >= 36, "{connections}");
     }
 }
 
