@@ -22,7 +22,7 @@ use crate::{crd::ChangeStreamLeaderStatus, lock::random_below, program::observe:
 pub(super) async fn enqueue_overdue(controller: &Controller) {
     loop {
         // The controllers of listed namespaces share the limit. With a fixed interval, the same one would always use it up first.
-        tokio::time::sleep(Duration::from_millis(fastrand::u64(500..1500))).await;
+        tokio::time::sleep(Duration::from_millis(500) + random_below(Duration::from_secs(1))).await;
         let now = controller.context.connection.now();
         let leases = controller
             .leases
