@@ -57,11 +57,14 @@ pub async fn config_from(kubeconfig: Option<&Path>, context: Option<&str>) -> Re
     log_in(find(kubeconfig.map(Path::to_owned), context.map(str::to_owned)).await?).await
 }
 
+pub(super) fn is_in_a_pod() -> bool {
+    env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty())
+}
+
 /// The first half of [`config_from`]: it runs no plugin yet.
 pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Result<Config, ClusterError> {
     let (files, from) = files(file);
     let kubeconfig = read_all(&files).map_err(|problem| unusable(&from, &problem))?;
-    let is_in_a_pod = env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty());
     let config = match context.or_else(|| kubeconfig.current_context.clone()) {
         Some(context) => {
             has_context(&kubeconfig, &context, &from)?;
@@ -80,7 +83,7 @@ pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Resu
             }
             config
         }
-        None if is_in_a_pod => Config::incluster().map_err(|error| {
+        None if is_in_a_pod() => Config::incluster().map_err(|error| {
             ClusterError(format!(
                 "cannot use the Pod's service account: {}. Does the Pod set automountServiceAccountToken: false?",
                 causes(&error)

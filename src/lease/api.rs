@@ -31,7 +31,7 @@ use tokio::{
 
 use super::{admission::Admission, slow::SlowWrites, wire::Lease};
 use crate::{
-    cluster::ReplyTimeout,
+    cluster::{ReplyTimeout, advice_for},
     lock::{LockError, chain},
     support::{
         request_log::{RequestLog, Subject},
@@ -233,8 +233,9 @@ impl Api {
                 LockError::ActionRequired(self.missing_permission(method, message)),
             ),
             StatusCode::UNAUTHORIZED => Err(LockError::ActionRequired(format!(
-                "{}: {message}",
-                LockError::UNAUTHORIZED
+                "{}: {message}{}",
+                LockError::UNAUTHORIZED,
+                advice_for(code.as_u16())
             ))),
             StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
                 unusable(code, message.as_bytes())

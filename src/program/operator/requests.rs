@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tower::BoxError;
 
 use crate::{
+    cluster::advice_for,
     lease::{is_admission_error, is_terminating},
     lock::chain,
     program::{observe::connection::Connection, targets},
@@ -244,8 +245,9 @@ fn problem(kind: &RequestKind, status: &Status) -> Option<Problem> {
         ))),
         404 if ["list", "watch"].contains(&kind.verb) => Some(Problem::NoCrd),
         401 | 429 | 500.. => Some(Problem::Transient(format!(
-            "cannot {kind}: the API server answered {}: {message}",
-            status.code
+            "cannot {kind}: the API server answered {}: {message}{}",
+            status.code,
+            advice_for(status.code)
         ))),
         _ => None,
     }
