@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     labeler::Labeler,
-    marks::{Labels, Lead, PREFIX, Terms},
+    marks::{Labels, Lead, PREFIX},
     pods::{Error, RETRY},
 };
 use crate::{
@@ -28,17 +28,21 @@ impl Labeler {
         let mut last_logged = LastLogged::default();
         // Unknown at the start, and after a request that may or may not have been applied.
         let mut written = None;
+        let mut announced = Labels::new();
         let mut needs_repair = false;
         loop {
             let is_stopping = stop.is_cancelled();
             let (wanted, terms) = self.names.wanted(if is_stopping { Vec::new() } else { leads() });
             if *self.terms.borrow() != terms {
-                self.log_new(&terms);
                 self.terms.send_replace(terms);
             }
             if written.as_ref() != Some(&wanted) || (needs_repair && !wanted.is_empty()) {
                 match self.write(written.take(), &wanted).await {
-                    Ok(()) => written = Some(wanted),
+                    Ok(()) => {
+                        log_new(&wanted, &announced);
+                        announced.clone_from(&wanted);
+                        written = Some(wanted);
+                    }
                     Err(error) if last_logged.is_due(error.to_string(), LOG_AGAIN) => {
                         error.log(format!(
                             "cannot update the labels of the Pod {}. Trying again",
@@ -58,15 +62,6 @@ impl Labeler {
                 // This also finds the locks that have expired.
                 () = sleep(RETRY) => false,
             };
-        }
-    }
-
-    /// Users cannot guess the label of a stream whose name is encoded.
-    fn log_new(&self, terms: &Terms) {
-        let known = self.terms.borrow();
-        for label in terms.keys().filter(|label| !known.contains_key(*label)) {
-            let text = format!("a Service can select the leader with {label}=true");
-            emit(move || tracing::info!(target: targets::LABEL, "{text}"));
         }
     }
 
@@ -97,5 +92,13 @@ impl Labeler {
             .filter(|label| is_ours(label) && !wanted.contains_key(label))
             .map(|label| (label, None))
             .collect()
+    }
+}
+
+/// Names each label that the Pod has just got, because users cannot guess that of a stream whose name is encoded.
+fn log_new(written: &Labels, announced: &Labels) {
+    for label in written.keys().filter(|label| !announced.contains_key(*label)) {
+        let text = format!("a Service can select the leader with {label}=true");
+        emit(move || tracing::info!(target: targets::LABEL, "{text}"));
     }
 }
