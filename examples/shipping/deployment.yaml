@@ -39,10 +39,10 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          ports: [{name: probes, containerPort: 8080}]
+          ports: [{name: probes, containerPort: 8081}]
           # The program may take 5 minutes to start.
           startupProbe:
-            httpGet: {path: /livez, port: probes}
+            httpGet: {path: /healthz, port: probes}
             periodSeconds: 2
             failureThreshold: 150
           # A Pod without the permission to lead never becomes ready, which stops its rollout. Standbys are ready.
@@ -51,7 +51,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
           livenessProbe:
-            httpGet: {path: /livez, port: probes}
+            httpGet: {path: /healthz, port: probes}
             timeoutSeconds: 5
             # A blocked thread keeps the program from exiting, so the usual 30 s would only delay its restart.
             terminationGracePeriodSeconds: 5

@@ -5,10 +5,9 @@ mod controller;
 use std::{
     fmt,
     future::Future,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    io,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -64,8 +63,6 @@ struct Campaign {
     outage_tracker: Arc<OutageTracker>,
     /// The `limit` that was passed to the first call of `resign`.
     resign_limit: OnceLock<Duration>,
-    /// Set by `run_until_shutdown`, when only a restart of the process helps.
-    has_failed: AtomicBool,
     /// With a watchdog, the controller's task notifies this regularly, to show that it is not blocked.
     heartbeat: Notify,
     coordinator: LeaderElectionCoordinator,
@@ -161,7 +158,6 @@ impl LeaderElector {
             elector: self.clone(),
             outage_tracker,
             resign_limit: OnceLock::new(),
-            has_failed: AtomicBool::new(false),
             heartbeat: Notify::new(),
             coordinator,
             state,
@@ -326,10 +322,19 @@ impl Election {
         shutdown.await
     }
 
+    /// Serves `/healthz` and `/readyz` at `address`, such as `":8081"`, until the last clone of this election is dropped. They answer with
+    /// [`is_alive`](Self::is_alive) and [`is_ready`](Self::is_ready), [as for a coordinator](LeaderElectionCoordinator::serve_probes).
+    ///
+    /// # Errors
+    /// The address is invalid or in use.
+    pub fn serve_probes(&self, address: impl AsRef<str>) -> io::Result<SocketAddr> {
+        self.0.coordinator.serve_probes(address)
+    }
+
     /// For a liveness probe: false if only a restart helps, [as with a coordinator](LeaderElectionCoordinator::is_alive), or if a
     /// [controller](Self::run_until_shutdown) has failed.
     pub fn is_alive(&self) -> bool {
-        self.0.coordinator.is_alive() && !self.0.has_failed.load(Relaxed)
+        self.0.coordinator.is_alive()
     }
 
     /// For a readiness probe: true until you [`resign`](Self::resign). A standby is ready too. Otherwise a rolling update would wait

@@ -1,5 +1,6 @@
 //! [`LeaderElectionCoordinator`]: starts and stops the work of a program's streams.
 
+mod probe_thread;
 mod probes;
 mod status;
 mod stopping;
@@ -15,6 +16,7 @@ use std::{
 use tokio::{runtime::Handle, sync::watch};
 use tokio_util::sync::CancellationToken;
 
+use self::probes::Probes;
 pub use self::stopping::Unfinished;
 use super::{
     elector::LeaderElector,
@@ -60,9 +62,10 @@ use crate::{
 pub struct LeaderElectionCoordinator {
     elector: Arc<LeaderElector>,
     drain_timeout: Option<Duration>,
-    streams: Mutex<Registry>,
+    streams: Arc<Mutex<Registry>>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
+    probes: Probes,
 }
 
 #[derive(Default)]
@@ -132,8 +135,9 @@ impl LeaderElectionCoordinator {
         Self {
             drain_timeout: elector.drain_timeout,
             elector: Arc::new(elector.with_placement()),
-            streams: Mutex::default(),
+            streams: Arc::default(),
             leaving: Arc::default(),
+            probes: Probes::default(),
         }
     }
 
@@ -191,7 +195,10 @@ impl LeaderElectionCoordinator {
         // Check now instead of in `start`. Otherwise a readiness probe between the two calls would pass, and let a rollout
         // continue.
         if mode == DeploymentMode::SingleLeader && streams.permissions.is_none() {
-            streams.permissions = Some((name.clone(), Permissions::check(&*self.elector.locks, &name)));
+            streams.permissions = Some((
+                name.clone(),
+                Permissions::check(&*self.elector.locks, Some(&name)),
+            ));
         }
         let status = StreamStatus {
             stream: name.clone(),

@@ -3,21 +3,22 @@
 //! A standby writes nothing while another process leads, so it would not notice a missing permission until a takeover. By then, a
 //! rolling update has replaced all Pods that could lead. So the process checks at its start, and retries until the check passes.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use tokio::time::sleep;
+use tokio::{
+    runtime::Handle,
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_util::task::AbortOnDropHandle;
+use tracing::field::display;
 
 use crate::{
-    lock::{Backend, LockError, LockService, StreamName},
+    lock::{LockError, LockService, StreamName},
     support::{
         backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
         log::emit,
-        mutex::lock,
         telemetry::ELECTION,
     },
 };
@@ -30,37 +31,63 @@ const UNREADY_TIMEOUT: Duration = Duration::from_secs(15);
 const BACKOFF: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
 
-/// The check of the permissions for one stream. It ends when this is dropped.
+/// How long a probe waits for the first answer. The kubelet probes right after the start, and then only after its period, which is 10 s by
+/// default. It waits a second for the reply.
+const PROBE_WAIT: Duration = Duration::from_millis(500);
+
+/// A check of permissions. It ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Permissions {
-    state: Arc<Mutex<State>>,
+    state: watch::Receiver<State>,
     _task: Option<AbortOnDropHandle<()>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 enum State {
     Waiting,
     Denied(String),
     NotDenied,
 }
 
+impl Default for Permissions {
+    /// For a process that needs no permission.
+    fn default() -> Self {
+        Self {
+            state: watch::channel(State::NotDenied).1,
+            _task: None,
+        }
+    }
+}
+
 impl Permissions {
-    /// Starts the check, if the store has one.
-    pub(crate) fn check(locks: &dyn LockService, stream: &StreamName) -> Self {
+    /// Starts to check whether this process may lead `stream`, or any stream at all if that is `None`. Only some stores can tell.
+    pub(crate) fn check(locks: &dyn LockService, stream: Option<&StreamName>) -> Self {
         let backend = locks.notes().map(|notes| notes.0);
         let Some(backend) = backend.filter(|backend| backend.can_check_permissions()) else {
-            return Self {
-                state: Arc::new(Mutex::new(State::NotDenied)),
-                _task: None,
-            };
+            return Self::default();
         };
-        let state = Arc::new(Mutex::new(State::Waiting));
-        let shared = Arc::clone(&state);
-        let stream = stream.clone();
-        let task = locks.clock().runtime().spawn(async move {
+        let checked = stream.cloned();
+        Self::check_with(&locks.clock().runtime(), "lead", stream.cloned(), move || {
+            let (backend, stream) = (Arc::clone(&backend), checked.clone());
+            async move { backend.check_permissions(stream.as_ref()).await }
+        })
+    }
+
+    /// Calls `ask` until it succeeds. Only [`LockError::ActionRequired`] is a denial. `action` and `stream` are for the log.
+    pub(crate) fn check_with<F>(
+        runtime: &Handle,
+        action: &'static str,
+        stream: Option<StreamName>,
+        ask: impl Fn() -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), LockError>> + Send,
+    {
+        let (sender, state) = watch::channel(State::Waiting);
+        let task = runtime.spawn(async move {
             tokio::join!(
-                check_until_granted(&*backend, &stream, &shared),
-                stop_waiting(&shared)
+                check_until_granted(ask, action, stream, &sender),
+                stop_waiting(&sender)
             );
         });
         Self {
@@ -71,46 +98,59 @@ impl Permissions {
 
     /// Why the process is not ready.
     pub(crate) fn problem(&self) -> Option<String> {
-        match &*lock(&self.state) {
+        match &*self.state.borrow() {
             State::Waiting => Some("waiting for the check of the permissions".to_owned()),
             State::Denied(problem) => Some(problem.clone()),
             State::NotDenied => None,
         }
     }
+
+    /// Waits a moment for the first answer, so that a healthy process passes its first probe.
+    pub(crate) fn wait_briefly(&self) -> impl Future<Output = ()> + use<> {
+        let mut state = self.state.clone();
+        async move { drop(timeout(PROBE_WAIT, state.wait_for(|state| *state != State::Waiting)).await) }
+    }
 }
 
 /// Retries the check until it passes. A check without an answer leaves the state as it is, even after a denial.
-async fn check_until_granted(backend: &dyn Backend, stream: &StreamName, state: &Mutex<State>) {
+async fn check_until_granted<F: Future<Output = Result<(), LockError>>>(
+    ask: impl Fn() -> F,
+    action: &'static str,
+    stream: Option<StreamName>,
+    state: &watch::Sender<State>,
+) {
+    let stream = stream.map(display);
     let mut failures = 0_u32;
     let mut last_logged = LastLogged::default();
-    while let Err(error) = backend.check_permissions(stream).await {
+    while let Err(error) = ask().await {
         let stream = stream.clone();
         if let LockError::ActionRequired(error) = error {
-            *lock(state) = State::Denied(error.clone());
+            state.send_replace(State::Denied(error.clone()));
             if last_logged.is_due(error.clone(), LOG_AGAIN) {
                 emit(
-                    move || tracing::warn!(target: ELECTION, %stream, %error, "not ready, because this process could not lead"),
+                    move || tracing::warn!(target: ELECTION, stream, %error, "not ready, because this process could not {action}"),
                 );
             }
         } else {
             emit(
-                move || tracing::debug!(target: ELECTION, %stream, %error, "cannot check the permissions, trying again"),
+                move || tracing::debug!(target: ELECTION, stream, %error, "cannot check the permissions, trying again"),
             );
         }
         failures = failures.saturating_add(1);
         sleep(backoff(BACKOFF, BACKOFF_MAX, failures)).await;
     }
-    let before = std::mem::replace(&mut *lock(state), State::NotDenied);
-    if matches!(before, State::Denied(_)) {
-        let stream = stream.clone();
-        emit(move || tracing::info!(target: ELECTION, %stream, "no permission is missing any more"));
+    if let State::Denied(_) = state.send_replace(State::NotDenied) {
+        emit(
+            move || tracing::info!(target: ELECTION, stream, "no permission is missing any more to {action}"),
+        );
     }
 }
 
-async fn stop_waiting(state: &Mutex<State>) {
+async fn stop_waiting(state: &watch::Sender<State>) {
     sleep(UNREADY_TIMEOUT).await;
-    let mut state = lock(state);
-    if matches!(*state, State::Waiting) {
-        *state = State::NotDenied;
-    }
+    state.send_modify(|state| {
+        if *state == State::Waiting {
+            *state = State::NotDenied;
+        }
+    });
 }

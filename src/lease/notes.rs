@@ -233,7 +233,7 @@ impl Backend for LeaseLockService {
         true
     }
 
-    async fn check_permissions(&self, stream: &StreamName) -> Result<(), LockError> {
+    async fn check_permissions(&self, stream: Option<&StreamName>) -> Result<(), LockError> {
         self.review(stream).await
     }
 

@@ -7,18 +7,28 @@ use kube::{
     api::{GetParams, PostParams},
     core::Request,
 };
-use serde::{Deserialize, de::IgnoredAny};
-use serde_json::json;
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{
     api::{how_to_grant, leases},
     service::LeaseLockService,
 };
-use crate::lock::{LockError, StreamName, chain};
+use crate::{
+    lock::{LockError, StreamName, chain},
+    support::{log::emit, telemetry::LEASE},
+};
+
+const GROUP: &str = "coordination.k8s.io";
 
 /// A leader cannot do without these. `list` and `watch` only save requests.
 const NEEDED: [&str; 3] = ["get", "create", "update"];
+/// Even a Lease that exists already needs these.
+const ALWAYS_NEEDED: [&str; 2] = ["get", "update"];
 
 /// The time limit of all requests of one check.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -30,8 +40,8 @@ pub(crate) struct Access<'a> {
 }
 
 #[derive(Deserialize)]
-struct Review {
-    status: Verdict,
+struct Review<T> {
+    status: T,
 }
 
 #[derive(Deserialize)]
@@ -42,6 +52,31 @@ struct Verdict {
     denied: bool,
     #[serde(default)]
     evaluation_error: String,
+}
+
+/// All that a user may do in a namespace. Its `evaluationError` is left out, because a binding of a deleted Role causes one.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Rules {
+    resource_rules: Option<Vec<Rule>>,
+    /// An authorizer, such as a webhook, cannot list its rules.
+    incomplete: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Rule {
+    api_groups: Vec<String>,
+    resources: Vec<String>,
+    verbs: Vec<String>,
+}
+
+impl Rule {
+    /// Whether it allows `verb` on at least one Lease.
+    fn allows(&self, verb: &str) -> bool {
+        let has = |list: &[String], item: &str| list.iter().any(|one| one == item || one == "*");
+        has(&self.api_groups, GROUP) && has(&self.resources, "leases") && has(&self.verbs, verb)
+    }
 }
 
 impl Access<'_> {
@@ -65,23 +100,65 @@ impl Access<'_> {
         Ok(missing)
     }
 
-    pub(crate) async fn may(&self, verb: &str, lease: Option<&str>) -> kube::Result<bool> {
-        let review = json!({
-            "apiVersion": "authorization.k8s.io/v1",
-            "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": {
-                "group": "coordination.k8s.io", "resource": "leases", "namespace": self.namespace, "verb": verb, "name": lease,
-            }},
+    /// Returns the verbs that a leader needs, and that the user certainly may not use on any Lease.
+    async fn missing_for_all(&self) -> kube::Result<Vec<&'static str>> {
+        let mut missing = self.missing(&ALWAYS_NEEDED, None).await?;
+        if missing.is_empty() {
+            return Ok(missing);
+        }
+        // A Role may name single Leases, and only the list of rules shows those.
+        let spec = json!({"namespace": self.namespace});
+        let rules: Rules = self.review("SelfSubjectRulesReview", spec).await?;
+        missing.retain(|verb| {
+            !rules
+                .resource_rules
+                .iter()
+                .flatten()
+                .any(|rule| rule.allows(verb))
         });
-        let request = Request::new("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews")
-            .create(&PostParams::default(), review.to_string().into_bytes())
-            .map_err(kube::Error::BuildRequest)?;
-        let Review { status } = self.user.request(request).await?;
+        if rules.incomplete && !missing.is_empty() {
+            let (namespace, error) = (self.namespace.to_owned(), self.denial(&missing, None));
+            emit(move || {
+                tracing::warn!(
+                    target: LEASE, namespace, error,
+                    "this process can probably lead nothing. It counts as ready, because the cluster cannot list all its permissions"
+                );
+            });
+            missing.clear();
+        }
+        Ok(missing)
+    }
+
+    pub(crate) async fn may(&self, verb: &str, lease: Option<&str>) -> kube::Result<bool> {
+        let spec = json!({"resourceAttributes": {
+            "group": GROUP, "resource": "leases", "namespace": self.namespace, "verb": verb, "name": lease,
+        }});
+        let status: Verdict = self.review("SelfSubjectAccessReview", spec).await?;
         // An evaluation error, such as an authorization webhook that is down, is not a denial.
         if !status.allowed && !status.denied && !status.evaluation_error.is_empty() {
             return Err(kube::Error::Service(status.evaluation_error.into()));
         }
         Ok(status.allowed)
+    }
+
+    async fn review<T: DeserializeOwned>(&self, kind: &str, spec: Value) -> kube::Result<T> {
+        let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+        let request = Request::new(format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase()))
+            .create(&PostParams::default(), review.to_string().into_bytes())
+            .map_err(kube::Error::BuildRequest)?;
+        Ok(self.user.request::<Review<T>>(request).await?.status)
+    }
+
+    fn denial(&self, missing: &[&str], lease: Option<&str>) -> String {
+        format!(
+            "missing permission: {} leases.{GROUP} in namespace {}{}. {}",
+            missing.join(", "),
+            self.namespace,
+            lease
+                .map(|lease| format!(", for the Lease {lease}"))
+                .unwrap_or_default(),
+            how_to_grant(self.namespace)
+        )
     }
 
     async fn finds(&self, lease: &str) -> kube::Result<bool> {
@@ -100,28 +177,36 @@ fn is_forbidden_or_absent(error: &kube::Error) -> bool {
 
 impl LeaseLockService {
     /// Carries out `Backend::check_permissions`.
-    pub(super) async fn review(&self, stream: &StreamName) -> Result<(), LockError> {
-        // No permission helps if the stream can have no Lease.
-        self.naming.check(stream.as_str())?;
+    pub(super) async fn review(&self, stream: Option<&StreamName>) -> Result<(), LockError> {
+        if let Some(stream) = stream {
+            // No permission helps if the stream can have no Lease.
+            self.naming.check(stream.as_str())?;
+        }
         let client = self.api.client.clone();
         let namespace = self.namespace().to_owned();
-        let lease = self.lease_name(stream);
+        let lease = stream.map(|stream| self.lease_name(stream));
         self.spawn(async move {
             let access = Access {
                 user: &client,
                 namespace: &namespace,
             };
-            match timeout(LIMIT, access.missing(&NEEDED, Some(&lease))).await {
+            let missing = async {
+                match &lease {
+                    Some(lease) => access.missing(&NEEDED, Some(lease)).await,
+                    None => access.missing_for_all().await,
+                }
+            };
+            match timeout(LIMIT, missing).await {
                 Ok(Ok(missing)) if missing.is_empty() => Ok(()),
-                Ok(Ok(missing)) => Err(LockError::ActionRequired(format!(
-                    "missing permission: {} leases.coordination.k8s.io in namespace {namespace}, for the Lease {lease}. {}",
-                    missing.join(", "),
-                    how_to_grant(&namespace)
-                ))),
+                Ok(Ok(missing)) => Err(LockError::ActionRequired(
+                    access.denial(&missing, lease.as_deref()),
+                )),
                 // This cluster forbids or lacks access reviews, so a retry would not help.
                 Ok(Err(error)) if is_forbidden_or_absent(&error) => Ok(()),
                 Ok(Err(error)) => Err(LockError::Unknown(chain(&error))),
-                Err(_) => Err(LockError::Unknown(format!("the API server did not answer within {LIMIT:?}"))),
+                Err(_) => Err(LockError::Unknown(format!(
+                    "the API server did not answer within {LIMIT:?}"
+                ))),
             }
         })
         .await

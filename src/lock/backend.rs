@@ -98,8 +98,8 @@ pub(crate) trait Backend: LockService {
     }
 
     /// Fails with [`LockError::ActionRequired`] if the store says that this process may not lead the stream, and with
-    /// [`LockError::Unknown`] if it is worth asking again.
-    async fn check_permissions(&self, stream: &StreamName) -> Result<(), LockError> {
+    /// [`LockError::Unknown`] if it is worth asking again. Without a stream, it asks whether the process may lead any.
+    async fn check_permissions(&self, stream: Option<&StreamName>) -> Result<(), LockError> {
         let _ = stream;
         Ok(())
     }

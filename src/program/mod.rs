@@ -18,6 +18,8 @@ mod observe;
 mod operator;
 mod print;
 mod process;
+#[cfg(unix)]
+mod readiness;
 mod release;
 #[cfg(target_os = "linux")]
 mod run;

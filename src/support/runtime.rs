@@ -102,6 +102,10 @@ async fn beat() {
     }
 }
 
+/// What a liveness probe answers if [`is_alive`] is false.
+pub(crate) const STOPPED: &str =
+    "the thread that renews this replica's lock has stopped. Restart the replica";
+
 /// Whether the thread has run within the last ten seconds. Also true if it was never needed.
 pub(crate) fn is_alive() -> bool {
     lock(&LAST_BEAT).is_none_or(|last| last.elapsed() < Duration::from_secs(10))

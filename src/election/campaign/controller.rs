@@ -6,7 +6,6 @@ use std::{
     io,
     panic::AssertUnwindSafe,
     pin::{Pin, pin},
-    sync::atomic::Ordering::Relaxed,
     time::Duration,
 };
 
@@ -142,8 +141,8 @@ impl Election {
     /// [`ControllerError`] if the controller ends, panics or is blocked, or if the lock was not released in time. To stop for a reason of
     /// your own, call `resign` instead of kube's `graceful_shutdown_on`.
     ///
-    /// Answer your liveness probe with [`is_alive`](Self::is_alive), which is false once the controller has failed. Tokio waits for a blocked
-    /// thread, so your process may be unable to exit.
+    /// Tokio waits for a blocked thread, so your process may be unable to exit. Give it a [liveness probe](Self::serve_probes), which fails
+    /// once the controller has failed.
     ///
     /// # Panics
     /// If the Tokio runtime lacks timers or I/O. `#[tokio::main]` has both.
@@ -280,7 +279,7 @@ impl Election {
     }
 
     fn report_failure(&self, error: &ControllerError) {
-        self.0.has_failed.store(true, Relaxed);
+        self.0.coordinator.fail_liveness();
         if let Some(leadership) = self.leadership() {
             // A panic message may contain user data, so it goes only to the log, and not into the lock.
             leadership.fail(match error {

@@ -21,7 +21,7 @@ fn denying(verbs: &[&'static str]) -> (Server, Process) {
 }
 
 fn check(process: &Process) -> Permissions {
-    Permissions::check(&process.locks, &stream("orders"))
+    Permissions::check(&process.locks, Some(&stream("orders")))
 }
 
 /// The verbs that the check names after so many seconds.
@@ -34,14 +34,14 @@ async fn missing_after(seconds: u32, permissions: &Permissions) -> Option<String
 
 #[tokio::test(start_paused = true)]
 async fn a_store_without_permissions_is_ready_at_once() {
-    let permissions = Permissions::check(&InMemoryLockService::new(), &stream("orders"));
+    let permissions = Permissions::check(&InMemoryLockService::new(), Some(&stream("orders")));
     assert_eq!(permissions.problem(), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stream_that_can_have_no_lease_is_never_ready() {
     let a = Process::with_naming(&Server::new(), "a", Naming::Exact);
-    let permissions = Permissions::check(&a.locks, &stream("Shop.example.com"));
+    let permissions = Permissions::check(&a.locks, Some(&stream("Shop.example.com")));
     sleep(SECOND * 600).await;
     assert!(permissions.problem().unwrap().contains("cannot be the name"));
 }

@@ -145,7 +145,8 @@ pub(crate) struct Args {
     #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]
     pub(crate) crash_takeover: bool,
 
-    /// Serve /metrics, /healthz and /readyz at this address, such as :8080. By default, they are not served.
+    /// Serve /metrics, /healthz and /readyz at this address, such as :8081. By default, they are not served. A standby is ready too,
+    /// unless it has lacked a permission since its start.
     #[arg(long, env = "LEASEWARDEN_METRICS_BIND_ADDRESS", value_name = "ADDRESS")]
     pub(crate) metrics_bind_address: Option<Address>,
 

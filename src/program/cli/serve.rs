@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use super::store::Store;
-use crate::program::{http::listen::Listen, log::Log};
+use crate::program::{
+    http::{Address, listen::Listen},
+    log::Log,
+};
 
 /// Serve leader election and locks over HTTP, for programs in any language.
 ///
@@ -43,7 +46,8 @@ use crate::program::{http::listen::Listen, log::Log};
 /// rolling update would never finish.
 ///
 /// Your user or service account needs the permissions get, create, update, list and
-/// watch on leases.coordination.k8s.io.
+/// watch on leases.coordination.k8s.io. If the server can lead nothing, /readyz
+/// fails from its start until you grant them.
 ///
 /// After SIGTERM, the server waits up to 20 seconds for services. It waits for jobs
 /// and plain locks until they end, or until it gets a second signal.
@@ -66,6 +70,12 @@ pub(crate) struct Args {
     /// except to /healthz and /readyz. An empty value is an error.
     #[arg(long, env = "LEASEWARDEN_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
+
+    /// Also serve /metrics, /healthz and /readyz at this address, such as :8081, so that Kubernetes and Prometheus can reach a sidecar.
+    /// It needs no token, and has no route to the locks.
+    // No variable, because Pods already set LEASEWARDEN_METRICS_BIND_ADDRESS for `run`, and their `serve` must not take that port.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) metrics_bind_address: Option<Address>,
 
     /// While a program leads the stream orders, label its Pod leasewarden.dev/leads.orders=true, so that a Service can select the
     /// leader. This needs the environment variable POD_NAME and the permissions patch and list on pods.

@@ -1,6 +1,5 @@
 //! What the HTTP servers share: listening, probes, metrics and TLS.
 
-mod address;
 mod auth;
 pub(crate) mod host;
 #[cfg(unix)]
@@ -10,9 +9,12 @@ mod server;
 mod standbys;
 mod tls;
 
-pub(crate) use address::Address;
 #[cfg(unix)]
 pub(crate) use auth::bearer_token;
+#[cfg(unix)]
+pub(crate) use probes::serve_metrics_and_probes;
 pub(crate) use probes::{metrics, probes};
 pub(crate) use server::{serve, serve_securely};
 pub(crate) use standbys::{STANDBYS_HELP, StandbysMetric};
+
+pub(crate) use crate::support::address::Address;

@@ -4,23 +4,41 @@ use std::sync::Arc;
 
 use axum::{Router, http::StatusCode, response::IntoResponse, routing::get};
 use prometheus_client::{encoding::text::encode, registry::Registry};
+use tower::ServiceExt;
+
+use super::Address;
+use crate::support::{probe_server, runtime};
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// `/healthz` and `/readyz`. `state` says what a ready operator does, or else why it is not ready.
-pub(crate) fn probes(
-    state: impl Fn() -> Result<&'static str, String> + Clone + Send + Sync + 'static,
-) -> Router {
+/// Serves these routes at the `--metrics-bind-address` of `run` or `serve` from now on.
+///
+/// # Errors
+/// The address cannot be used.
+pub(crate) async fn serve_metrics_and_probes(address: &Address, routes: Router) -> Result<(), String> {
+    let listener = address
+        .listen("metrics and probes", "--metrics-bind-address")
+        .await?;
+    tokio::spawn(probe_server::serve(listener, move |request| {
+        routes.clone().oneshot(request)
+    }));
+    Ok(())
+}
+
+/// `/healthz` and `/readyz`. `state` says what a ready process does, or else why it is not ready.
+pub(crate) fn probes<F>(state: impl Fn() -> F + Clone + Send + Sync + 'static) -> Router
+where
+    F: Future<Output = Result<&'static str, String>> + Send,
+{
     let healthz = || async {
-        if crate::support::runtime::is_alive() {
-            (StatusCode::OK, "ok\n")
+        if runtime::is_alive() {
+            (StatusCode::OK, "ok\n".to_owned())
         } else {
-            let text = "the thread that renews this replica's lock has stopped. Restart the replica\n";
-            (StatusCode::SERVICE_UNAVAILABLE, text)
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", runtime::STOPPED))
         }
     };
     let readyz = || async move {
-        match state() {
+        match state().await {
             Ok(text) => (StatusCode::OK, format!("{text}\n")),
             Err(text) => (StatusCode::SERVICE_UNAVAILABLE, format!("{text}\n")),
         }

@@ -1,19 +1,30 @@
 //! Serves routes, with or without TLS.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf};
 
 use axum::{Router, middleware::from_fn_with_state};
 use axum_server::{Server, accept::Accept, tls_rustls::RustlsAcceptor};
 use kube::Client;
 use tokio::net::TcpListener;
 
-use super::{auth, tls};
-use crate::program::targets;
+use super::{Address, auth, tls};
+use crate::{
+    program::targets,
+    support::probe_server::{HEAD_LIMIT, HEAD_MAX},
+};
 
-/// How long a client may take for the head of a request.
-const HEAD_LIMIT: Duration = Duration::from_secs(10);
-/// The largest head, in bytes. With hyper's default of 408 KiB, a few hundred connections would use up a Pod's memory.
-const HEAD_MAX: usize = 32 * 1024;
+impl Address {
+    /// Starts to listen. `purpose` is for the log, and `option` chooses this address.
+    pub(crate) async fn listen(&self, purpose: &str, option: &str) -> Result<TcpListener, String> {
+        let listener = self.bind().await.map_err(|error| {
+            format!("cannot listen on {self}: {error}. Choose another address with {option}")
+        })?;
+        if let Ok(address) = listener.local_addr() {
+            tracing::info!(target: targets::HTTP, %address, pages = purpose, "serving");
+        }
+        Ok(listener)
+    }
+}
 
 /// Serves these routes until dropped.
 pub(crate) async fn serve(listener: TcpListener, routes: Router) {

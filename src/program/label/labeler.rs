@@ -4,6 +4,7 @@ use std::{error::Error, time::Duration};
 
 use kube::Api;
 use tokio::{
+    runtime::Handle,
     select,
     sync::{Notify, watch},
     time::timeout,
@@ -16,6 +17,7 @@ use super::{
 };
 use crate::{
     StreamName,
+    election::Permissions,
     lease::{Naming, lease_name},
     program::{cli::store::Store, targets, usage::usage},
     support::log::{emit, flush},
@@ -64,6 +66,14 @@ impl Labeler {
             names,
             terms: watch::Sender::default(),
             label_missing: Notify::new(),
+        })
+    }
+
+    /// Starts to check whether this process may label its own Pod. It can do without `list`.
+    pub(crate) fn check_permissions(&self) -> Permissions {
+        let pods = self.pods.clone();
+        Permissions::check_with(&Handle::current(), "label its Pod", None, move || {
+            pods.clone().check_patch()
         })
     }
 

@@ -11,7 +11,12 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::marks::Labels;
-use crate::{lock::chain, program::targets, support::log::emit};
+use crate::{
+    cluster::advice_for,
+    lock::{LockError, chain},
+    program::targets,
+    support::log::emit,
+};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after a failed request.
@@ -38,6 +43,7 @@ impl Error {
 }
 
 /// The Pods in the namespace of this process.
+#[derive(Clone)]
 pub(super) struct Pods {
     pub(super) api: Api<PartialObjectMeta<Pod>>,
     /// The name of the Pod that this process runs in.
@@ -60,6 +66,18 @@ impl Pods {
             metadata["annotations"][label] = term.as_ref().map(ToString::to_string).into();
         }
         self.patch(&self.own, metadata).await
+    }
+
+    /// Sends a patch that changes nothing. Unlike an access review, it also finds a wrong `POD_NAME`.
+    pub(super) async fn check_patch(self) -> Result<(), LockError> {
+        match self.relabel_own(&Labels::new(), &Labels::new()).await {
+            Ok(_) => Ok(()),
+            Err(error @ (Error::Forbidden(_) | Error::NotFound)) => Err(LockError::ActionRequired(format!(
+                "cannot patch the Pod {}: {error}",
+                self.own
+            ))),
+            Err(error) => Err(LockError::Unknown(error.to_string())),
+        }
     }
 
     /// Removes labels from this version of `pod`. In a later one, it may lead again.
@@ -93,7 +111,11 @@ async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Er
             403 => Error::Forbidden(status.message),
             404 => Error::NotFound,
             409 => Error::Conflict,
-            code => Error::Other(format!("the API server answered {code}: {}", status.message)),
+            code => Error::Other(format!(
+                "the API server answered {code}: {}{}",
+                status.message,
+                advice_for(code)
+            )),
         },
         error => Error::Other(chain(&error)),
     })

@@ -42,7 +42,7 @@ impl Candidate {
         let locks = LeaseLockService::builder(config).namespace(&namespace).build()?;
         let stream = StreamName::new(lease_name)?;
         Ok(Self {
-            permissions: Permissions::check(&locks, &stream),
+            permissions: Permissions::check(&locks, Some(&stream)),
             elector: LeaderElector::new(locks)
                 .name(name)?
                 .ttl(args.leader_election_ttl),

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeSet,
     error::Error,
+    future::ready,
     sync::{Arc, Mutex},
 };
 
@@ -97,7 +98,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         let candidate = candidate.clone();
         tasks.spawn(http::serve(
             listener,
-            http::probes(move || readiness(&requests, &controllers, candidate.as_deref())),
+            http::probes(move || ready(readiness(&requests, &controllers, candidate.as_deref()))),
         ));
     }
     if let Some(address) = &args.metrics_bind_address {

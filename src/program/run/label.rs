@@ -1,7 +1,5 @@
 //! Tells the [`Labeler`] when the command leads.
 
-use std::error::Error;
-
 use tokio::sync::watch;
 
 use crate::{
@@ -20,19 +18,15 @@ pub(super) struct Label {
 }
 
 impl Label {
-    pub(super) async fn start(args: &Args) -> Result<Self, Box<dyn Error>> {
-        if !args.label_leader {
-            return Ok(Self::default());
-        }
-        let labeler = Labeler::new(&args.store, Some(&args.stream)).await?;
+    pub(super) fn start(labeler: Labeler) -> Self {
         let (lead, current) = watch::channel(None);
         let task = labeler.start(current.clone(), move || {
             current.borrow().iter().cloned().collect()
         });
-        Ok(Self {
+        Self {
             lead,
             task: Some(task),
-        })
+        }
     }
 
     pub(super) fn lead(&self, args: &Args, leadership: &Leadership) {

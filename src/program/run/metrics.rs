@@ -21,7 +21,10 @@ use prometheus_client::{
 use crate::{
     Leadership, StreamName,
     election::{ElectionEvent, Ending, StopReason},
-    program::http::{self, Address, StandbysMetric},
+    program::{
+        http::{self, Address, StandbysMetric},
+        readiness::Readiness,
+    },
     support::mutex::lock,
 };
 
@@ -43,6 +46,10 @@ struct Leaderships {
 }
 
 impl Leaderships {
+    fn is_leading(&self) -> bool {
+        self.present.is_some() && self.lost_or_stalled() == (false, false)
+    }
+
     /// Whether the present one was lost, and whether it has stalled. A stall also ends it, but nothing is wrong with the lock.
     fn lost_or_stalled(&self) -> (bool, bool) {
         let Some(present) = &self.present else {
@@ -72,6 +79,10 @@ impl Metrics {
         leaderships.failures += u64::from(matches!(ending, Ending::Failed(_)) && !was_given_up);
     }
 
+    fn is_leading(&self) -> bool {
+        lock(&self.leaderships).is_leading()
+    }
+
     pub(super) fn count_error(&self, event: &ElectionEvent) {
         // A definite error usually means that another instance leads.
         if let ElectionEvent::Request {
@@ -96,6 +107,7 @@ impl Metrics {
         address: &Address,
         stream: &StreamName,
         standbys: StandbysMetric,
+        readiness: Readiness,
     ) -> Result<(), String> {
         let labels = [("stream".into(), stream.to_string().into())];
         let mut all = Registry::with_prefix("leasewarden");
@@ -103,14 +115,13 @@ impl Metrics {
         let registry = all.sub_registry_with_labels(labels.into_iter());
         registry.register_collector(Box::new(self.clone()));
         let help = "Requests for the lock that had no usable answer";
-        registry.register("lock_request_errors", help, self.errors);
-        // Standbys are ready too. Otherwise, a rolling update would never finish.
-        let routes = http::metrics(all).merge(http::probes(|| Ok("ready")));
-        let listener = address
-            .listen("metrics and probes", "--metrics-bind-address")
-            .await?;
-        tokio::spawn(http::serve(listener, routes));
-        Ok(())
+        registry.register("lock_request_errors", help, self.errors.clone());
+        let readiness = Arc::new(readiness);
+        let state = move || {
+            let (readiness, metrics) = (Arc::clone(&readiness), self.clone());
+            async move { readiness.check(metrics.is_leading()).await.map(|()| "ready") }
+        };
+        http::serve_metrics_and_probes(address, http::metrics(all).merge(http::probes(state))).await
     }
 }
 
@@ -119,10 +130,12 @@ impl Collector for Metrics {
         let leaderships = lock(&self.leaderships);
         let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         let help = "1 if this instance leads the stream.";
-        ConstGauge::new(i64::from(
-            leaderships.present.is_some() && !is_lost && !has_stalled,
-        ))
-        .encode(encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?)?;
+        ConstGauge::new(i64::from(leaderships.is_leading())).encode(encoder.encode_descriptor(
+            "stream_leader",
+            help,
+            None,
+            MetricType::Gauge,
+        )?)?;
         for (name, help, count) in [
             (
                 "leadership_lost",

@@ -19,14 +19,16 @@ use super::{
     standby::{EXIT_TIMEOUT, stand_by},
 };
 use crate::{
-    LeaderElector,
+    LeaderElector, LockService,
     election::{Ending, StopReason},
     lock::chain,
     program::{
         cli::{run::Args, values::warn_of_typo},
         http::StandbysMetric,
+        label::Labeler,
         print::note,
         process::{block_on, start_log},
+        readiness::Readiness,
         targets,
         usage::{is_usage, usage},
     },
@@ -92,14 +94,12 @@ async fn lead(
     mut signals: Signals,
 ) -> Result<u8, Box<dyn Error>> {
     processes::adopt_orphans()?;
-    let connect =
-        async { Ok::<_, Box<dyn Error>>((args.store.connect().await?, Label::start(&args).await?)) };
     let connected = select! {
-        connected = connect => connected,
+        connected = connect(&args) => connected,
         // A credential plugin may wait for a login.
         signal = signals.next_end() => return Ok(signal.exit_code()),
     };
-    let (locks, label) = match connected {
+    let (locks, labeler) = match connected {
         Ok(connected) => connected,
         Err(error) if is_usage(&*error) => return Err(error),
         Err(error) => {
@@ -108,7 +108,7 @@ async fn lead(
         }
     };
     warn_of_typo("stream name", args.stream.as_str());
-    let mut elector = LeaderElector::new(locks)
+    let mut elector = LeaderElector::new(Arc::clone(&locks))
         .ttl(args.ttl)
         .grace_period(grace_period)
         .crash_takeover(args.crash_takeover)
@@ -133,11 +133,15 @@ async fn lead(
         move |event| metrics.count_error(&event)
     });
     if let Some(address) = &args.metrics_bind_address {
+        // Without probes, nobody would read the result of this check, so a cron job does not pay for it.
+        let readiness = Readiness::start(&*locks, Some(&args.stream), labeler.as_ref());
+        let standbys = StandbysMetric(elector.replica.clone());
         metrics
             .clone()
-            .serve(address, &args.stream, StandbysMetric(elector.replica.clone()))
+            .serve(address, &args.stream, standbys, readiness)
             .await?;
     }
+    let label = labeler.map(Label::start).unwrap_or_default();
     let code = take_turns(
         &args,
         grace_period,
@@ -150,6 +154,14 @@ async fn lead(
     .await;
     join!(elector.leave(EXIT_TIMEOUT), label.stop());
     code
+}
+
+async fn connect(args: &Args) -> Result<(Arc<dyn LockService>, Option<Labeler>), Box<dyn Error>> {
+    let locks = args.store.connect().await?;
+    if !args.label_leader {
+        return Ok((locks, None));
+    }
+    Ok((locks, Some(Labeler::new(&args.store, Some(&args.stream)).await?)))
 }
 
 /// Runs the command whenever this process leads, or only once without `--restart`.

@@ -13,25 +13,51 @@ use super::{
     problem::Problem,
     work,
 };
-use crate::program::http::{StandbysMetric, metrics, probes};
+use crate::program::{
+    http::{StandbysMetric, metrics, probes},
+    readiness::Readiness,
+};
 
 pub(super) const PROGRESS: &str = "/v1/streams/{stream}/progress";
 pub(super) const OUTCOME: &str = "/v1/streams/{stream}/outcome";
 pub(super) const IS_LEADER: &str = "/is-leader/{stream}";
 
-pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
+pub(super) struct Routes {
+    /// For `--listen`.
+    pub(super) all: Router,
+    /// For `--metrics-bind-address`. These need no token, so they must not reach a lock.
+    pub(super) metrics_and_probes: Router,
+}
+
+pub(super) fn routes(app: &Arc<App>, guard: Guard, readiness: Readiness) -> Routes {
     let mut registry = Registry::with_prefix("leasewarden");
     guard.register(&mut registry);
     registry.register_collector(Box::new(app.held.clone()));
     registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
-    let probed = Arc::clone(app);
-    let state = move || {
-        if probed.shutdown.has_begun() {
-            Err("stopping".to_owned())
-        } else {
-            Ok("serving")
-        }
-    };
+    let metrics = metrics(registry);
+    let (probed, readiness) = (Arc::clone(app), Arc::new(readiness));
+    let probes = probes(move || state(Arc::clone(&probed), Arc::clone(&readiness)));
+    Routes {
+        all: api()
+            .router(Arc::clone(app))
+            .merge(metrics.clone())
+            .layer(from_fn_with_state(Arc::new(guard), guard::check))
+            .merge(probes.clone())
+            .fallback(|| async { Problem::not_found() })
+            .method_not_allowed_fallback(|| async { Problem::wrong_method() }),
+        metrics_and_probes: metrics.merge(probes),
+    }
+}
+
+async fn state(app: Arc<App>, readiness: Arc<Readiness>) -> Result<&'static str, String> {
+    if app.shutdown.has_begun() {
+        return Err("stopping".to_owned());
+    }
+    // A held lock proves nothing here: a Role without `update` still lets each new stream create its Lease.
+    readiness.check(false).await.map(|()| "serving")
+}
+
+fn api() -> Api {
     Api::new()
         .get("/v1/streams/{stream}", "Read the lock of a stream", locks::read)
         .post_with_headers(
@@ -75,10 +101,4 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard) -> Router {
             "Whether a client of this server leads the stream",
             leader::is_leader,
         )
-        .router(Arc::clone(app))
-        .merge(metrics(registry))
-        .layer(from_fn_with_state(Arc::new(guard), guard::check))
-        .merge(probes(state))
-        .fallback(|| async { Problem::not_found() })
-        .method_not_allowed_fallback(|| async { Problem::wrong_method() })
 }

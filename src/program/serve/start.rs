@@ -9,8 +9,10 @@ use tokio::time::sleep;
 use super::{app::App, guard::Guard, routes::routes, shutdown::STEP_TIMEOUT};
 use crate::program::{
     cli::serve::Args,
+    http::serve_metrics_and_probes,
     label::Labeler,
     process::{block_on_threads, start_log, stop_signal},
+    readiness::Readiness,
     targets,
     usage::usage,
 };
@@ -59,7 +61,12 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         app.elector.spread(false);
     }
     let control = Control::new();
-    let serving = args.listen.serve(routes(&app, guard), control.clone()).await?;
+    let routes = routes(&app, guard, Readiness::start(&*app.locks, None, labeler.as_ref()));
+    let serving = args.listen.serve(routes.all, control.clone()).await?;
+    // This comes second, so that a sidecar's startup probe passes only when its clients can connect.
+    if let Some(address) = &args.metrics_bind_address {
+        serve_metrics_and_probes(address, routes.metrics_and_probes).await?;
+    }
     let held = app.held.clone();
     let labels = labeler.map(|labeler| labeler.start(held.changes(), move || held.leads()));
 

@@ -20,6 +20,7 @@ use crate::{
     LeaderElector, LockService,
     election::simulation::{Fault, Outage, Store, assert_took, secs, seeded_locks},
     lock::{InMemoryLockService, Operation},
+    program::readiness::Readiness,
 };
 
 #[derive(Clone)]
@@ -38,7 +39,7 @@ impl Server {
 
     fn for_clients(locks: impl LockService + 'static, are_local: bool) -> Self {
         let app = Arc::new(App::new(Arc::new(locks), are_local));
-        let routes = routes(&app, Guard::new(None).unwrap());
+        let routes = routes(&app, Guard::new(None).unwrap(), Readiness::default()).all;
         Self { app, routes }
     }
 

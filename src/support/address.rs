@@ -2,14 +2,12 @@
 
 use std::{
     fmt,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     net::{SocketAddr, ToSocketAddrs},
     str::FromStr,
 };
 
 use tokio::net::TcpListener;
-
-use crate::program::targets;
 
 /// The address to listen on. `:8080` stands for all addresses, of IPv6 and IPv4. A kubelet may use either for its probes.
 #[derive(Debug, Clone)]
@@ -53,8 +51,7 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    /// Starts to listen. `purpose` is for the log, and `option` chooses this address.
-    pub(crate) async fn listen(&self, purpose: &str, option: &str) -> Result<TcpListener, String> {
+    pub(crate) async fn bind(&self) -> io::Result<TcpListener> {
         let mut listener = Err(ErrorKind::AddrNotAvailable.into());
         for address in &self.addresses {
             listener = TcpListener::bind(address).await;
@@ -66,13 +63,7 @@ impl Address {
                 break;
             }
         }
-        let listener = listener.map_err(|error| {
-            format!("cannot listen on {self}: {error}. Choose another address with {option}")
-        })?;
-        if let Ok(address) = listener.local_addr() {
-            tracing::info!(target: targets::HTTP, %address, pages = purpose, "serving");
-        }
-        Ok(listener)
+        listener
     }
 
     /// Whether only programs on the same machine, or in the same Pod, can connect.
