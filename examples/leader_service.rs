@@ -1,6 +1,6 @@
 //! Labels the leader's Pod, so that a Service can select it. `docs/leader-service.md` shows this code.
 
-use std::time::Duration;
+use std::{env, time::Duration};
 
 use anyhow::{Context, Result};
 use k8s_openapi::api::core::v1::Pod;
@@ -12,11 +12,16 @@ use tokio::time::timeout;
 #[tokio::main]
 pub(crate) async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_ansi(false).init();
-    let name = std::env::var("POD_NAME").context("set POD_NAME to the name of this Pod")?;
+    let name = env::var("POD_NAME").context("set POD_NAME to the name of this Pod")?;
     let pods = Api::default_namespaced(kube::Client::try_default().await?);
+    // After a crash, the Pod still has its label.
+    set_label(&pods, &name, None, None)
+        .await
+        .context("cannot remove the label of this Pod")?;
     let coordinator = LeaderElectionCoordinator::new(LeaderElector::new(LeaseLockService::connect().await?));
     let work = move |leadership| label_leader(leadership, pods.clone(), name.clone());
     coordinator.register_fallible("orders", DeploymentMode::SingleLeader, work)?;
+    coordinator.serve_probes(env::var("PROBE_ADDRESS").unwrap_or(":8081".into()))?;
     Ok(coordinator.run_until_shutdown().await?)
 }
 
