@@ -23,8 +23,19 @@ spec:
           # Everything after `--` runs only while this replica leads the stream `orders`. Put your own program there. This image contains
           # only leasewarden, so the example runs a command that prints who leads.
           args: [run, orders, --crash-takeover, --ttl=2m, --, /usr/local/bin/leasewarden, status, orders, --watch]
+          env:
+            - {name: LEASEWARDEN_METRICS_BIND_ADDRESS, value: ":8081"}
+          # A Pod without the permission to lead never becomes ready, which stops its rollout. Standbys are ready.
+          readinessProbe: {httpGet: {path: /readyz, port: 8081}, periodSeconds: 1, timeoutSeconds: 5}
+          livenessProbe: {httpGet: {path: /healthz, port: 8081}, timeoutSeconds: 5}
           resources:
             limits: {memory: 128Mi}
+          # These settings meet the Pod Security Standard `restricted`.
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            runAsNonRoot: true
+            seccompProfile: {type: RuntimeDefault}
 ---
 # The permission to use locks.
 apiVersion: v1
