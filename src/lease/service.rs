@@ -327,7 +327,12 @@ impl LeaseLockService {
                 Step::Create => {
                     let lease = write::free(&stream.lease, self.namespace(), stream.known().stream(), wall);
                     let reply = pin!(self.api.create(&lease, limit));
-                    warn_if_slow(&self.api, &stream.lease, reply).await?
+                    let reply = warn_if_slow(&self.api, &stream.lease, reply).await;
+                    if let Err(LockError::ActionRequired(_)) = reply {
+                        // Somebody may now create the Lease by hand. Neither the watch nor a refused create would show it.
+                        stream.known().mark_stale();
+                    }
+                    reply?
                 }
                 // This renewal would probably be too late. Without an overload it is still worth a try, because the delay may just have ended.
                 Step::Write(_)

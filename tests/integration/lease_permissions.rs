@@ -105,6 +105,21 @@ async fn with_the_role_of_another_library_an_election_is_unready_until_it_could_
 }
 
 #[tokio::test]
+async fn without_create_an_election_leads_once_somebody_has_created_its_lease() {
+    log::begin();
+    let (ns, stream) = (Namespace::new("no-create").await, "created-by-hand");
+    let config = ns.user("no-create", &["get", "update", "list", "watch"]).await;
+    let election = LeaderElector::new(ns.locks_with(config))
+        .campaign(stream)
+        .unwrap();
+    let named = ["WARN", stream, "missing permission (403): create leases"];
+    eventually("it is logged", async || !log::lines(&named).is_empty()).await;
+    // The watch does not report this Lease, because it lacks our labels.
+    ns.create(stream, json!({}), json!({})).await;
+    eventually("it leads", async || election.is_leader() && election.is_ready()).await;
+}
+
+#[tokio::test]
 async fn a_quota_that_is_exceeded_is_not_called_a_missing_permission() {
     let ns = Namespace::new("quota").await;
     let none = "count/leases.coordination.k8s.io";
