@@ -24,9 +24,12 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    /// An admission policy answers like this too, so the server's text comes first.
+    /// Some admission policies answer like this too, so the server's text comes first.
     #[error("{0}. Check that the Pod's Role allows `patch` and `list` on pods")]
     Forbidden(String),
+    /// The usual answer of an admission policy or a webhook.
+    #[error("the API server refused the request: {0}")]
+    Refused(String),
     #[error("there is no such Pod. Check the variables POD_NAME and POD_NAMESPACE")]
     NotFound,
     #[error("the Pod has changed meanwhile")]
@@ -72,10 +75,9 @@ impl Pods {
     pub(super) async fn check_patch(self) -> Result<(), LockError> {
         match self.relabel_own(&Labels::new(), &Labels::new()).await {
             Ok(_) => Ok(()),
-            Err(error @ (Error::Forbidden(_) | Error::NotFound)) => Err(LockError::ActionRequired(format!(
-                "cannot patch the Pod {}: {error}",
-                self.own
-            ))),
+            Err(error @ (Error::Forbidden(_) | Error::Refused(_) | Error::NotFound)) => Err(
+                LockError::ActionRequired(format!("cannot patch the Pod {}: {error}", self.own)),
+            ),
             Err(error) => Err(LockError::Unknown(error.to_string())),
         }
     }
@@ -108,6 +110,7 @@ async fn send<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, Er
     };
     reply.map_err(|error| match error {
         kube::Error::Api(status) => match status.code {
+            400 | 422 => Error::Refused(status.message),
             403 => Error::Forbidden(status.message),
             404 => Error::NotFound,
             409 => Error::Conflict,
