@@ -60,12 +60,13 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub struct LeaderElectionCoordinator {
+    /// This field is dropped first. Otherwise, the thread of the probes would drop the user's work, outside the user's runtime.
+    probes: Probes,
     elector: Arc<LeaderElector>,
     drain_timeout: Option<Duration>,
     streams: Arc<Mutex<Registry>>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
-    probes: Probes,
 }
 
 #[derive(Default)]

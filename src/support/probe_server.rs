@@ -67,3 +67,39 @@ pub(crate) async fn serve<F, B>(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{ErrorKind, Read, Write};
+
+    use super::*;
+
+    /// No request gets an answer, so only the limit ends a connection.
+    #[tokio::test]
+    async fn each_new_client_is_served_and_only_the_newest_keep_their_connections() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+        let _server = AbortOnDropHandle::new(tokio::spawn(serve(listener, move |_| {
+            sender.send(()).unwrap();
+            std::future::pending::<Result<Response<String>, _>>()
+        })));
+        let mut clients = Vec::new();
+        for _ in 0..CONNECTIONS_MAX * 3 {
+            let mut client = std::net::TcpStream::connect(address).unwrap();
+            client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+            requests.recv().await.unwrap();
+            clients.push(client);
+        }
+        yield_now().await;
+        let (oldest, newest) = clients.split_at_mut(CONNECTIONS_MAX * 2);
+        for client in oldest {
+            client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+            assert_eq!(client.read(&mut [0]).unwrap(), 0);
+        }
+        for client in newest {
+            client.set_nonblocking(true).unwrap();
+            assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+        }
+    }
+}

@@ -102,3 +102,6 @@ async fn answer(request: Request<Incoming>, health: Health) -> Result<Response<S
     response.headers_mut().insert(CONTENT_TYPE, plain);
     Ok(response)
 }
+
+#[cfg(test)]
+mod tests;

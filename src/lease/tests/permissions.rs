@@ -1,7 +1,7 @@
 //! The check of the permissions at the start: when a process is ready, and how often it asks.
 
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{
     process::{Fault, HOUR, Process, SECOND, stream},
@@ -165,6 +165,18 @@ async fn a_server_that_answers_no_such_questions_is_asked_once() {
         assert_eq!(missing_after(1, &permissions).await, None);
         sleep(SECOND * 600).await;
         assert_eq!(a.sent("review").len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_waits_for_a_quick_answer_but_not_for_its_own_timeout() {
+    for (delay, is_ready) in [(SECOND / 10, true), (SECOND * 60, false)] {
+        let (_server, a) = denying(&[]);
+        a.fail("review", usize::MAX, Fault::Queued(delay));
+        let (permissions, began) = (check(&a), Instant::now());
+        permissions.wait_briefly().await;
+        assert_eq!(permissions.problem().is_none(), is_ready);
+        assert!(began.elapsed() < SECOND);
     }
 }
 
