@@ -116,6 +116,7 @@ async fn run_keeps_its_exit_codes_metrics_log_and_variables(release: &Release) {
     compare(release, async |stage| {
         let mut leader = stage.start("run orders --ttl=1m -- sleep 600").await;
         let mut found = facts::metrics(&leader.metrics_with("stream_leader{stream=\"orders\"} 1").await);
+        leader.gets_ready().await;
         for probe in ["/healthz", "/readyz"] {
             found.insert(format!(
                 "{probe}: {}",

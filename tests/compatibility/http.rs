@@ -13,6 +13,7 @@ async fn serve_keeps_its_routes_answers_metrics_and_log(release: &Release) {
     const A: &str = r#"{"instance": "a", "ttl_ms": 600000}"#;
     compare(release, async |stage| {
         let server = stage.start("serve").await;
+        server.gets_ready().await;
         let openapi = server.request("/openapi.json", "").await.json();
         let mut found = facts::schema(&openapi, "/paths");
         let requests = [

@@ -144,6 +144,14 @@ impl Server {
         }
     }
 
+    /// Waits for the check of the permissions.
+    pub(crate) async fn gets_ready(&self) {
+        eventually("it is ready", async || {
+            self.request("/readyz", "").await.status == 200
+        })
+        .await;
+    }
+
     pub(crate) async fn acquire(&self, instance: &str) -> i64 {
         let body = json!({"instance": instance, "ttl_ms": 600_000}).to_string();
         let grant = self.request("/v1/streams/orders/acquire", &body).await;

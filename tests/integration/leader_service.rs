@@ -9,7 +9,7 @@ use leasewarden_faultproxy::{Fault, Match};
 use leasewarden_harness::{command, is_stopped};
 use serde_json::{Value, json};
 
-use crate::support::{LIMIT, Namespace, Process, Signal, eventually};
+use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, secs};
 
 /// The environment variable that makes this process a replica.
 const REPLICA: &str = "LEASEWARDEN_TEST_LEADER_SERVICE";
@@ -34,9 +34,14 @@ fn label_with(token: i64) -> Value {
 
 async fn replica(ns: &Namespace, pod: &str) -> Process {
     apply(ns, pod, json!({})).await;
+    start(ns, pod)
+}
+
+fn start(ns: &Namespace, pod: &str) -> Process {
     let test = "leader_service::the_label_leaves_a_frozen_leader_and_one_that_stops";
     let mut replica = command(std::env::current_exe().unwrap());
     replica.args([test, "--exact", "--nocapture"]).env(REPLICA, "1");
+    replica.env("PROBE_ADDRESS", "127.0.0.1:0");
     Process::start(replica.env("KUBECONFIG", &ns.kubeconfig).env("POD_NAME", pod))
 }
 
@@ -96,6 +101,16 @@ async fn a_late_removal_spares_a_successor_and_the_next_round_removes_only_lower
     removal.release();
     eventually("it warns", async || leader.stdout().contains("will retry")).await;
     wait_for_labels_on(&ns, &["foreign", "leader", "next"]).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_has_crashed_removes_its_label_before_it_stands_by() {
+    let mut ns = Namespace::new("crashed-label").await;
+    ns.put_into_kubeconfig();
+    granted(&ns.locks(), "orders", "crashed", secs(3600)).await;
+    apply(&ns, "crashed", label_with(1)).await;
+    let _restarted = start(&ns, "crashed");
+    wait_for_labels_on(&ns, &[]).await;
 }
 
 #[test]

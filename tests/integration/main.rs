@@ -33,6 +33,8 @@ mod lease_permissions;
 mod lease_watch;
 #[cfg(feature = "cli")]
 mod operator;
+#[cfg(all(feature = "cli", target_os = "linux"))]
+mod readiness;
 mod refusals;
 #[cfg(all(feature = "cli", target_os = "linux"))]
 mod run;

@@ -228,9 +228,8 @@ async fn probes_and_metrics_are_served_on_request() {
     let run = place.start(&options);
     let address = run.address().await;
     let get = async |path: &str| get(&format!("http://{address}{path}")).await;
-    for path in ["/healthz", "/readyz"] {
-        assert_eq!(get(path).await.status, 200, "{path}");
-    }
+    assert_eq!(get("/healthz").await.status, 200);
+    eventually("it is ready", async || get("/readyz").await.status == 200).await;
     eventually("the metrics show the leader", async || {
         let page = get("/metrics").await.body;
         page.contains("leasewarden_stream_leader{stream=\"orders\"} 1")

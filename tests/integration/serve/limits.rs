@@ -132,6 +132,10 @@ async fn other_machines_need_the_token() {
     std::fs::write(&file, "secret\n").unwrap();
     let option = format!("--token-file={}", file.display());
     let server = Server::start(&ns, &[&option]).await;
+    eventually("it has checked its permissions", async || {
+        server.get("/readyz").await.0 != 503
+    })
+    .await;
     let table = [
         ("/leader/orders", None, 401),
         ("/leader/orders", Some("wrong"), 401),

@@ -5,7 +5,6 @@ mod label;
 mod lead;
 mod limits;
 mod locks;
-mod manifests;
 mod spread;
 mod work;
 

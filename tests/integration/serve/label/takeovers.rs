@@ -179,8 +179,9 @@ async fn an_outage_is_not_blamed_on_a_permission() {
     let outage = proxy.rule(Match::any().path("/pods"), Fault::Cut);
     let leader = run(&ns, "a", &["orders"]);
     leader.logs("cannot update the labels of the Pod a").await;
-    leader.logs(&format!("select the leader with {LABEL}=true")).await;
+    assert!(!leader.stderr().contains("select the leader"));
     outage.remove();
+    leader.logs(&format!("select the leader with {LABEL}=true")).await;
     only(&ns, LABEL, &["a"]).await;
     let log = leader.stderr();
     assert!(!log.contains("Role") && !log.contains("permission"), "{log}");
