@@ -6,7 +6,8 @@
 #
 # It writes FILE. NAME is the name of the image. PROGRAM is put into /usr/local/bin, beside this machine's CAs in /etc. If it is
 # not static, as in tests, the image also gets its libraries. The user and the labels come from the Dockerfile.
-# If hack/static.sh has written the licences beside PROGRAM, the image gets them too.
+# If hack/static.sh has written the licences beside PROGRAM, the image gets them too. The image of a test also gets the files in the folder
+# FILES, with their libraries.
 set -euo pipefail
 # shellcheck source=hack/owner.sh
 source "$(dirname "$0")/owner.sh"
@@ -36,8 +37,9 @@ install -D -m 0644 {,"$folder/root"}/etc/ssl/certs/ca-certificates.crt
 if [ -e "$(dirname "$program")/THIRD-PARTY-NOTICES.txt" ]; then
     install -D -m 0644 -t "$folder/root/usr/share/doc/leasewarden" "$(dirname "$program")"/{LICENSE,THIRD-PARTY-NOTICES.txt}
 fi
-# ldd lists no libraries for a static program, or for one for another processor.
-for library in $(ldd "$program" 2>/dev/null | grep -o '/[^ ]*'); do
+[ -z "${FILES:-}" ] || cp -R "$FILES/." "$folder/root"
+# ldd lists no libraries for a static program, or for one for another processor. It indents each library.
+for library in $(find "$folder/root" -type f \( -perm -u=x -o -name '*.so' \) -exec ldd {} + 2>/dev/null | grep '^\s' | grep -o '/[^ ]*' | sort -u); do
     install -D -m 0755 "$library" "$folder/root$library"
 done
 (cd "$folder/root" && tar --create --file "$folder/layer" --sort=name --owner=0 --group=0 --numeric-owner \

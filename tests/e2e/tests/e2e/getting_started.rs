@@ -76,6 +76,12 @@ fn the_commands_of_the_tutorial_show_a_takeover() {
     let clean_up = CleanUp(&page);
     run(&page, "1. Install the operator");
     run(&page, "2. Start two replicas");
+    // kubectl warns of each Pod that the standard would refuse.
+    let enforce = "pod-security.kubernetes.io/enforce=restricted";
+    let warnings = shell(&format!(
+        "kubectl label namespace default {enforce} --dry-run=server 2>&1"
+    ));
+    assert!(!warnings.contains("Warning"), "{warnings}");
     // A reader looks again if there is no leader yet.
     let leader = |other: &str| {
         eventually(format!("the page shows a leader other than {other:?}"), || {

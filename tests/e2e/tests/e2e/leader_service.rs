@@ -8,12 +8,8 @@ use std::{
 };
 
 use leasewarden_e2e::{KubeProxy, eventually};
-use serde_json::json;
 
-use crate::{
-    programs::PROGRAM,
-    support::{Namespace, living, node, pod_of},
-};
+use crate::support::{Namespace, living, node, pod_of, yaml};
 
 const GUIDE: &str = include_str!("../../../../docs/leader-service.md");
 const SIDECAR: &str = include_str!("../../../../docs/sidecar.md");
@@ -21,11 +17,6 @@ const SIDECAR: &str = include_str!("../../../../docs/sidecar.md");
 const IN_A_ROW: usize = 30;
 /// A frozen Pod accepts a connection, and never answers. A request that is only slow starts the count again.
 const TIMEOUT: Duration = Duration::from_millis(250);
-
-fn yaml(page: &str, index: usize) -> &str {
-    let rest = page.split("```yaml\n").nth(index + 1).unwrap();
-    rest.split_once("\n```").unwrap().0
-}
 
 fn output(command: &mut Command) -> String {
     let output = command.output().unwrap();
@@ -46,19 +37,10 @@ struct Shop {
 }
 
 impl Shop {
-    /// Applies the guide's manifest, and that of `docs/sidecar.md` with `replacement` from `start` to the end of the Pod.
-    fn deploy(name: &str, start: &str, replacement: &str) -> Self {
+    fn deploy(name: &str, manifest: &str) -> Self {
         let namespace = Namespace::new(name);
         let proxy = KubeProxy::start(node()).unwrap();
-        // The guides leave out the security context.
-        namespace.kubectl(&["label", "namespace", name, "pod-security.kubernetes.io/enforce-"]);
-        let (deployment, account) = yaml(SIDECAR, 0).split_once("\n---\n").unwrap();
-        let (head, _) = deployment.split_once(start).unwrap();
-        let deployment =
-            head.replace("[serve]", "[serve, --label-leader]") + &replacement.replace('\n', "\n      ");
-        let file = node().folder().join("leader-service.yaml");
-        std::fs::write(&file, [account, yaml(GUIDE, 0), &deployment].join("\n---\n")).unwrap();
-        namespace.kubectl(&["apply", "--filename", &file.to_string_lossy()]);
+        namespace.apply(manifest);
         let address = "--output=jsonpath={.spec.clusterIP}:{.spec.ports[0].port}";
         let address = namespace.kubectl(&["get", "service", "orders-leader", address]);
         let shop = Self {
@@ -125,21 +107,19 @@ impl Shop {
     fn follows_freeze(&self, cause: &str, names: &str) {
         let leader = self.leader();
         let frozen = self.processes(&leader, names);
-        signal("STOP", &frozen);
-        self.follows_takeover(cause, &[leader]);
-        signal("CONT", &frozen);
+        // The kubelet would take the Pod out of the Service too, when its probes have failed.
+        let freeze = || {
+            signal("STOP", &frozen);
+            self.follows_takeover(cause, &[leader]);
+            signal("CONT", &frozen);
+        };
+        node().restart_kubelet(freeze).unwrap();
     }
 }
 
 #[test]
 fn requests_reach_only_the_new_leader_of_run_after_a_freeze_a_crash_and_a_rolling_update() {
-    // An image of hack/image.sh has only one program, so `leasewarden` comes from the node.
-    let programs = std::env::var("LEASEWARDEN_E2E_PROGRAMS").unwrap();
-    let mounts = json!([{"name": "program", "mountPath": PROGRAM}]);
-    let volumes = json!([{"name": "program", "hostPath": {"path": format!("{programs}/leasewarden")}}]);
-    let containers = yaml(GUIDE, 1).replace("./order-server", "order_server");
-    let pod = format!("{containers}\n    volumeMounts: {mounts}\nvolumes: {volumes}");
-    let shop = Shop::deploy("leader-run", "initContainers:", &pod);
+    let shop = Shop::deploy("leader-run", yaml(GUIDE, 0));
     shop.follows_freeze("run, freeze", ".");
 
     // Without a kubelet, the Pod stays ready, as after the crash of a node. So only the new leader can take it out of the Service.
@@ -160,9 +140,14 @@ fn requests_reach_only_the_new_leader_of_run_after_a_freeze_a_crash_and_a_rollin
 
 #[test]
 fn requests_leave_a_pod_that_still_answers_while_its_sidecar_is_frozen() {
+    let (_, service_and_role) = yaml(GUIDE, 0).split_once("\n---").unwrap();
+    let (deployment, _) = yaml(SIDECAR, 0).split_once("\n---").unwrap();
+    let (head, _) = deployment.split_once("curlimages/").unwrap();
+    let (_, rest) = deployment.split_once("/lead\"]").unwrap();
+    let head = head.replace("[serve,", "[serve, --label-leader,");
     // As the first process of its container, the server ignores SIGTERM.
-    let pod =
-        "containers: [{name: shop, image: 'shop:1', args: [sidecar]}]\nterminationGracePeriodSeconds: 1";
-    let shop = Shop::deploy("leader-serve", "containers:", pod);
+    let deployment =
+        format!("{head}shop:1\n          args: [sidecar]{rest}\n      terminationGracePeriodSeconds: 1");
+    let shop = Shop::deploy("leader-serve", &format!("{deployment}\n---{service_and_role}"));
     shop.follows_freeze("serve, freeze", "leasewarden");
 }

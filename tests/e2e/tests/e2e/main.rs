@@ -18,6 +18,7 @@ mod policy;
 mod programs;
 mod readme;
 mod replacing;
+mod rollouts;
 mod shipping;
 mod spreading;
 mod takeover;

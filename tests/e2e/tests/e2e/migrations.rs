@@ -5,18 +5,14 @@ use serde_json::Value;
 
 use crate::{
     programs::pods,
-    support::{Namespace, node, pod_of},
+    support::{Namespace, pod_of, yaml},
 };
 
 const IMAGE: &str = concat!("ghcr.io/leasewarden/leasewarden:", env!("CARGO_PKG_VERSION"));
 
 /// The image has no other program, so the migration is a wait for the release of the lock `gate`.
 fn deployment() -> String {
-    let (_, rest) = include_str!("../../../../docs/migrations.md")
-        .split_once("```yaml\n")
-        .unwrap();
-    let (init, _) = rest.split_once("\n```").unwrap();
-    let init = init
+    let init = yaml(include_str!("../../../../docs/migrations.md"), 0)
         .replace("shop:1", IMAGE)
         .replace(
             "alembic, upgrade, head",
@@ -33,7 +29,14 @@ spec:
   template:
     metadata: {{labels: {{app: shop}}}}
     spec:
-      containers: [{{name: shop, image: 'leasewarden.local/pause:1'}}]
+      containers:
+        - name: shop
+          image: leasewarden.local/pause:1
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {{drop: [ALL]}}
+            runAsNonRoot: true
+            seccompProfile: {{type: RuntimeDefault}}
       {init}"
     )
 }
@@ -41,13 +44,6 @@ spec:
 #[test]
 fn no_app_starts_before_an_init_container_has_finished_the_migration() {
     let namespace = Namespace::new("migration");
-    // The guide leaves out the security context.
-    namespace.kubectl(&[
-        "label",
-        "namespace",
-        &namespace.0,
-        "pod-security.kubernetes.io/enforce-",
-    ]);
     let holder_but = |lock: &str, other: &str| {
         eventually(format!("a holder of {lock} other than {other:?}"), || {
             let pod = pod_of(namespace.lease(lock)["spec"]["holderIdentity"].as_str()?);
@@ -75,9 +71,7 @@ fn no_app_starts_before_an_init_container_has_finished_the_migration() {
     );
     holder_but("gate", "");
 
-    let file = node().folder().join("migration.yaml");
-    std::fs::write(&file, deployment()).unwrap();
-    namespace.kubectl(&["apply", "--filename", &file.to_string_lossy()]);
+    namespace.apply(&deployment());
     eventually("all init containers run", || {
         running("initContainerStatuses") == 3
     });

@@ -73,7 +73,6 @@ fn the_guide_leads_to_three_pods_that_survive_its_faults() {
             .kubectl(&["get", "events"])
             .contains("Liveness probe failed: HTTP probe failed with statuscode: 503")
     });
-    a_rollout_without_the_role_stops(&namespace);
     no_pod_is_killed_when_all_is_deleted(&namespace);
 }
 
@@ -110,28 +109,6 @@ fn break_leader(namespace: &Namespace, fault: &str) -> Value {
         .find(|past| past["holderIdentity"] == *leader)
         .unwrap()
         .clone()
-}
-
-fn a_rollout_without_the_role_stops(namespace: &Namespace) {
-    let old = pods(namespace);
-    namespace.kubectl(&["set", "serviceaccount", "deployment/shipping", "default"]);
-    let new = eventually("there is a new Pod", || {
-        pods(namespace).into_iter().find(|pod| !old.contains(pod))
-    });
-    log_shows(namespace, &new, "not ready, because this process could not lead");
-    // This outlasts the 15 s after which a check without an answer gives up.
-    let rollout = node().kubectl(&[
-        "rollout",
-        "status",
-        "-n",
-        NAME,
-        "deployment/shipping",
-        "--timeout=20s",
-    ]);
-    assert!(rollout.unwrap_err().to_string().contains("timed out"));
-    assert_eq!(container(namespace, &new)["ready"], false);
-    assert!(old.iter().all(|pod| pods(namespace).contains(pod)));
-    assert!(old.contains(&pod_of(&working_leader_but(namespace, &[]))));
 }
 
 fn no_pod_is_killed_when_all_is_deleted(namespace: &Namespace) {

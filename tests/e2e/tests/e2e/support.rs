@@ -27,6 +27,12 @@ pub(crate) fn chart() -> String {
     chart.canonicalize().unwrap().display().to_string()
 }
 
+/// A block of YAML in a page of the manual.
+pub(crate) fn yaml(page: &str, index: usize) -> &str {
+    let rest = page.split("```yaml\n").nth(index + 1).unwrap();
+    rest.split_once("\n```").unwrap().0
+}
+
 /// A namespace with the Pod Security Standard `restricted`. It is deleted when this is dropped.
 pub(crate) struct Namespace(pub(crate) String);
 
@@ -47,6 +53,12 @@ impl Namespace {
     pub(crate) fn json(&self, args: &[&str]) -> Value {
         let all = [&["-n", &self.0], args].concat();
         node().json(&all).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    pub(crate) fn apply(&self, manifest: &str) {
+        let file = node().folder().join("manifest.yaml");
+        std::fs::write(&file, manifest).unwrap();
+        self.kubectl(&["apply", "--filename", &file.to_string_lossy()]);
     }
 
     /// The status of a `ChangeStreamLeader`, or null if there is none.
