@@ -46,8 +46,8 @@ use crate::program::{
 /// rolling update would never finish.
 ///
 /// Your user or service account needs the permissions get, create, update, list and
-/// watch on leases.coordination.k8s.io. If the server can lead nothing, /readyz
-/// fails from its start until you grant them.
+/// watch on leases.coordination.k8s.io. If the cluster confirms at the start that the
+/// server may use no Lease, /readyz fails until you grant them.
 ///
 /// After SIGTERM, the server waits up to 20 seconds for services. It waits for jobs
 /// and plain locks until they end, or until it gets a second signal.
