@@ -35,8 +35,8 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard, readiness: Readiness) -> Rout
     registry.register_collector(Box::new(app.held.clone()));
     registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
     let metrics = metrics(registry);
-    let (probed, readiness) = (Arc::clone(app), Arc::new(readiness));
-    let probes = probes(move || state(Arc::clone(&probed), Arc::clone(&readiness)));
+    let (shared, readiness) = (Arc::clone(app), Arc::new(readiness));
+    let probes = probes(move || state(Arc::clone(&shared), Arc::clone(&readiness)));
     Routes {
         all: api()
             .router(Arc::clone(app))
