@@ -85,10 +85,10 @@ fn probe(address: &str, path: &str) -> io::Result<String> {
 fn a_rollout_without_the_role_stops_until_the_grant_and_an_outage_makes_no_pod_unready() {
     let (sidecar, _) = yaml(SIDECAR, 0).split_once("curlimages/").unwrap();
     let (_, rest) = yaml(SIDECAR, 0).split_once("/lead\"]").unwrap();
-    let rust = include_str!("../../../../examples/shipping/deployment.yaml");
+    let shipping = include_str!("../../../../examples/shipping/deployment.yaml");
     let run = yaml(include_str!("../../../../docs/run.md"), 0);
     let apps = [
-        App::deploy("shipping", "shipping", "shipping", rust),
+        App::deploy("shipping", "shipping", "shipping", shipping),
         App::deploy("worker", "worker", "orders", run),
         App::deploy(
             "shop",
@@ -159,10 +159,11 @@ fn no_probe_fails_in_an_outage(apps: &[App]) {
 
 #[test]
 fn the_sidecar_of_the_guide_leads_with_a_spread_and_a_drain_leaves_a_pod() {
-    let spread = format!("spec:\n{}", yaml(ROLLOUTS, 0)).replace('\n', "\n      ");
+    let spread = format!("spec:\n{}", yaml(ROLLOUTS, 1)).replace('\n', "\n      ");
     let manifest = yaml(SIDECAR, 0).replace("\n    spec:", &format!("\n    {spread}"));
+    assert!(yaml(ROLLOUTS, 0).lines().all(|probe| manifest.contains(probe)));
     let app = App::deploy("shop", "shop-leases", "orders", &manifest);
-    app.namespace.apply(yaml(ROLLOUTS, 1));
+    app.namespace.apply(yaml(ROLLOUTS, 2));
     app.finishes_rollout();
     let pods = app.pods();
     eventually("a Pod leads", || {
