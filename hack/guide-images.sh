@@ -14,7 +14,7 @@ hack/image.sh "$images/curl.tar" docker.io/curlimages/curl:8.11.1 "$(command -v 
 # leader-service.md
 install -D "$leasewarden" "$files/shop/usr/local/bin/leasewarden"
 install "$order_server" "$files/shop/order-server"
-FILES=$files/shop hack/image.sh "$images/shop.tar" docker.io/library/shop:1 "$order_server"
+LEASEWARDEN_IMAGE_FILES=$files/shop hack/image.sh "$images/shop.tar" docker.io/library/shop:1 "$order_server"
 
 # run.md. Without a command, this image runs the program of python.md, for a sidecar.
 install -D "$leasewarden" "$files/worker/usr/local/bin/leasewarden"
@@ -33,4 +33,4 @@ copy=$files/worker/usr/local/lib/${library##*/}
 mkdir -p "$copy"
 tar --create --directory "$library" --exclude={test,'config-*',lib2to3,pydoc_data,sitecustomize.py} . | tar --extract --directory "$copy"
 cp -R clients/python/src/leasewarden "$copy/"
-FILES=$files/worker hack/image.sh "$images/worker.tar" docker.io/library/worker:1 /usr/bin/python3 -u /orders.py
+LEASEWARDEN_IMAGE_FILES=$files/worker hack/image.sh "$images/worker.tar" docker.io/library/worker:1 /usr/bin/python3 -u /orders.py

@@ -7,7 +7,7 @@
 # It writes FILE. NAME is the name of the image. PROGRAM is put into /usr/local/bin, beside this machine's CAs in /etc. If it is
 # not static, as in tests, the image also gets its libraries. The user and the labels come from the Dockerfile.
 # If hack/static.sh has written the licences beside PROGRAM, the image gets them too. The image of a test also gets the files in the folder
-# FILES, with their libraries.
+# LEASEWARDEN_IMAGE_FILES, with their libraries.
 set -euo pipefail
 # shellcheck source=hack/owner.sh
 source "$(dirname "$0")/owner.sh"
@@ -37,7 +37,7 @@ install -D -m 0644 {,"$folder/root"}/etc/ssl/certs/ca-certificates.crt
 if [ -e "$(dirname "$program")/THIRD-PARTY-NOTICES.txt" ]; then
     install -D -m 0644 -t "$folder/root/usr/share/doc/leasewarden" "$(dirname "$program")"/{LICENSE,THIRD-PARTY-NOTICES.txt}
 fi
-[ -z "${FILES:-}" ] || cp -R "$FILES/." "$folder/root"
+[ -z "${LEASEWARDEN_IMAGE_FILES:-}" ] || cp -R "$LEASEWARDEN_IMAGE_FILES/." "$folder/root"
 # ldd lists no libraries for a static program, or for one for another processor. It indents each library.
 for library in $(find "$folder/root" -type f \( -perm -u=x -o -name '*.so' \) -exec ldd {} + 2>/dev/null | grep '^\s' | grep -o '/[^ ]*' | sort -u); do
     install -D -m 0755 "$library" "$folder/root$library"
