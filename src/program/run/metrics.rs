@@ -46,10 +46,6 @@ struct Leaderships {
 }
 
 impl Leaderships {
-    fn is_leading(&self) -> bool {
-        self.present.is_some() && self.lost_or_stalled() == (false, false)
-    }
-
     /// Whether the present one was lost, and whether it has stalled. A stall also ends it, but nothing is wrong with the lock.
     fn lost_or_stalled(&self) -> (bool, bool) {
         let Some(present) = &self.present else {
@@ -80,7 +76,8 @@ impl Metrics {
     }
 
     fn is_leading(&self) -> bool {
-        lock(&self.leaderships).is_leading()
+        let leaderships = lock(&self.leaderships);
+        leaderships.present.is_some() && leaderships.lost_or_stalled() == (false, false)
     }
 
     pub(super) fn count_error(&self, event: &ElectionEvent) {
@@ -130,12 +127,10 @@ impl Collector for Metrics {
         let leaderships = lock(&self.leaderships);
         let (is_lost, has_stalled) = leaderships.lost_or_stalled();
         let help = "1 if this instance leads the stream.";
-        ConstGauge::new(i64::from(leaderships.is_leading())).encode(encoder.encode_descriptor(
-            "stream_leader",
-            help,
-            None,
-            MetricType::Gauge,
-        )?)?;
+        ConstGauge::new(i64::from(
+            leaderships.present.is_some() && !is_lost && !has_stalled,
+        ))
+        .encode(encoder.encode_descriptor("stream_leader", help, None, MetricType::Gauge)?)?;
         for (name, help, count) in [
             (
                 "leadership_lost",
