@@ -13,7 +13,10 @@ use std::{
 use futures_util::future::join_all;
 use http::{HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE};
 use hyper::body::Incoming;
-use tokio::{net::TcpListener, runtime::Builder};
+use tokio::{
+    net::TcpListener,
+    runtime::{Builder, Runtime},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::probes::Health;
@@ -35,23 +38,16 @@ impl ProbeThread {
         let stopped = stop.clone();
         let (sender, opened) = mpsc::channel();
         // The thread creates the runtime, because dropping one inside the caller's runtime would panic.
-        let run = move || {
-            let result = Builder::new_current_thread()
-                .enable_all()
-                .build()
-                .and_then(|runtime| {
-                    let (listeners, local) = runtime.block_on(listen(&address))?;
-                    drop(sender.send(Ok(local)));
-                    let answer = move |request| answer(request, health.clone());
-                    let servers = listeners
-                        .into_iter()
-                        .map(|listener| serve(listener, answer.clone()));
-                    runtime.block_on(stopped.run_until_cancelled(join_all(servers)));
-                    Ok(())
-                });
-            if let Err(error) = result {
-                drop(sender.send(Err(error)));
+        let run = move || match listen(&address) {
+            Ok((runtime, listeners, local)) => {
+                drop(sender.send(Ok(local)));
+                let answer = move |request| answer(request, health.clone());
+                let servers = listeners
+                    .into_iter()
+                    .map(|listener| serve(listener, answer.clone()));
+                runtime.block_on(stopped.run_until_cancelled(join_all(servers)));
             }
+            Err(error) => drop(sender.send(Err(error))),
         };
         let thread = Some(
             thread::Builder::new()
@@ -70,14 +66,15 @@ impl Drop for ProbeThread {
     }
 }
 
-async fn listen(address: &Address) -> io::Result<(Vec<TcpListener>, SocketAddr)> {
-    let mut listeners = vec![address.bind().await?];
+fn listen(address: &Address) -> io::Result<(Runtime, Vec<TcpListener>, SocketAddr)> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let mut listeners = vec![runtime.block_on(address.bind())?];
     let local = listeners[0].local_addr()?;
     // On Windows, an IPv6 socket does not accept IPv4. Where it does, this fails, because the port is taken.
     if local.is_ipv6() && local.ip().is_unspecified() {
-        listeners.extend(TcpListener::bind((Ipv4Addr::UNSPECIFIED, local.port())).await);
+        listeners.extend(runtime.block_on(TcpListener::bind((Ipv4Addr::UNSPECIFIED, local.port()))));
     }
-    Ok((listeners, local))
+    Ok((runtime, listeners, local))
 }
 
 async fn answer(request: Request<Incoming>, health: Health) -> Result<Response<String>, Infallible> {
