@@ -19,7 +19,7 @@ pub(super) fn first_line(error: &dyn Error) -> String {
     error.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
-/// What to append to the API server's message for this status. With a 401, it says only "Unauthorized".
+/// Returns advice to append to the API server's message. For a 401, that message is only "Unauthorized".
 pub(crate) fn advice_for(code: u16) -> &'static str {
     if code == 401 && super::kubeconfig::is_in_a_pod() {
         ". If this Pod's service account was deleted and created again, replace the Pod, because a restarted container keeps the old token"

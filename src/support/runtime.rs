@@ -102,7 +102,7 @@ async fn beat() {
     }
 }
 
-/// What a liveness probe answers if [`is_alive`] is false.
+/// The answer to a liveness probe if [`is_alive`] is false.
 pub(crate) const STOPPED: &str =
     "the thread that renews this replica's lock has stopped. Restart the replica";
 

@@ -22,7 +22,7 @@ pub(super) struct Probes {
     threads: Mutex<Vec<ProbeThread>>,
 }
 
-/// What the probes read. A [`ProbeThread`] cannot borrow the coordinator, so it gets this.
+/// Handles to the state that the probes read. A [`ProbeThread`] needs them, because it cannot borrow the coordinator.
 #[derive(Clone)]
 pub(super) struct Health {
     streams: Arc<Mutex<Registry>>,
