@@ -128,7 +128,8 @@ impl Abandoned {
     }
 }
 
-/// Frees the lock if its holder ran in `container`, which has ended for `reason`. Returns whether it did.
+/// Frees the lock if its holder ran in `container`, which has ended. Returns whether it did. `crash` is the reason of a crash, or `None`
+/// for a stop.
 ///
 /// # Errors
 /// If there is no usable answer.
@@ -137,7 +138,7 @@ pub(crate) async fn release_crashed(
     namespace: &str,
     lease_name: &str,
     container: &str,
-    reason: &str,
+    crash: Option<&str>,
 ) -> Result<bool, LockError> {
     let api = Api::new(client.clone(), namespace);
     let mut sent = None;
@@ -146,7 +147,7 @@ pub(crate) async fn release_crashed(
         let Some(lease) = api.get(lease_name, REQUEST_TIMEOUT).await? else {
             return Ok(false);
         };
-        let Some(release) = release_after_crash(&lease, container, reason, SystemClock.wall()) else {
+        let Some(release) = release_after_crash(&lease, container, crash, SystemClock.wall()) else {
             return Ok(sent == Some(lease.spec));
         };
         if api.update(&release, REQUEST_TIMEOUT).await?.is_some() {

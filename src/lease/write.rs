@@ -96,12 +96,14 @@ pub(crate) fn release(lease: &Lease, wall: SystemTime, own: &InstanceState) -> W
     }
 }
 
-/// Builds the release for a holder whose `container` has ended for `reason`. `None` if the holder runs in another container. The holder's
-/// name is not compared, because a restarted container may use it again.
+/// Builds the release for a holder whose `container` has ended. `None` if the holder runs in another container. The holder's name is not
+/// compared, because a restarted container may use it again.
+///
+/// `crash` says why the container has ended. Without it, the work is recorded as stopped.
 pub(crate) fn release_after_crash(
     lease: &Lease,
     container: &str,
-    reason: &str,
+    crash: Option<&str>,
     wall: SystemTime,
 ) -> Option<Lease> {
     if lease.container() != Some(container) {
@@ -110,8 +112,13 @@ pub(crate) fn release_after_crash(
     let term = lease.term()?;
     let holder = InstanceState::new(crate::InstanceId::new(&term.holder).ok()?, term.writer.clone());
     let mut body = release(lease, wall, &holder).body;
-    body.metadata.annotations.term.as_mut()?.crash = Some(reason.into());
-    fail_work(&mut body, &format!("crashed: {reason}"));
+    let term = body.metadata.annotations.term.as_mut()?;
+    term.crash = crash.map(Into::into);
+    match (&mut term.work, crash) {
+        (Some(work), Some(reason)) => work.fail(&format!("crashed: {reason}")),
+        (Some(work), None) => work.stop(),
+        (None, _) => {}
+    }
     Some(body)
 }
 

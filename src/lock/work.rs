@@ -244,6 +244,14 @@ impl WorkRecord {
         });
     }
 
+    /// Like [`Self::fail`], for a holder that was asked to stop, and has done so without a release.
+    pub(crate) fn stop(&mut self) {
+        self.update(&WorkReport {
+            outcome: Some(Outcome::Stopped),
+            ..WorkReport::default()
+        });
+    }
+
     fn update(&mut self, report: &WorkReport) {
         self.minimum_hold |= report.is_minimum_hold;
         // Several requests may carry the same outcome, and it counts once.

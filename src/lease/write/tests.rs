@@ -77,7 +77,7 @@ fn each_free_lease_has_the_fields_that_other_libraries_need() {
     let held = write(&seen(&json!({})), &in_container, Operation::Acquire).body;
     let foreign = lease(&json!({}), &json!({"holderIdentity": "a"}));
     let stream = StreamName::new("orders").unwrap();
-    let crashed = release_after_crash(&held, "mark", "OOMKilled", wall(1000)).unwrap();
+    let crashed = release_after_crash(&held, "mark", Some("OOMKilled"), wall(1000)).unwrap();
     for (what, lease, transitions) in [
         ("new", free("orders", "shop", &stream, wall(1000)), 0),
         ("released", release(&held, wall(1000), &in_container).body, 1),

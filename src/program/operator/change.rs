@@ -42,16 +42,22 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    pub(crate) fn crash(leader: &str, exit: &Exit) -> Self {
+    /// The release of a lock whose leader's container has ended.
+    pub(crate) fn exit(leader: &str, exit: &Exit) -> Self {
         let Exit {
             pod, reason, code, ..
         } = exit;
         let leader = printable(leader);
+        let (type_, event, verb) = if exit.is_stop {
+            (Normal, "LeaderStopped", "stopped")
+        } else {
+            (Warning, "LeaderCrashed", "crashed")
+        };
         Self {
-            type_: Warning,
-            reason: "LeaderCrashed",
+            type_,
+            reason: event,
             text: format!(
-                "{leader} crashed in Pod {pod}: {reason}, exit code {code}. The operator released the lock."
+                "{leader} {verb} in Pod {pod}: {reason}, exit code {code}. The operator released the lock."
             ),
         }
     }

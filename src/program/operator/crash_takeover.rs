@@ -145,12 +145,13 @@ pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) ->
     };
     let namespace = lease.namespace().unwrap_or_default();
     let name = lease.name_any();
-    let released = release_crashed(&context.client, &namespace, &name, container, exit.reason).await;
+    let crash = (!exit.is_stop).then_some(exit.reason);
+    let released = release_crashed(&context.client, &namespace, &name, container, crash).await;
     if !released.map_err(|error| kube::Error::Service(error.into()))? {
         return Ok(());
     }
     context.metrics.released_after_crash(&namespace, exit.reason);
-    let change = Change::crash(&leader.holder, &exit);
+    let change = Change::exit(&leader.holder, &exit);
     tracing::info!(
         target: targets::OPERATOR_CRASH_TAKEOVER, stream = lease.stream(),
         namespace,

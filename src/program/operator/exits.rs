@@ -21,6 +21,9 @@ use crate::lease::mark::{MarkHash, hash_in};
 /// before the release has succeeded.
 const RETENTION: Duration = Duration::from_secs(60);
 
+/// The exit codes of a program that handles SIGTERM, and of one that does not.
+const STOP_CODES: [i32; 2] = [0, 143];
+
 /// A Pod without its spec.
 #[derive(Debug, Clone, Deserialize, Resource)]
 #[resource(inherit = "Pod")]
@@ -36,6 +39,9 @@ pub(crate) struct Exit {
     pub(crate) pod: String,
     pub(crate) reason: &'static str,
     pub(crate) code: i32,
+    /// Whether the container has obeyed the SIGTERM for its Pod's deletion. It may have been unable to release its lock, because
+    /// `kubectl delete` and `helm uninstall` remove its Role at the same time.
+    pub(crate) is_stop: bool,
     /// `None` while the Pod's status still shows this exit.
     forget_at: Option<Instant>,
 }
@@ -58,6 +64,7 @@ fn proven_exits(pod: &ObservedPod) -> impl Iterator<Item = (MarkHash, Exit)> {
                 pod: pod.name_any(),
                 reason,
                 code,
+                is_stop: pod.metadata.deletion_timestamp.is_some() && STOP_CODES.contains(&code),
                 forget_at: None,
             },
         ))

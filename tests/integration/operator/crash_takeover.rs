@@ -1,7 +1,7 @@
 //! The operator releases the locks of crashed leaders. These tests write the Pods' statuses, and `make e2e` has a real kubelet.
 
 use k8s_openapi::api::core::v1::Pod;
-use leasewarden::crd::{CRASH_TAKEOVER, Ended, HELD};
+use leasewarden::crd::{CRASH_TAKEOVER, Ended, HELD, WORKING};
 use leasewarden_faultproxy::{Canned, Fault, Match, StatusCode};
 use sha2::{Digest, Sha256};
 
@@ -34,6 +34,7 @@ impl Stage {
         let lease = self.leases().get(stream).await.unwrap();
         let mut term: Value = serde_json::from_str(&lease.metadata.annotations.unwrap()[TERM]).unwrap();
         term["container"] = hash(container).into();
+        term["work"] = json!({});
         self.patch_lease(
             stream,
             json!({"metadata": {"annotations": {TERM: term.to_string()}}}),
@@ -42,7 +43,12 @@ impl Stage {
     }
 
     /// Creates a Pod whose container has ended with this termination message.
-    async fn ended_pod(&self, name: &str, message: &str) {
+    pub(super) async fn ended_pod(&self, name: &str, message: &str) {
+        self.create_pod(name).await;
+        self.end_container(name, "OOMKilled", 137, message).await;
+    }
+
+    async fn create_pod(&self, name: &str) {
         let pods = self.ns.api::<Pod>();
         let pod = Patch::Apply(json!({
             "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}},
@@ -52,7 +58,11 @@ impl Stage {
             pods.patch(name, &PatchParams::apply("test"), &pod).await.ok()
         })
         .await;
-        let state = json!({"terminated": {"reason": "OOMKilled", "exitCode": 137, "message": message}});
+    }
+
+    async fn end_container(&self, name: &str, reason: &str, code: i32, message: &str) {
+        let pods = self.ns.api::<Pod>();
+        let state = json!({"terminated": {"reason": reason, "exitCode": code, "message": message}});
         let status = json!({"status": {"containerStatuses": [{"name": "c", "state": state}]}});
         pods.patch_status(name, &PatchParams::default(), &Patch::Merge(status))
             .await
@@ -117,6 +127,47 @@ async fn a_crash_is_released_and_shown_with_its_reason() {
         eventually(&series, async || operator.metric(&series).await == Some(value)).await;
     }
     assert!(!operator.stderr().contains(&mark(1)));
+}
+
+#[tokio::test]
+async fn only_an_orderly_exit_in_a_deleted_pod_is_a_stop() {
+    let mut stage = Stage::empty("crash-stop").await;
+    stage.start(&[&stage.crash_option()]);
+    let pods = stage.ns.api::<Pod>();
+    for (container, name, is_deleted, reason, code, state) in [
+        (1, "handled", true, "Completed", 0, "Idle"),
+        (2, "unhandled", true, "Error", 143, "Idle"),
+        (3, "killed", true, "Error", 137, "Failing"),
+        (4, "failed", true, "Error", 1, "Failing"),
+        (5, "unasked", false, "Completed", 0, "Failing"),
+    ] {
+        stage.lead_in(name, container).await;
+        stage.create_pod(name).await;
+        // The finalizer stands in for the kubelet, which keeps a deleted Pod until its containers have ended.
+        let finalize = async |finalizers: &[&str]| {
+            let patch = Patch::Merge(json!({"metadata": {"finalizers": finalizers}}));
+            pods.patch(name, &PatchParams::default(), &patch).await.unwrap();
+        };
+        finalize(&["example.com/kubelet"]).await;
+        if is_deleted {
+            pods.delete(name, &Default::default()).await.unwrap();
+        }
+        stage.says(name, CRASH_TAKEOVER, "InEffect").await;
+        stage.end_container(name, reason, code, &mark(container)).await;
+        let mut status = stage.says(name, WORKING, state).await;
+        finalize(&[]).await;
+        let last = status.history.remove(0);
+        let (outcome, crash, type_, event) = match state {
+            "Idle" => ("Stopped", None, "Normal", "LeaderStopped"),
+            _ => ("Failed", Some(reason), "Warning", "LeaderCrashed"),
+        };
+        assert_eq!(
+            (last.ended, last.outcome.as_deref(), last.crash_reason.as_deref()),
+            (Ended::Released, Some(outcome), crash)
+        );
+        let text = format!("in Pod {name}: {reason}, exit code {code}");
+        stage.reports(name, type_, event, &text).await;
+    }
 }
 
 #[tokio::test]
