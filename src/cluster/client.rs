@@ -13,7 +13,8 @@ use http::{
     HeaderValue, Request, Response, StatusCode,
     header::{AUTHORIZATION, USER_AGENT},
 };
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
+use hyper::body::{Body as HttpBody, Bytes, Incoming};
 use hyper_util::{
     client::legacy::{Client as HttpClient, Error as HttpError, connect::capture_connection},
     rt::{TokioExecutor, TokioTimer},
@@ -189,7 +190,7 @@ fn send(
     state: &Mutex<State>,
     pool: &Arc<Mutex<Pool<Connection>>>,
     mut request: Request<Body>,
-) -> BoxFuture<'static, Result<Response<TimeoutBody<Incoming>>, BoxError>> {
+) -> BoxFuture<'static, Result<Response<impl HttpBody<Data = Bytes, Error = BoxError> + use<>>, BoxError>> {
     request.headers_mut().entry(USER_AGENT).or_insert(PRODUCT);
     let mut state = lock(state);
     state.update(&mut lock(pool));
@@ -213,6 +214,12 @@ fn send(
         if reply.status() == StatusCode::UNAUTHORIZED {
             refused.notify_one();
         }
-        Ok(reply.map(|body| TimeoutBody::new(silence, body)))
+        // A watch occupies a stream of its connection until it ends, so the body keeps the reference that the pool counts.
+        let connection = pending.connection;
+        let keep_connection = move |frame| {
+            let _ = &connection;
+            frame
+        };
+        Ok(reply.map(|body| TimeoutBody::new(silence, body).map_frame(keep_connection)))
     })
 }

@@ -9,7 +9,7 @@ use std::{sync::Arc, time::Duration};
 use http::{Request, Response, StatusCode, Version};
 use tokio::time::Instant;
 
-/// How many requests may wait on one connection. An API server allows 100.
+/// How many requests may be open on one connection, watches included. An API server allows 100.
 const REQUESTS: usize = 64;
 
 /// How long a connection may leave a request unanswered before it is replaced.
