@@ -88,12 +88,13 @@ spec:
                 additionalProperties:
                   maxLength: 256
                   minLength: 1
-                  pattern: ^\P{Cc}+$
                   type: string
                 description: "Labels for the alerts about this stream, such as team: shop, so that they reach its team. There can be 16. A name is a Prometheus label name of at most 63 characters. A value has 1 to 256 characters, and no control characters."
                 maxProperties: 16
                 type: object
                 x-kubernetes-validations:
+                - message: "the text must be one line, without control characters: in YAML, write >- instead of > or |"
+                  rule: self.all(name, !self[name].matches(r'\p{Cc}'))
                 - message: >-
                     a label name must have at most 63 letters, digits and underscores, and must not
                     begin with a digit
@@ -117,17 +118,18 @@ spec:
                 description: >-
                   Keeps all instances from leading, until you remove this field or delete this
                   object. The leader is asked to stop, so work may run until the condition Working
-                  says Paused. Ready is False until then. The operator must be set to pause in this
-                  namespace.
+                  says Paused. Ready is False until then. If the namespace has not enabled pauses,
+                  its message says how to.
                 nullable: true
                 properties:
                   reason:
                     description: Why the stream is paused, for others to read. One line of at most 500 bytes.
                     maxLength: 500
                     minLength: 1
-                    pattern: ^\P{Cc}+$
                     type: string
                     x-kubernetes-validations:
+                    - message: "the text must be one line, without control characters: in YAML, write >- instead of > or |"
+                      rule: "!self.matches(r'\\p{Cc}')"
                     - message: reason must be at most 500 bytes long
                       rule: size(bytes(self)) <= 500
                     - message: reason must not be blank
@@ -148,9 +150,10 @@ spec:
                   matter. It has at most 1024 bytes and no control characters. It cannot be changed.
                 maxLength: 1024
                 minLength: 1
-                pattern: ^\P{Cc}+$
                 type: string
                 x-kubernetes-validations:
+                - message: "the text must be one line, without control characters: in YAML, write >- instead of > or |"
+                  rule: "!self.matches(r'\\p{Cc}')"
                 - message: "streamName cannot be changed: delete this object and create another"
                   rule: self == oldSelf
                 - message: streamName must be at most 1024 bytes long
@@ -178,7 +181,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: "Ready: the Lease can be used and shown, and spec.paused is in effect if it is set. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle, Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed."
+                description: "Ready: the Lease can be used and shown, and spec.paused is in effect if it is set. It is also True if nobody leads. Held: an instance leads. The reason says why, and the message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle, Paused, Overdue, Failing or NoLeader. CrashTakeover, if the leader asks for it: the operator releases the lock as soon as the leader has crashed."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API

@@ -41,11 +41,15 @@ pub const READY: &str = "Ready";
 pub const HELD: &str = "Held";
 /// The condition that says whether the work gets done. Its reason is the state of the stream, and it is only true for `Leading`.
 pub const WORKING: &str = "Working";
-/// The condition that says whether the operator releases the lock as soon as the leader has crashed. It is absent in namespaces without
-/// crash takeover.
+/// The condition that says whether the operator releases the lock as soon as the leader has crashed. It may be absent if the leader has not
+/// asked for that.
 pub const CRASH_TAKEOVER: &str = "CrashTakeover";
 /// How many past leaderships a status keeps.
 pub const HISTORY_MAX: usize = 10;
+
+/// The message for a text with a control character. The usual one is the line break at the end of a YAML block.
+const ONE_LINE: &str =
+    "the text must be one line, without control characters: in YAML, write >- instead of > or |";
 
 /// The stream whose leader is shown.
 // Both names are immutable. Otherwise, one history could mix the leaders of two streams.
@@ -158,8 +162,9 @@ pub const HISTORY_MAX: usize = 10;
 pub struct ChangeStreamLeaderSpec {
     /// The name of the stream, exactly as the instances use it. Upper and lower case matter. It has at most 1024 bytes and no
     /// control characters. It cannot be changed.
-    #[schemars(length(min = 1, max = 1024), regex(pattern = r"^\P{Cc}+$"))]
+    #[schemars(length(min = 1, max = 1024))]
     #[x_kube(
+        validation = Rule::new(r"!self.matches(r'\p{Cc}')").message(ONE_LINE),
         validation = Rule::new("self == oldSelf").message("streamName cannot be changed: delete this object and create another"),
         validation = Rule::new("size(bytes(self)) <= 1024").message("streamName must be at most 1024 bytes long")
     )]
@@ -183,9 +188,10 @@ pub struct ChangeStreamLeaderSpec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend(
         "maxProperties" = 16,
-        "additionalProperties" = {"type": "string", "minLength": 1, "maxLength": 256, "pattern": r"^\P{Cc}+$"}
+        "additionalProperties" = {"type": "string", "minLength": 1, "maxLength": 256}
     ))]
     #[x_kube(
+        validation = Rule::new(r"self.all(name, !self[name].matches(r'\p{Cc}'))").message(ONE_LINE),
         validation = Rule::new("self.all(name, name.matches('^[a-zA-Z_][a-zA-Z0-9_]{0,62}$'))")
             .message("a label name must have at most 63 letters, digits and underscores, and must not begin with a digit"),
         validation = Rule::new(
@@ -200,7 +206,7 @@ pub struct ChangeStreamLeaderSpec {
     pub alert_labels: BTreeMap<String, String>,
 
     /// Keeps all instances from leading, until you remove this field or delete this object. The leader is asked to stop, so work
-    /// may run until the condition Working says Paused. Ready is False until then. The operator must be set to pause in this namespace.
+    /// may run until the condition Working says Paused. Ready is False until then. If the namespace has not enabled pauses, its message says how to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
 }
@@ -210,8 +216,9 @@ pub struct ChangeStreamLeaderSpec {
 #[non_exhaustive]
 pub struct Pause {
     /// Why the stream is paused, for others to read. One line of at most 500 bytes.
-    #[schemars(length(min = 1, max = 500), regex(pattern = r"^\P{Cc}+$"))]
+    #[schemars(length(min = 1, max = 500))]
     #[x_kube(
+        validation = Rule::new(r"!self.matches(r'\p{Cc}')").message(ONE_LINE),
         validation = Rule::new("size(bytes(self)) <= 500").message("reason must be at most 500 bytes long"),
         validation = Rule::new("size(self.trim()) > 0").message("reason must not be blank")
     )]
@@ -322,7 +329,7 @@ pub struct ChangeStreamLeaderStatus {
 
     /// Ready: the Lease can be used and shown, and spec.paused is in effect if it is set. It is also True if nobody leads. Held: an instance leads. The reason says why, and the
     /// message says what to do. Working: an instance leads, and its work goes well. The reason is the state of the stream: Leading, Idle,
-    /// Paused, Overdue, Failing or NoLeader. CrashTakeover, in namespaces that have it: the operator releases the lock as soon as the leader has crashed.
+    /// Paused, Overdue, Failing or NoLeader. CrashTakeover, if the leader asks for it: the operator releases the lock as soon as the leader has crashed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

@@ -48,7 +48,7 @@ async fn the_api_server_refuses_invalid_objects() {
     let crabs = "🦀".repeat(300);
     for (stream, says) in [
         ("", "at least 1 chars"),
-        ("a\u{1}b", "should match"),
+        ("a\u{1}b", "must be one line"),
         (&long, "Too long"),
         (&crabs, "at most 1024 bytes"),
     ] {
@@ -121,7 +121,7 @@ async fn the_api_server_refuses_alert_labels_that_prometheus_could_not_use() {
         (one("namespace", "x"), Some("are reserved")),
         (one("__name__", "x"), Some("are reserved")),
         (one("team", ""), Some("at least 1 chars")),
-        (one("team", "a\nb"), Some("should match")),
+        (one("team", "a\nb"), Some("must be one line")),
         (one("team", &"x".repeat(257)), Some("Too long")),
     ] {
         let mut object = ChangeStreamLeader::new("orders", spec("orders"));
