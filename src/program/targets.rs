@@ -15,6 +15,7 @@ pub(crate) const LABEL: &str = "leasewarden::serve::label";
 pub(crate) const OPERATOR_CHANGE: &str = "leasewarden::operator::change";
 pub(crate) const OPERATOR_CRASH_TAKEOVER: &str = "leasewarden::operator::crash_takeover";
 pub(crate) const OPERATOR_DISCOVERY: &str = "leasewarden::operator::discovery";
+pub(crate) const OPERATOR_OPT_IN: &str = "leasewarden::operator::opt_in";
 pub(crate) const OPERATOR_RECONCILE: &str = "leasewarden::operator::reconcile";
 pub(crate) const OPERATOR_REQUESTS: &str = "leasewarden::streams::requests";
 pub(crate) const OPERATOR_RUN: &str = "leasewarden::operator::run";

@@ -58,8 +58,12 @@ impl World {
         let lease = self.server.lease.as_ref()?;
         let by_name = self.is_off(Rule::CrashMatchesByMark) && lease.holder() == self.name(0);
         let container = if by_name { lease.container()? } else { CONTAINER };
-        let mut release =
-            release_after_crash(lease, container, Some("Error"), wall(Duration::from_millis(self.time)))?;
+        let mut release = release_after_crash(
+            lease,
+            container,
+            Some("Error"),
+            wall(Duration::from_millis(self.time)),
+        )?;
         self.trace(|| {
             format!(
                 "the operator sends a release based on version {}",

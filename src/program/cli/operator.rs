@@ -31,7 +31,8 @@ use crate::{
 /// With --events=false, it does not need the last line. With
 /// --delete-unused-leases-after, it also needs delete on Leases. In each
 /// --crash-takeover-namespace, it needs list and watch on Pods, and update on Leases.
-/// In each --pause-namespace, it needs create and update on Leases.
+/// In each --pause-namespace, it needs create and update on Leases. The ClusterRole
+/// of --opt-in-role needs all four.
 ///
 /// In its own namespace, it also needs this, except with --leader-election=false:
 ///
@@ -100,6 +101,16 @@ pub(crate) struct Args {
     /// the option or separate them with commas.
     #[arg(long, env = "LEASEWARDEN_KEEP_LEASE", value_name = "NAMESPACE/NAME", value_parser = lease, value_delimiter = ',')]
     pub(crate) keep_lease: Vec<String>,
+
+    /// Enable crash takeover and spec.paused in each namespace whose admin has granted the permissions for both, by binding this
+    /// ClusterRole. That never applies to the operator's own namespace, kube-system or kube-node-lease. Default: no namespace can opt in.
+    #[arg(long, env = "LEASEWARDEN_OPT_IN_ROLE", value_name = "NAME", value_parser = role, requires = "opt_in_service_account")]
+    #[allow(clippy::doc_markdown)]
+    pub(crate) opt_in_role: Option<String>,
+
+    /// The operator's service account, to which a namespace binds that role.
+    #[arg(long, env = "LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT", value_name = "NAMESPACE:NAME", value_parser = account, requires = "opt_in_role")]
+    pub(crate) opt_in_service_account: Option<String>,
 
     /// In this namespace, watch Pods, and release a lock as soon as its leader's container has ended. The leader must ask for that, as
     /// `run --crash-takeover` does. For several, repeat the option or separate them with commas. Default: none.
@@ -243,6 +254,25 @@ fn lease(text: &str) -> Result<String, String> {
         Ok(text.to_owned())
     } else {
         Err("name the Lease with its namespace, such as shop/orders".to_owned())
+    }
+}
+
+/// Users copy the name into a shell, as part of a command.
+fn role(text: &str) -> Result<String, String> {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-.:_".contains(char);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        Ok(text.to_owned())
+    } else {
+        Err("use a name of letters, digits and -.:_".to_owned())
+    }
+}
+
+fn account(text: &str) -> Result<String, String> {
+    match text.split(':').collect::<Vec<_>>()[..] {
+        [namespace, name] if is_namespace(namespace) && role(name).is_ok() => Ok(text.to_owned()),
+        _ => Err(
+            "name the service account with its namespace, such as leasewarden-system:leasewarden".to_owned(),
+        ),
     }
 }
 

@@ -77,16 +77,19 @@ fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, 
                       minimum hold. If you do, the leader's log has the reason");
     }
     match operator {
+        // The operator tells what a namespace needs only after a leader has asked.
+        None if !missing.is_empty() => {}
         None => missing.push(
-            "No ChangeStreamLeader shows that an operator offers it: add this namespace to the chart's value \
-                              operator.crashTakeover.namespaces",
+            "No ChangeStreamLeader shows that an operator offers it. Check that the operator runs, serves this namespace, and is up to date",
         ),
         Some(condition) if condition.reason == Some(Reason::RequestRefused) => {
             missing.extend(["The operator cannot do its part", &condition.message]);
         }
         Some(_) if !missing.is_empty() => {}
         Some(condition) if condition.is_true == Some(true) => return Ok(condition.message.to_string()),
-        Some(condition) if condition.reason == Some(Reason::PodNotFound) => missing.push(&condition.message),
+        Some(condition) if matches!(condition.reason, Some(Reason::NotEnabled | Reason::PodNotFound)) => {
+            missing.push(&condition.message);
+        }
         Some(_) => missing.push("The operator has not seen this leader yet"),
     }
     Err(missing.join(". "))

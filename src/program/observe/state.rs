@@ -47,6 +47,7 @@ pub(crate) enum Reason {
     NoLeader,
     // Of `CrashTakeover`.
     InEffect,
+    NotEnabled,
     NotRequested,
     PodNotFound,
     RequestRefused,

@@ -1,14 +1,11 @@
 //! The settings and the state that all controllers share. There is one controller for each `--namespace`, or one for the cluster.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex};
 
 use kube::{Client, Config, api::PostParams};
 
 use super::{
-    crash_takeover::Takeover, crd_probe::CrdProbe, events::Events, limiter::Limiter, metrics::Metrics,
+    crd_probe::CrdProbe, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer,
     requests::Requests,
 };
 use crate::program::{cli::operator::Args, observe::connection::Connection};
@@ -31,8 +28,8 @@ pub(crate) struct Context {
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
     pub(crate) crd_probe: CrdProbe,
-    /// The state of crash takeover, for each namespace in which it is enabled.
-    pub(crate) takeovers: HashMap<String, Takeover>,
+    /// `None` if namespaces cannot opt in.
+    pub(crate) offer: Option<Offer>,
 }
 
 /// The parameters of a create or an update, with the operator as the field manager.

@@ -31,8 +31,9 @@ use tracing::Instrument;
 use super::{
     cached_object::CachedObject,
     context::Context,
-    crash_takeover,
+    crash_takeover::{self, Takeovers},
     discovery::SUFFIX,
+    opt_in::{self, OptIns},
     pause::{self, Pauses},
     reconcile::{reconcile, reconcile_lease},
     triggers,
@@ -78,6 +79,8 @@ pub(crate) struct Controller {
     pub(crate) lease_queue: WorkQueue,
     pub(crate) object_queue: WorkQueue,
     pub(crate) pauses: Pauses,
+    pub(crate) takeovers: Takeovers,
+    pub(crate) opt_ins: OptIns,
     /// An index of `(Lease, object)` pairs. It omits objects that are named after their Lease, which are found by name.
     by_lease: Mutex<BTreeSet<(Key, Key)>>,
     /// Whether the caches of `(Leases, objects)` have their initial list. Before kube 5.3,
@@ -93,7 +96,9 @@ impl Controller {
         let (leases, leases_writer) = LeaseCache::new();
         let (objects, objects_writer) = store();
         let controller = Self {
-            pauses: Pauses::new(&context.args.pause_namespace),
+            pauses: Pauses::default(),
+            takeovers: Takeovers::default(),
+            opt_ins: OptIns::default(),
             context,
             namespace,
             leases,
@@ -121,6 +126,8 @@ impl Controller {
         let leases = with_error_policy(self, &self.leases.locks, reconcile_lease);
         let leases = self.lease_queue.run(CONCURRENCY, stop.clone(), leases);
         let pauses = pause::run(self);
+        let pods = crash_takeover::watch_listed(self);
+        let opt_ins = opt_in::run(self);
         self.enqueue_all();
         let drain_timeout = async {
             stop.await;
@@ -128,7 +135,8 @@ impl Controller {
         };
         tokio::select! {
             _ = async { tokio::join!(statuses, leases) } => {}
-            () = crash_takeover::watch_pods(self) => {}
+            () = pods => {}
+            () = opt_ins => {}
             () = pauses => {}
             () = triggers::enqueue_overdue(self) => {}
             () = triggers::backfill_expires(self) => {}
@@ -264,6 +272,16 @@ impl Controller {
         }
     }
 
+    /// Enqueues the objects and Leases of one namespace, behind all changes.
+    pub(crate) fn enqueue_namespace(&self, namespace: &str) {
+        for object in in_namespace(&self.objects, namespace) {
+            self.object_queue.resync(Key::of(&*object));
+        }
+        for lease in in_namespace(&self.leases.locks, namespace) {
+            self.lease_queue.resync(Key::of(&*lease));
+        }
+    }
+
     /// Waits until both caches have their initial list. Cancellation safe.
     pub(crate) async fn synced(&self) {
         // `wait_for` fails only if the sender is dropped, and `self` owns the sender.
@@ -341,6 +359,14 @@ impl Controller {
             None => Api::all(client),
         }
     }
+}
+
+/// The cached objects of one namespace.
+pub(super) fn in_namespace<K: Resource<DynamicType = ()> + Clone>(
+    store: &Store<K>,
+    namespace: &str,
+) -> Vec<Arc<K>> {
+    store.state_filter(|object| object.meta().namespace.as_deref() == Some(namespace))
 }
 
 /// Wraps a reconciler for a [`WorkQueue`]: looks the key up in the cache, reconciles within a span, and turns an error into an [`Action`].

@@ -1,15 +1,17 @@
 //! Watches Pods, and releases each lock whose holder's container has ended. [`exits`](super::exits) decides what proves that.
 
 use std::{
+    collections::{HashMap, hash_map::Entry},
+    convert::Infallible,
     future::{pending, ready},
-    sync::Mutex,
+    sync::{Arc, Mutex, Weak},
     time::{Duration, Instant},
 };
 
-use futures_util::{StreamExt, future::join_all};
+use futures_util::{FutureExt, StreamExt, future::join_all};
 use jiff::Timestamp;
 use kube::{
-    Api, Resource, ResourceExt,
+    Api, Client, Resource, ResourceExt,
     runtime::{
         reflector::store,
         watcher::{Config, Event},
@@ -17,19 +19,23 @@ use kube::{
 };
 
 use super::{
+    cached_object::CachedObject,
     change::Change,
-    context::Context,
-    controller::Controller,
+    controller::{Controller, in_namespace},
     exits::{Exit, Exits, ObservedPod},
+    opt_in::{self, Offer, Permission},
+    requests::Requests,
     selected_pods::SelectedPods,
     work_queue::Key,
 };
 use crate::{
+    crd::CRASH_TAKEOVER,
     lease::release_crashed,
     program::{
         observe::{
             lease::ObservedLease,
             observation::escaped_holder,
+            resource,
             state::{Condition, Reason},
             watch::{Recovery, watch},
         },
@@ -43,9 +49,17 @@ const PAGE_SIZE: u32 = 100;
 /// How soon the statuses show that the API server refuses a request.
 const REFUSAL_POLL: Duration = Duration::from_secs(2);
 
-/// The state of crash takeover in one namespace. Only the controller that watches the namespace uses it.
-#[derive(Default)]
+/// The namespaces whose Pods one controller watches.
+pub(crate) type Takeovers = Mutex<HashMap<Arc<str>, Weak<Takeover>>>;
+
+/// Crash takeover in one namespace. It is in effect until this is dropped.
 pub(crate) struct Takeover {
+    namespace: Arc<str>,
+    /// Whether `--crash-takeover-namespace` names the namespace. Otherwise, it has opted in.
+    is_listed: bool,
+    client: Client,
+    /// The failures of `client`.
+    requests: Arc<Requests>,
     exits: Mutex<Exits>,
     /// Empty if there is no selector.
     selected: Mutex<SelectedPods>,
@@ -53,53 +67,120 @@ pub(crate) struct Takeover {
     refusal: Mutex<Option<String>>,
 }
 
-/// Watches the Pods in those of the controller's namespaces that have crash takeover. Runs until dropped.
-pub(crate) async fn watch_pods(controller: &Controller) {
-    let context = &controller.context;
-    let is_own = |namespace| controller.namespace.as_ref().is_none_or(|own| own == namespace);
-    let namespaces = context
-        .takeovers
-        .iter()
-        .filter(|(namespace, _)| is_own(*namespace));
-    join_all(namespaces.map(|(namespace, takeover)| async move {
+/// Watches the Pods in those of the controller's namespaces that are listed, until dropped. The statuses show that from this call on,
+/// even before the future is polled.
+pub(crate) fn watch_listed(controller: &Controller) -> impl Future<Output = ()> {
+    let is_own = |namespace: &&String| controller.namespace.as_ref().is_none_or(|own| own == *namespace);
+    let listed = controller.context.args.crash_takeover_namespace.iter();
+    let watches = join_all(
+        listed
+            .filter(is_own)
+            .filter_map(|namespace| Takeover::begin(controller, namespace, None))
+            .map(|takeover| takeover.watch(controller)),
+    );
+    watches.then(|_| pending())
+}
+
+/// Watches the Pods of a namespace that has opted in, unless it is listed too. Runs until dropped.
+pub(crate) async fn watch_opted_in(controller: &Controller, offer: &Offer, namespace: &str) -> Infallible {
+    if let Some(takeover) = Takeover::begin(controller, namespace, Some(offer)) {
+        takeover.watch(controller).await;
+    }
+    pending().await
+}
+
+impl Takeover {
+    /// `offer` is `None` for a listed namespace. Returns `None` if the namespace has crash takeover already.
+    fn begin(controller: &Controller, namespace: &str, offer: Option<&Offer>) -> Option<Arc<Self>> {
+        let context = &controller.context;
+        let mut takeovers = lock(&controller.takeovers);
+        takeovers.retain(|_, takeover| takeover.strong_count() > 0);
+        let Entry::Vacant(entry) = takeovers.entry(namespace.into()) else {
+            return None;
+        };
+        let takeover = Arc::new(Self {
+            namespace: Arc::clone(entry.key()),
+            is_listed: offer.is_none(),
+            client: offer.map_or(&context.client, |offer| &offer.client).clone(),
+            requests: Arc::clone(offer.map_or(&context.requests, |offer| &offer.requests)),
+            exits: Mutex::default(),
+            selected: Mutex::default(),
+            refusal: Mutex::default(),
+        });
+        entry.insert(Arc::downgrade(&takeover));
+        Some(takeover)
+    }
+
+    fn of(controller: &Controller, namespace: &str) -> Option<Arc<Self>> {
+        lock(&controller.takeovers).get(namespace)?.upgrade()
+    }
+
+    /// The selector belongs to the list. A team that opts in cannot change it, so it does not apply there.
+    fn selector<'a>(&self, controller: &'a Controller) -> Option<&'a String> {
+        let selector = controller.context.args.crash_takeover_pod_selector.as_ref();
+        selector.filter(|_| self.is_listed)
+    }
+
+    /// Watches the Pods, and enqueues each Lease whose holder has ended. Runs until dropped.
+    async fn watch(self: Arc<Self>, controller: &Controller) {
+        let selector = self.selector(controller);
         let mut config = Config::default().page_size(PAGE_SIZE);
-        config
-            .label_selector
-            .clone_from(&context.args.crash_takeover_pod_selector);
+        config.label_selector = selector.cloned();
         let (no_pods, _) = store();
-        let api = Api::namespaced(context.client.clone(), namespace);
+        let api = Api::namespaced(self.client.clone(), &self.namespace);
         let watching = watch(api, config, Recovery::Resume, no_pods).for_each(|event| {
             let Ok(event) = event else { return ready(()) };
-            if context.args.crash_takeover_pod_selector.is_some() && lock(&takeover.selected).apply(&event) {
-                show_selected(controller, namespace, &event);
+            if selector.is_some() && lock(&self.selected).apply(&event) {
+                self.show_selected(controller, &event);
             }
-            if lock(&takeover.exits).apply(&event, Instant::now()) {
-                for lease in controller.leases.locks.state() {
-                    if exit_of_holder(context, &lease).is_some() {
+            if lock(&self.exits).apply(&event, Instant::now()) {
+                for lease in in_namespace(&controller.leases.locks, &self.namespace) {
+                    if self.exit_of_holder(&lease).is_some() {
                         controller.lease_queue.add(Key::of(&*lease));
                     }
                 }
             }
             ready(())
         });
-        tokio::join!(watching, show_refusals(controller, namespace, takeover));
-    }))
-    .await;
-    pending::<()>().await;
-}
+        tokio::join!(watching, self.show_refusals(controller));
+    }
 
-/// Keeps the [`condition`] up to date when a Pod begins or ceases to match the selector.
-fn show_selected(controller: &Controller, namespace: &str, event: &Event<ObservedPod>) {
-    let changed = match event {
-        Event::Apply(pod) | Event::Delete(pod) => Some(pod.name_any()),
-        _ => None,
-    };
-    for lease in controller.leases.locks.state() {
-        let is_affected = lease.meta().namespace.as_deref() == Some(namespace)
-            && (changed.is_none() || leaders_pod(&lease) == changed.as_deref());
-        if is_affected {
-            controller.enqueue_objects_of(&Key::of(&*lease));
+    /// Keeps the [`condition`] up to date when a Pod begins or ceases to match the selector.
+    fn show_selected(&self, controller: &Controller, event: &Event<ObservedPod>) {
+        let changed = match event {
+            Event::Apply(pod) | Event::Delete(pod) => Some(pod.name_any()),
+            _ => None,
+        };
+        for lease in in_namespace(&controller.leases.locks, &self.namespace) {
+            if changed.is_none() || leaders_pod(&lease) == changed.as_deref() {
+                controller.enqueue_objects_of(&Key::of(&*lease));
+            }
         }
+    }
+
+    /// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
+    async fn show_refusals(&self, controller: &Controller) {
+        loop {
+            tokio::time::sleep(REFUSAL_POLL).await;
+            self.refusal(controller);
+        }
+    }
+
+    /// Why the API server refuses requests for Pods or Leases, if it does. Any call that sees the answer change enqueues the namespace.
+    /// If only [`Self::show_refusals`] did so, a status could keep a refusal that began and ended between two polls.
+    fn refusal(&self, controller: &Controller) -> Option<String> {
+        let mut shown = lock(&self.refusal);
+        let resources = ["pods", "leases.coordination.k8s.io"];
+        let refusal = self.requests.refusal(&self.namespace, &resources);
+        if *shown != refusal {
+            shown.clone_from(&refusal);
+            controller.enqueue_namespace(&self.namespace);
+        }
+        refusal
+    }
+
+    fn exit_of_holder(&self, lease: &ObservedLease) -> Option<Exit> {
+        lock(&self.exits).get(lease.container.as_ref()?).cloned()
     }
 }
 
@@ -108,49 +189,32 @@ fn leaders_pod(lease: &ObservedLease) -> Option<&str> {
     lease.lock.term.as_ref()?.replica()
 }
 
-/// Keeps the [`condition`] up to date, because no watch reports a change of permissions.
-async fn show_refusals(controller: &Controller, namespace: &str, takeover: &Takeover) {
-    loop {
-        tokio::time::sleep(REFUSAL_POLL).await;
-        refusal(controller, namespace, takeover);
-    }
-}
-
-/// Why the API server refuses requests for Pods or Leases, if it does. Any call that sees the answer change enqueues all objects.
-/// If only [`show_refusals`] did so, a status could keep a refusal that began and ended between two polls.
-fn refusal(controller: &Controller, namespace: &str, takeover: &Takeover) -> Option<String> {
-    let mut shown = lock(&takeover.refusal);
-    let resources = ["pods", "leases.coordination.k8s.io"];
-    let refusal = controller.context.requests.refusal(namespace, &resources);
-    if *shown != refusal {
-        shown.clone_from(&refusal);
-        controller.enqueue_all();
-    }
-    refusal
-}
-
-fn exit_of_holder(context: &Context, lease: &ObservedLease) -> Option<Exit> {
-    let takeover = context.takeovers.get(lease.meta().namespace.as_ref()?)?;
-    lock(&takeover.exits).get(lease.container.as_ref()?).cloned()
-}
-
 /// Releases the lock if its holder has crashed.
 pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) -> kube::Result<()> {
     let context = &controller.context;
-    let Some(exit) = exit_of_holder(context, lease) else {
-        return Ok(());
-    };
     let (Some(container), Some(leader)) = (&lease.container, &lease.lock.term) else {
         return Ok(());
     };
     let namespace = lease.namespace().unwrap_or_default();
+    if !context.args.crash_takeover_namespace.contains(&namespace) {
+        opt_in::ask(controller, &namespace);
+    }
+    let takeover = Takeover::of(controller, &namespace);
+    // The release must not keep the `Takeover`, which would stay in effect after the namespace has opted out.
+    let Some((exit, client)) =
+        takeover.and_then(|own| Some((own.exit_of_holder(lease)?, own.client.clone())))
+    else {
+        return Ok(());
+    };
     let name = lease.name_any();
     let crash = (!exit.is_stop).then_some(exit.reason);
-    let released = release_crashed(&context.client, &namespace, &name, container, crash).await;
+    let released = release_crashed(&client, &namespace, &name, container, crash).await;
     if !released.map_err(|error| kube::Error::Service(error.into()))? {
         return Ok(());
     }
-    context.metrics.released_after_crash(&namespace, exit.reason);
+    if let Some(reason) = crash {
+        context.metrics.released_after_crash(&namespace, reason);
+    }
     let change = Change::exit(&leader.holder, &exit);
     tracing::info!(
         target: targets::OPERATOR_CRASH_TAKEOVER, stream = lease.stream(),
@@ -169,15 +233,34 @@ pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) ->
     Ok(())
 }
 
-/// The condition `CrashTakeover`. `None` if the Lease's namespace has no crash takeover.
-pub(crate) fn condition(controller: &Controller, lease: &ObservedLease, now: Timestamp) -> Option<Condition> {
-    let context = &controller.context;
-    let (namespace, takeover) = context
-        .takeovers
-        .get_key_value(lease.meta().namespace.as_ref()?)?;
-    let selector = context.args.crash_takeover_pod_selector.as_ref();
+/// The condition `CrashTakeover`. Outside the listed namespaces, only a stream whose leader asks for crash takeover has it.
+pub(crate) fn condition(
+    controller: &Controller,
+    object: &CachedObject,
+    lease: &ObservedLease,
+    now: Timestamp,
+) -> Option<Condition> {
+    let namespace = lease.meta().namespace.as_ref()?;
+    if !controller
+        .context
+        .args
+        .crash_takeover_namespace
+        .contains(namespace)
+    {
+        lease.container.as_ref()?;
+        if opt_in::ask(controller, namespace) == Permission::Denied {
+            let advice = opt_in::how_to_enable(controller, namespace, "operator.crashTakeover.namespaces");
+            let text = format!("The operator does not watch for crashes in this namespace. {advice}");
+            return Some(Condition::new(Reason::NotEnabled, text, now));
+        }
+    }
+    let Some(takeover) = Takeover::of(controller, namespace) else {
+        // The first review is under way. A restart of the operator must not change the status.
+        return resource::condition(&object.status, CRASH_TAKEOVER);
+    };
+    let selector = takeover.selector(controller);
     let is_missing = |pod: &&str| lock(&takeover.selected).lacks(pod);
-    Some(if let Some(refusal) = refusal(controller, namespace, takeover) {
+    Some(if let Some(refusal) = takeover.refusal(controller) {
         Condition::new(Reason::RequestRefused, refusal, now)
     } else if lease.container.is_none() {
         Condition::new(

@@ -73,7 +73,7 @@ impl Metrics {
         );
         let writes = "Status writes. reason is change, or refresh if only the expirationTime or the lag was written again";
         registry.register("status_writes", writes, self.status_writes.clone());
-        let crashes = "Locks that were released because the leader's container had ended";
+        let crashes = "Locks that were released because the leader had crashed";
         registry.register("crash_releases", crashes, self.crash_releases.clone());
         let sent = "Requests to the API server, except for those of the leader election";
         registry.register("api_requests", sent, requests.sent.clone());

@@ -52,6 +52,7 @@
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
 //! | `selected_pods` | knows which Pods match the selector of crash takeover |
 //! | `pause` | pauses and resumes streams as `spec.paused` asks |
+//! | `opt_in` | finds out which namespaces have granted the permissions for crash takeover and pauses |
 //! | `change` | finds changes of leadership and failures, and reports them as Events and in the log |
 //! | `events` | sends Events, and limits their number |
 //! | `requests` | counts and logs API requests, and remembers which kinds fail |
@@ -74,6 +75,7 @@ mod events;
 mod exits;
 mod limiter;
 mod metrics;
+mod opt_in;
 mod pause;
 mod plan;
 mod reconcile;

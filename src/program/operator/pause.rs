@@ -22,12 +22,13 @@ use tokio::{
 use super::{
     cached_object::CachedObject,
     controller::Controller,
+    opt_in::{self, Permission},
     requests::MAX_BACKOFF,
     work_queue::{Action, Key, WorkQueue},
 };
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
-    crd::ChangeStreamLeader,
+    crd::{ChangeStreamLeader, READY},
     lease::Naming,
     lock::{DECLARED, Phase, chain, is_declared_pause, pause_holder},
     placement::commands::Command,
@@ -35,7 +36,7 @@ use crate::{
         observe::{
             explain, get_if_exists,
             lease::ObservedLease,
-            resource::{lease_name_of, of_stream},
+            resource::{lease_name_of, of_stream, reason},
             state::{Condition, Reason},
         },
         targets,
@@ -59,8 +60,8 @@ const FOREIGN: &str =
 #[derive(Default)]
 pub(crate) struct Pauses {
     queue: WorkQueue,
-    /// The concurrency limit of each namespace in which `spec.paused` is enabled.
-    permits: HashMap<String, Semaphore>,
+    /// The concurrency limit of each namespace that has unfinished steps.
+    permits: Mutex<HashMap<Arc<str>, Weak<Semaphore>>>,
     /// Why the last attempt failed, for each Lease.
     problems: Mutex<HashMap<Key, (Reason, String)>>,
     /// The lock services by namespace and naming scheme. Each runs a watch, so weak references let it end with its last step.
@@ -68,14 +69,15 @@ pub(crate) struct Pauses {
 }
 
 impl Pauses {
-    pub(crate) fn new(namespaces: &[String]) -> Self {
-        let permits = namespaces
-            .iter()
-            .map(|name| (name.clone(), Semaphore::new(CONCURRENCY_PER_NAMESPACE)));
-        Self {
-            permits: permits.collect(),
-            ..Self::default()
-        }
+    fn permits(&self, namespace: &Arc<str>) -> Arc<Semaphore> {
+        let mut all = lock(&self.permits);
+        all.retain(|_, permits| permits.strong_count() > 0);
+        let known = all.entry(Arc::clone(namespace)).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let permits = Arc::new(Semaphore::new(CONCURRENCY_PER_NAMESPACE));
+            *known = Arc::downgrade(&permits);
+            permits
+        })
     }
 }
 
@@ -86,8 +88,13 @@ enum Step {
     Resume { stream: String, holder: String },
 }
 
-fn is_enabled(controller: &Controller, key: &Key) -> bool {
-    controller.pauses.permits.contains_key(&*key.namespace)
+/// Whether the operator may pause and resume in the Lease's namespace. Call this only if the Lease needs a step.
+fn permission(controller: &Controller, key: &Key) -> Permission {
+    let listed = &controller.context.args.pause_namespace;
+    if listed.iter().any(|name| *name == *key.namespace) {
+        return Permission::Granted;
+    }
+    opt_in::ask(controller, &key.namespace)
 }
 
 /// The holder's name, if the stream is paused.
@@ -99,8 +106,13 @@ fn pause_of(lease: &ObservedLease, now: Timestamp) -> Option<&str> {
     Some(lock.term.as_ref()?.holder.as_str())
 }
 
-/// The step that this Lease needs, if any. If several objects ask for a pause, the first by name gives the reason.
+/// The step that this Lease needs, if the operator may take it.
 fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
+    needed_step(controller, key).filter(|_| permission(controller, key) == Permission::Granted)
+}
+
+/// The step that this Lease needs, if any. If several objects ask for a pause, the first by name gives the reason.
+fn needed_step(controller: &Controller, key: &Key) -> Option<Step> {
     let lease = controller.lease(key);
     let holder = lease
         .as_ref()
@@ -129,7 +141,7 @@ fn next_step(controller: &Controller, key: &Key) -> Option<Step> {
 
 /// Enqueues the Lease if its stream has to be paused or resumed.
 pub(crate) fn reconcile(controller: &Controller, lease: &Key) {
-    if is_enabled(controller, lease) && next_step(controller, lease).is_some() {
+    if next_step(controller, lease).is_some() {
         controller.pauses.queue.add(lease.clone());
     }
 }
@@ -142,7 +154,7 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
         .pauses
         .queue
         .run(usize::MAX, pending(), async move |key| {
-            converge(controller, key, &controller.pauses.permits[&*key.namespace]).await;
+            converge(controller, key, &controller.pauses.permits(&key.namespace)).await;
             Action::AwaitChange
         })
 }
@@ -359,13 +371,19 @@ fn obstacle(
     }
     let key = &object.lease();
     let problem = lock(&controller.pauses.problems).get(key).cloned();
+    let is_denied = || match permission(controller, key) {
+        // A restart of the operator must not change the status.
+        Permission::Unknown => reason(&object.status, READY) == Some(Reason::PauseNotEnabled),
+        permission => permission == Permission::Denied,
+    };
     match problem {
         _ if is_wanted && lease.is_some_and(|lease| lease.foreign.is_some()) => {
             Some((Reason::RequestRefused, FOREIGN.to_owned()))
         }
-        _ if !is_enabled(controller, key) && next_step(controller, key).is_some() => {
-            let text = "The operator neither starts nor ends pauses in this namespace. Add it to the chart's value operator.pause.namespaces.";
-            Some((Reason::PauseNotEnabled, text.to_owned()))
+        _ if needed_step(controller, key).is_some() && is_denied() => {
+            let advice = opt_in::how_to_enable(controller, &key.namespace, "operator.pause.namespaces");
+            let text = format!("The operator neither starts nor ends pauses in this namespace. {advice}");
+            Some((Reason::PauseNotEnabled, text))
         }
         Some((reason, why)) => Some((reason, format!("The operator keeps trying: {why}"))),
         None if is_wanted && holder.is_none() => Some((

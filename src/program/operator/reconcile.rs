@@ -54,7 +54,7 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
             policy,
             is_over_budget: lease.is_some_and(|lease| is_over_budget(controller, &key, lease)),
             crd_has_expires: context.crd_probe.has_expires(),
-            crash_takeover: lease.and_then(|lease| crash_takeover::condition(controller, lease, now)),
+            crash_takeover: lease.and_then(|lease| crash_takeover::condition(controller, object, lease, now)),
             unmet_pause: pause::condition(controller, object, lease.map(Arc::as_ref), now),
             defers_overdue,
         };

@@ -84,6 +84,14 @@ struct Failure {
 }
 
 impl Requests {
+    /// Shares the counters, but tracks failures apart from these.
+    pub(crate) fn with_own_failures(&self) -> Self {
+        Self {
+            sent: self.sent.clone(),
+            ..Self::default()
+        }
+    }
+
     /// A client that sends its requests through this middleware.
     pub(crate) fn client(self: &Arc<Self>, connection: &Arc<Connection>) -> Client {
         let requests = Arc::clone(self);

@@ -15,12 +15,12 @@ use super::{
     collector::StreamMetrics,
     context::{Context, FIELD_MANAGER},
     controller::{Controller, StopSignal},
-    crash_takeover::Takeover,
     crd_probe::CrdProbe,
     election::{Candidate, elect},
     events::Events,
     limiter::Limiter,
     metrics::Metrics,
+    opt_in::Offer,
     requests::Requests,
 };
 use crate::program::{
@@ -56,6 +56,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         events: args.events.then(|| Events::new(client.clone(), &name)),
         client,
         optional_client: requests.optional_client(&connection),
+        offer: Offer::new(&args, &requests, &connection),
         started: connection.now(),
         config,
         connection,
@@ -63,11 +64,6 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
         requests: Arc::clone(&requests),
         metrics: Metrics::default(),
-        takeovers: args
-            .crash_takeover_namespace
-            .iter()
-            .map(|namespace| (namespace.clone(), Takeover::default()))
-            .collect(),
         args,
     });
     let args = &context.args;

@@ -15,7 +15,7 @@ use super::{
 const TTL: Duration = Duration::from_secs(3600);
 const TERM: &str = "leasewarden.dev/term";
 
-fn mark(container: u8) -> String {
+pub(super) fn mark(container: u8) -> String {
     format!("leasewarden-ended:{container:032x}")
 }
 
@@ -24,12 +24,12 @@ fn hash(container: u8) -> String {
 }
 
 impl Stage {
-    fn crash_option(&self) -> String {
+    pub(super) fn crash_option(&self) -> String {
         format!("--crash-takeover-namespace={}", self.ns.name())
     }
 
     /// Lets `a` acquire the lock, as if it ran in this container.
-    async fn lead_in(&self, stream: &str, container: u8) {
+    pub(super) async fn lead_in(&self, stream: &str, container: u8) {
         self.instance("a").acquire(stream, TTL).await;
         let lease = self.leases().get(stream).await.unwrap();
         let mut term: Value = serde_json::from_str(&lease.metadata.annotations.unwrap()[TERM]).unwrap();
@@ -70,7 +70,7 @@ impl Stage {
     }
 
     /// Checks that these locks are still held after the operator has handled a later crash.
-    async fn stay_held(&self, streams: &[&str]) {
+    pub(super) async fn stay_held(&self, streams: &[&str]) {
         self.lead_in("later", 99).await;
         self.ended_pod("later", &mark(99)).await;
         self.says("later", HELD, "LeaderCrashed").await;
@@ -79,7 +79,7 @@ impl Stage {
         }
     }
 
-    async fn cli(&self, args: &[&str]) -> String {
+    pub(super) async fn cli(&self, args: &[&str]) -> String {
         output(&mut self.ns.command(args)).await.stdout
     }
 }

@@ -48,7 +48,11 @@ impl Stage {
         (coordinator, starts)
     }
 
-    async fn set_paused(&self, name: &str, reason: Option<&str>) -> kube::Result<ChangeStreamLeader> {
+    pub(super) async fn set_paused(
+        &self,
+        name: &str,
+        reason: Option<&str>,
+    ) -> kube::Result<ChangeStreamLeader> {
         let patch = json!({"spec": {"paused": reason.map(|reason| json!({"reason": reason}))}});
         self.objects()
             .patch(name, &PatchParams::default(), &Patch::Merge(patch))
@@ -62,7 +66,7 @@ impl Stage {
     }
 
     /// Waits until `Ready` is false for this reason, and both it and WHY have this text.
-    async fn ready_says(&self, name: &str, reason: &str, text: &str) {
+    pub(super) async fn ready_says(&self, name: &str, reason: &str, text: &str) {
         eventually_within(PATIENCE, (name, reason, text), async || {
             let status = self.objects().get(name).await.unwrap().status.unwrap_or_default();
             let why = status.condition(WORKING).map_or("", |working| &working.message);
@@ -76,7 +80,7 @@ impl Stage {
     }
 }
 
-fn paused(stream: &str) -> ChangeStreamLeaderSpec {
+pub(super) fn paused(stream: &str) -> ChangeStreamLeaderSpec {
     let mut spec = spec(stream);
     spec.paused = Some(leasewarden::crd::Pause::new("migration"));
     spec
@@ -145,6 +149,9 @@ async fn it_stops_a_leader_with_any_name_and_follows_the_field() {
     for reason in ["", " ", "\u{2003}", "a\nb", &"ü".repeat(251)] {
         assert!(stage.set_paused(&name, Some(reason)).await.is_err(), "{reason:?}");
     }
+    // YAML's `reason: >` ends the text with a line break.
+    let error = stage.set_paused(&name, Some("migration\n")).await.unwrap_err();
+    assert!(error.to_string().contains("must be one line"), "{error}");
     for reason in ["migration", "ticket (7)"] {
         stage.set_paused(&name, Some(reason)).await.unwrap();
         let status = stage

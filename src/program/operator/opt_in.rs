@@ -1,0 +1,232 @@
+//! Finds out whether a namespace has opted in to crash takeover and `spec.paused`. Its admin does that by granting the operator the
+//! permissions, so the operator needs no list of namespaces.
+//!
+//! No watch reports a change of permissions. So the operator polls with access reviews, but only while a namespace asks for one of the
+//! features. A denial is normal, and is neither logged nor counted as a failure.
+
+use std::{
+    collections::HashMap,
+    future::pending,
+    mem::take,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
+use kube::{Api, Client, api::PostParams};
+use tokio::{select, time::sleep};
+
+use super::{
+    controller::Controller,
+    crash_takeover,
+    requests::Requests,
+    work_queue::{Action, Key, WorkQueue},
+};
+use crate::{
+    lock::random_below,
+    program::{cli::operator::Args, observe::connection::Connection, targets},
+    support::{backoff::backoff, mutex::lock},
+};
+
+/// The rules of the chart's role, as group, resource and verb. The first two are those that a namespace lacks if only one of the
+/// operator's lists names it, so that a denial comes early.
+const RULES: [(&str, &str, &str); 4] = [
+    ("coordination.k8s.io", "leases", "create"),
+    ("", "pods", "list"),
+    ("", "pods", "watch"),
+    ("coordination.k8s.io", "leases", "update"),
+];
+
+/// These have the Leases of the control plane and of the nodes.
+const SYSTEM_NAMESPACES: [&str; 2] = ["kube-system", "kube-node-lease"];
+
+/// The longest time between two reviews of a namespace. Jitter shortens it by up to a quarter.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
+/// The backoff after the first review that has failed.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+/// For how long a namespace is still reviewed after it has last asked, at least. Jobs hold their locks only now and then.
+const LINGER: Duration = Duration::from_secs(300);
+
+/// The operator's offer to all namespaces. It exists only with `--opt-in-role`.
+pub(crate) struct Offer {
+    role: String,
+    /// The operator's service account, as `NAMESPACE:NAME`.
+    account: String,
+    /// The client for all requests that depend on a namespace's binding.
+    pub(crate) client: Client,
+    /// The failures of `client`. They affect neither alerts nor readiness, because a team may delete its binding at any time.
+    pub(crate) requests: Arc<Requests>,
+}
+
+impl Offer {
+    pub(crate) fn new(args: &Args, requests: &Requests, connection: &Arc<Connection>) -> Option<Self> {
+        let requests = Arc::new(requests.with_own_failures());
+        Some(Self {
+            role: args.opt_in_role.clone()?,
+            account: args.opt_in_service_account.clone()?,
+            client: requests.client(connection),
+            requests,
+        })
+    }
+
+    /// In its own namespace, the operator may have all the permissions without anybody's consent, because of its election.
+    fn includes(&self, namespace: &str) -> bool {
+        !SYSTEM_NAMESPACES.contains(&namespace) && self.account.split(':').next() != Some(namespace)
+    }
+
+    /// Whether the operator has all [`RULES`] in the namespace.
+    async fn review(&self, namespace: &str) -> kube::Result<Permission> {
+        let reviews = Api::all(self.client.clone());
+        for (group, resource, verb) in RULES {
+            let mut review = SelfSubjectAccessReview::default();
+            review.spec.resource_attributes = Some(ResourceAttributes {
+                namespace: Some(namespace.to_owned()),
+                group: Some(group.to_owned()),
+                resource: Some(resource.to_owned()),
+                verb: Some(verb.to_owned()),
+                ..ResourceAttributes::default()
+            });
+            let review = reviews.create(&PostParams::default(), &review).await?;
+            if !review.status.is_some_and(|status| status.allowed) {
+                return Ok(Permission::Denied);
+            }
+        }
+        Ok(Permission::Granted)
+    }
+}
+
+/// Whether a namespace has opted in.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Permission {
+    /// No review has been answered yet.
+    #[default]
+    Unknown,
+    Granted,
+    Denied,
+}
+
+/// The namespaces that one controller reviews.
+#[derive(Default)]
+pub(crate) struct OptIns {
+    /// Its keys have only a namespace.
+    queue: WorkQueue,
+    namespaces: Mutex<HashMap<Arc<str>, Reviewed>>,
+}
+
+#[derive(Default)]
+struct Reviewed {
+    permission: Permission,
+    /// Whether a Lease or an object has asked for a feature in the current [`LINGER`] period.
+    has_asked: bool,
+}
+
+impl OptIns {
+    fn update<T>(&self, namespace: &Arc<str>, update: impl FnOnce(&mut Reviewed) -> T) -> T {
+        update(lock(&self.namespaces).entry(Arc::clone(namespace)).or_default())
+    }
+}
+
+fn offer<'a>(controller: &'a Controller, namespace: &str) -> Option<&'a Offer> {
+    let offer = controller.context.offer.as_ref();
+    offer.filter(|offer| offer.includes(namespace))
+}
+
+/// Returns the result of the namespace's last review, and keeps the reviews going. Call this only for a Lease or an object that needs
+/// the permission. When the result changes, the namespace's Leases and objects are reconciled.
+pub(crate) fn ask(controller: &Controller, namespace: &str) -> Permission {
+    if offer(controller, namespace).is_none() {
+        return Permission::Denied;
+    }
+    let OptIns { queue, namespaces } = &controller.opt_ins;
+    let mut namespaces = lock(namespaces);
+    let reviewed = namespaces.entry(namespace.into()).or_insert_with(|| {
+        queue.add(Key::new(Some(namespace), ""));
+        Reviewed::default()
+    });
+    reviewed.has_asked = true;
+    reviewed.permission
+}
+
+/// Tells a user how to enable a feature in a namespace. `list` is the chart's value that lists the feature's namespaces.
+pub(crate) fn how_to_enable(controller: &Controller, namespace: &str, list: &str) -> String {
+    match offer(controller, namespace) {
+        // The command comes last, so that it is easy to copy.
+        Some(Offer { role, account, .. }) => format!(
+            "An admin of the namespace can enable that with: kubectl create rolebinding leasewarden-opt-in --namespace {namespace} \
+             --clusterrole {role} --serviceaccount {account}"
+        ),
+        None => format!("Add the namespace to the chart's value {list}. A RoleBinding is not enough here."),
+    }
+}
+
+/// Reviews the namespaces that [`ask`], until dropped.
+pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
+    let opt_ins = &controller.opt_ins;
+    // Permissions may have changed while another replica was elected.
+    lock(&opt_ins.namespaces).clear();
+    opt_ins.queue.run(usize::MAX, pending(), async move |key| {
+        let namespace = &key.namespace;
+        if let Some(offer) = offer(controller, namespace) {
+            select! {
+                () = follow_permission(controller, offer, namespace) => {}
+                () = until_unused(controller, namespace) => {}
+            }
+        }
+        lock(&opt_ins.namespaces).remove(namespace);
+        Action::AwaitChange
+    })
+}
+
+/// Completes when the namespace has not asked for a whole [`LINGER`] period.
+async fn until_unused(controller: &Controller, namespace: &Arc<str>) {
+    loop {
+        sleep(LINGER).await;
+        let has_asked = |reviewed: &mut Reviewed| take(&mut reviewed.has_asked);
+        if !controller.opt_ins.update(namespace, has_asked) {
+            return;
+        }
+        // A quiet stream is rarely reconciled. This lets it ask again.
+        controller.enqueue_namespace(namespace);
+    }
+}
+
+/// Watches the namespace's Pods whenever that is permitted. Runs until dropped.
+async fn follow_permission(controller: &Controller, offer: &Offer, namespace: &Arc<str>) {
+    let mut permission = Permission::Unknown;
+    loop {
+        let next = next_permission(offer, namespace, permission);
+        let next = if permission == Permission::Granted {
+            tracing::info!(target: targets::OPERATOR_OPT_IN, namespace = &**namespace, "the namespace has opted in");
+            let next = select! {
+                next = next => next,
+                never = crash_takeover::watch_opted_in(controller, offer, namespace) => match never {},
+            };
+            tracing::info!(target: targets::OPERATOR_OPT_IN, namespace = &**namespace, "the namespace has opted out");
+            next
+        } else {
+            next.await
+        };
+        permission = next;
+        controller
+            .opt_ins
+            .update(namespace, |reviewed| reviewed.permission = next);
+        controller.enqueue_namespace(namespace);
+    }
+}
+
+/// Reviews the namespace until the result differs from `known`. A review that fails changes nothing, and the client has logged it.
+async fn next_permission(offer: &Offer, namespace: &str, known: Permission) -> Permission {
+    let mut failures = 0;
+    loop {
+        if known != Permission::Unknown {
+            sleep(REVIEW_INTERVAL.saturating_sub(random_below(REVIEW_INTERVAL / 4))).await;
+        } else if failures > 0 {
+            sleep(backoff(INITIAL_BACKOFF, REVIEW_INTERVAL, failures)).await;
+        }
+        match offer.review(namespace).await {
+            Ok(permission) if permission != known => return permission,
+            Ok(_) => {}
+            Err(_) => failures += 1,
+        }
+    }
+}
