@@ -39,6 +39,10 @@ crds:
 # -- Replicas of the operator. One writes, and the others stand by. `null`: the chart does not set the number, so that you can scale the
 # Deployment by other means.
 replicaCount: 2
+# @schema {additionalProperties: true}
+# -- Strategy of the Deployment. Empty: start a new Pod before an old one stops. If your anti-affinity leaves no node for that Pod, set
+# `{rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}`.
+strategy: {}
 
 image:
   # @schema {minLength: 1}
@@ -75,16 +79,20 @@ operator:
   # short-lived streams. The operator keeps a Lease if you wrote a ChangeStreamLeader for it, and those of `worker.leases`. Empty:
   # delete none.
   deleteUnusedLeasesAfter: ""
+  # @schema {x-empty: true}
+  # -- Let the admin of a namespace enable crash takeover and `spec.paused` there, by binding a ClusterRole that the chart creates. The
+  # chart does not bind it. This has no effect without `scope: Cluster`, `rbac.create` and `serviceAccount.create`.
+  optIn: true
   crashTakeover:
     # @schema {items: {type: string, minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"}, uniqueItems: true}
-    # -- In these namespaces, release a lock as soon as its leader's container has ended, if the leader has asked for that. They must
-    # exist. The operator gets permission to read their Pods and to update their Leases.
+    # -- Enable crash takeover in these namespaces, even if they have not opted in. They must exist. The operator gets permission to
+    # read their Pods and to update their Leases, and alerts if it loses that.
     namespaces: []
-    # -- Watch only the Pods with these labels, such as `app=orders`. Empty: all Pods of those namespaces.
+    # -- In those namespaces, watch only the Pods with these labels, such as `app=orders`. Empty: all Pods.
     podSelector: ""
   pause:
     # @schema {items: {type: string, minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"}, uniqueItems: true}
-    # -- In these namespaces, pause each stream whose ChangeStreamLeader has `spec.paused`. They must exist. The operator gets
+    # -- Enable `spec.paused` in these namespaces, even if they have not opted in. They must exist. The operator gets
     # permission to create and update their Leases. With `worker.leases`, a pause cannot stop a running leader.
     namespaces: []
   # -- Kubernetes Events on each ChangeStreamLeader.
@@ -321,7 +329,7 @@ podDisruptionBudget:
 # -- How to spread the Pods. Empty: over nodes, if possible. The chart adds the `labelSelector` if you leave it out.
 topologySpreadConstraints: []
 # @schema {additionalProperties: true}
-# -- Affinity of the Pods.
+# -- Affinity of the Pods. A `podAntiAffinity` does not apply to the Pod of `helm test`.
 affinity: {}
 # @schema {items: {type: object, additionalProperties: true}}
 # -- Tolerations of the Pods.

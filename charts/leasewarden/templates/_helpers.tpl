@@ -79,6 +79,27 @@ annotations:
 {{- end -}}
 {{- end -}}
 
+{{/* The ClusterRole with which a namespace opts in to crash takeover and pauses. Empty if there is none. Permissions that the chart has
+not granted would count as an opt-in, so it must manage both the operator's roles and its service account. */}}
+{{- define "leasewarden.optInRole" -}}
+{{- if and .Values.operator.optIn (eq .Values.scope "Cluster") .Values.rbac.create .Values.serviceAccount.create -}}
+{{- printf "%s-opt-in.%s" (include "leasewarden.fullname" .) .Release.Namespace -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The operator's affinity. A required anti-affinity also keeps other Pods off the operator's nodes, so this exempts the Pod of
+`helm test`, which has most of the operator's labels. */}}
+{{- define "leasewarden.affinity" -}}
+{{- $affinity := deepCopy .Values.affinity -}}
+{{- $notTest := dict "key" "app.kubernetes.io/component" "operator" "NotIn" "values" (list "selftest") -}}
+{{- range ($affinity.podAntiAffinity).requiredDuringSchedulingIgnoredDuringExecution -}}
+{{- if kindIs "map" .labelSelector -}}
+{{- $_ := set .labelSelector "matchExpressions" (append (default list .labelSelector.matchExpressions) $notTest) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $affinity -}}
+{{- end -}}
+
 {{/* The namespaces of the workers, as a sorted JSON list. */}}
 {{- define "leasewarden.workerNamespaces" -}}
 {{- $all := default list .Values.worker.namespaces -}}

@@ -29,6 +29,11 @@ misspelt names are refused by values.schema.json. */}}
 {{- if and (include "leasewarden.several" .) (not $v.operator.leaderElection.enabled) -}}
 {{- $no = append $no "replicaCount: must be 0 or 1 with operator.leaderElection.enabled=false, or all replicas would write" -}}
 {{- end -}}
+{{- if and $v.strategy (not $v.operator.leaderElection.enabled) (ne (toString $v.strategy.type) "Recreate") -}}
+{{- if not (regexMatch "^0+%?$" (toString ($v.strategy.rollingUpdate).maxSurge)) -}}
+{{- $no = append $no "strategy: needs type=Recreate or rollingUpdate.maxSurge=0 with operator.leaderElection.enabled=false, or two replicas would write" -}}
+{{- end -}}
+{{- end -}}
 {{- if and (not $v.serviceAccount.create) (not $v.serviceAccount.name) -}}
 {{- $no = append $no "serviceAccount.name: must be given with serviceAccount.create=false, or every Pod of the namespace would get the operator's permissions" -}}
 {{- end -}}
@@ -116,7 +121,7 @@ misspelt names are refused by values.schema.json. */}}
 {{- end -}}
 {{- range $v.extraArgs -}}
 {{- $flag := regexFind "^-(-[a-z-]+|[a-z])" . -}}
-{{- if has $flag (list "--namespace" "-n" "--discovery" "--all-leases" "--crash-takeover-namespace" "--crash-takeover-pod-selector" "--pause-namespace" "--delete-unused-leases-after" "--status-policy" "--status-writes-per-second" "--leader-election" "--leader-election-lease-name" "--leader-election-namespace" "--leader-election-ttl" "--metrics-bind-address" "--metrics-secure" "--metrics-cert-dir" "--health-probe-bind-address" "--events" "--log" "--log-format") -}}
+{{- if has $flag (list "--namespace" "-n" "--discovery" "--all-leases" "--crash-takeover-namespace" "--crash-takeover-pod-selector" "--pause-namespace" "--opt-in-role" "--opt-in-service-account" "--delete-unused-leases-after" "--status-policy" "--status-writes-per-second" "--leader-election" "--leader-election-lease-name" "--leader-election-namespace" "--leader-election-ttl" "--metrics-bind-address" "--metrics-secure" "--metrics-cert-dir" "--health-probe-bind-address" "--events" "--log" "--log-format") -}}
 {{- $no = append $no (printf "extraArgs: %s is set by the chart. Use its values instead" $flag) -}}
 {{- end -}}
 {{- end -}}

@@ -19,6 +19,9 @@ spec:
     matchLabels:
       {{- include "leasewarden.selectorLabels" . | nindent 6 }}
   strategy:
+    {{- with .Values.strategy }}
+    {{- toYaml (merge (dict) . (dict "type" "RollingUpdate")) | nindent 4 }}
+    {{- else }}
     type: RollingUpdate
     rollingUpdate:
       # Start the new Pod before the old one stops, so that it can take over at once.
@@ -30,6 +33,7 @@ spec:
       maxSurge: 0
       maxUnavailable: 1
       {{- end }}
+    {{- end }}
   template:
     metadata:
       labels:
@@ -122,6 +126,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            {{- /* These are variables, because an older image would refuse an unknown option. */}}
+            {{- with include "leasewarden.optInRole" . }}
+            - name: LEASEWARDEN_OPT_IN_ROLE
+              value: {{ . | quote }}
+            - name: LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT
+              value: {{ printf "%s:%s" $.Release.Namespace (include "leasewarden.serviceAccountName" $) | quote }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -171,9 +182,9 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
+      {{- if .Values.affinity }}
       affinity:
-        {{- toYaml . | nindent 8 }}
+        {{- include "leasewarden.affinity" . | nindent 8 }}
       {{- end }}
       {{- with .Values.tolerations }}
       tolerations:

@@ -94,7 +94,8 @@ spec:
   nodeSelector:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with .Values.affinity }}
+  {{- /* The operator's replicas may occupy every node. */}}
+  {{- with omit .Values.affinity "podAntiAffinity" }}
   affinity:
     {{- toYaml . | nindent 4 }}
   {{- end }}

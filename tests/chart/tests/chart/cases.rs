@@ -207,6 +207,16 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
                 "priorityClassName": "system-cluster-critical",
             }),
         ),
+        case(
+            "one pod on each node",
+            json!({
+                "strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}},
+                "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
+                    {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app.kubernetes.io/name": "leasewarden"}}}
+                ]}},
+            }),
+        ),
+        case("no opt-in", json!({"operator": {"optIn": false}})),
         case("a network policy", json!({"networkPolicy": {"enabled": true}})),
         case(
             "a network policy without metrics",

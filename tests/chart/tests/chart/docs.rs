@@ -70,7 +70,7 @@ fn values_that_the_pages_show_render() {
             shown += 1;
         }
     }
-    assert_eq!(shown, 8);
+    assert_eq!(shown, 9);
 }
 
 #[test]

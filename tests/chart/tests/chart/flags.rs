@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cases::Case,
-    support::{args, output, render},
+    support::{args, container, name, output, render},
 };
 
 /// The options that the chart may pass to `leasewarden operator`.
@@ -57,6 +57,42 @@ fn the_program_accepts_the_arguments_of_the_helm_test() {
         .collect();
     assert_eq!(arguments[0], "selftest");
     output(leasewarden(&arguments).arg("--help")).unwrap();
+}
+
+#[test]
+fn the_opt_in_is_offered_only_if_the_chart_manages_all_permissions() {
+    for (values, is_offered) in [
+        (json!({}), true),
+        // `helm upgrade --reuse-values` leaves a new value empty.
+        (json!({"operator": {"optIn": null}}), true),
+        (json!({"operator": {"optIn": false}}), false),
+        (json!({"scope": "Namespaced"}), false),
+        (json!({"rbac": {"create": false}}), false),
+        (
+            json!({"serviceAccount": {"create": false, "name": "theirs"}}),
+            false,
+        ),
+    ] {
+        let objects = render(&values);
+        let variables = container(&objects)["env"].as_array().unwrap().iter();
+        let offer: Vec<_> = variables
+            .filter_map(|variable| variable["name"].as_str().zip(variable["value"].as_str()))
+            .collect();
+        let role = "lw-leasewarden-opt-in.leasewarden-system";
+        let expected = [
+            ("LEASEWARDEN_OPT_IN_ROLE", role),
+            (
+                "LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT",
+                "leasewarden-system:lw-leasewarden",
+            ),
+        ];
+        assert_eq!(offer, if is_offered { &expected[..] } else { &[] }, "{values}");
+        assert_eq!(
+            objects.iter().any(|object| name(object) == role),
+            is_offered,
+            "{values}"
+        );
+    }
 }
 
 #[test]

@@ -66,6 +66,8 @@ fn the_notes_list_the_next_steps_and_warn_about_risky_values(cluster: &Cluster) 
         "helm test lw --namespace one --logs",
         "kubectl create rolebinding leasewarden-worker --namespace NAMESPACE",
         "--clusterrole lw-leasewarden-worker.one --serviceaccount NAMESPACE:SERVICE-ACCOUNT",
+        "kubectl create rolebinding leasewarden-opt-in --namespace NAMESPACE",
+        "--clusterrole lw-leasewarden-opt-in.one --serviceaccount one:lw-leasewarden",
         "metrics.prometheusRule.enabled=true",
     ] {
         assert!(notes.contains(line), "{line} is not in: {notes}");

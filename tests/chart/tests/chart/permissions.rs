@@ -217,6 +217,31 @@ async fn pauses_add_permissions_only_in_their_namespaces() {
 }
 
 #[tokio::test]
+async fn the_admin_of_a_namespace_can_opt_in_and_grants_no_more_than_that() {
+    let installed = install(|_| json!({})).await;
+    let (own, other) = (installed.own.name(), installed.other.name());
+    let bind = |arguments: &str| {
+        let mut kubectl = installed.control_plane.kubectl();
+        kubectl.args(["create", "rolebinding", "--namespace", other]);
+        output(kubectl.args(arguments.split(' ')))
+    };
+    bind("kim --clusterrole admin --user kim").unwrap();
+    let opt_in =
+        format!("opt-in --clusterrole {FULLNAME}-opt-in.{own} --serviceaccount {own}:{FULLNAME} --as kim");
+    eventually("the API server knows that kim is an admin", async || {
+        bind(&opt_in)
+    })
+    .await;
+    let more = ["list,watch pods", "create,update leases.coordination.k8s.io"];
+    installed
+        .may_exactly(FULLNAME, own, other, &both(&OPERATOR, &more))
+        .await;
+    installed
+        .may_exactly(FULLNAME, own, "kube-system", &OPERATOR)
+        .await;
+}
+
+#[tokio::test]
 async fn features_that_are_off_need_no_permissions() {
     let installed = install(|_| {
         json!({"scope": "Namespaced", "replicaCount": 1, "operator": {

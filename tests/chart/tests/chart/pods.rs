@@ -164,6 +164,40 @@ fn a_rollout_starts_the_new_pod_first_unless_there_is_no_election() {
 }
 
 #[test]
+fn a_given_strategy_replaces_the_default() {
+    let in_place = json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}});
+    for (given, shown) in [
+        (json!({"rollingUpdate": in_place["rollingUpdate"]}), in_place),
+        (json!({"type": "Recreate"}), json!({"type": "Recreate"})),
+    ] {
+        for has_election in [true, false] {
+            let operator = json!({"leaderElection": {"enabled": has_election}});
+            let objects = render(&json!({"replicaCount": 1, "operator": operator, "strategy": given}));
+            assert_eq!(one(&objects, "Deployment")["spec"]["strategy"], shown);
+        }
+    }
+}
+
+#[test]
+fn an_anti_affinity_does_not_keep_the_helm_test_off_the_operators_nodes() {
+    let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let own = json!({"key": "app.kubernetes.io/name", "operator": "Exists"});
+    let term = |expressions: Value| json!([{"topologyKey": "zone", "labelSelector": {"matchExpressions": expressions}}]);
+    let nodes = json!({"x": []});
+    let affinity = json!({"nodeAffinity": nodes, "podAntiAffinity": {required: term(json!([own]))}});
+    let objects = render(&json!({"affinity": affinity}));
+    assert_eq!(
+        one(&objects, "Pod")["spec"]["affinity"],
+        json!({"nodeAffinity": nodes})
+    );
+    let not_test = json!({"key": "app.kubernetes.io/component", "operator": "NotIn", "values": ["selftest"]});
+    assert_eq!(
+        one(&objects, "Deployment")["spec"]["template"]["spec"]["affinity"],
+        json!({"nodeAffinity": nodes, "podAntiAffinity": {required: term(json!([own, not_test]))}})
+    );
+}
+
+#[test]
 fn an_image_is_named_by_version_tag_or_digest() {
     let image = |values: Value| container(&render(&json!({"image": values})))["image"].clone();
     let digest = format!("sha256:{}", "0".repeat(64));

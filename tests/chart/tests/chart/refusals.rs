@@ -36,6 +36,10 @@ fn values_that_cannot_work_together_are_refused_with_a_reason() {
             "replicaCount: must be 0 or 1 with operator.leaderElection.enabled=false",
         ),
         (
+            json!({"replicaCount": 1, "operator": {"leaderElection": {"enabled": false}}, "strategy": {"type": "RollingUpdate"}}),
+            "strategy: needs type=Recreate or rollingUpdate.maxSurge=0",
+        ),
+        (
             json!({"serviceAccount": {"create": false}}),
             "serviceAccount.name: must be given",
         ),

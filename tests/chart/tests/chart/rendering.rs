@@ -158,7 +158,9 @@ fn no_role_can_read_secrets_or_has_wildcards(case: &Case, objects: &[Value]) {
         .chain(all(objects, "Role"))
     {
         let mut rules = role["rules"].as_array().cloned().unwrap_or_default();
-        if kind(role) == "Role" && case.values["operator"]["crashTakeover"].is_object() {
+        let is_listed = kind(role) == "Role" && case.values["operator"]["crashTakeover"].is_object();
+        let is_bound = |object: &Value| object["roleRef"]["name"] == name(role);
+        if is_listed || (name(role).contains("-opt-in.") && !objects.iter().any(is_bound)) {
             rules.retain(|rule| {
                 *rule != json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["list", "watch"]})
             });
