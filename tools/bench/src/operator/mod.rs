@@ -6,6 +6,7 @@ mod bare;
 mod footprint;
 mod foreign;
 mod latency;
+mod opt_in;
 mod pods;
 mod run;
 mod stage;

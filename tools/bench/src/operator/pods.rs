@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use data_encoding::HEXLOWER;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::api::{coordination::v1::Lease, core::v1::Pod};
 use kube::{
@@ -12,6 +13,7 @@ use leasewarden::crd::{ChangeStreamLeader, HELD};
 use leasewarden_harness::eventually_within;
 use serde::Serialize;
 use serde_json::json;
+use sha2::{Digest, Sha256};
 
 use super::{
     Error,
@@ -20,8 +22,6 @@ use super::{
 use crate::{process::memory, progress};
 
 const NAMESPACE: &str = "pods";
-/// The SHA-256 of the mark of Pod 0, which comes last in a list.
-const HASH: &str = "ce1e310702a4ef31bd087d36ec0b1ce16343eb742a0377626cc5b52b672f1823";
 
 /// The most resident memory of the operator, without and with crash takeover.
 #[derive(Debug, Serialize)]
@@ -39,21 +39,10 @@ pub(crate) async fn measure(stage: &Stage, pods: usize) -> Result<Memory, Error>
     stage.namespace(NAMESPACE).await?;
     stream::iter(0..pods)
         .map(Ok)
-        .try_for_each_concurrent(24, |n| create_pod(stage, n))
+        .try_for_each_concurrent(24, |n| create_pod(stage, NAMESPACE, n))
         .await?;
-    let term = json!({"id": "w", "holder": "a", "transitions": 0, "container": HASH});
-    let lease = json!({
-        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {"holderIdentity": "a", "leaseDurationSeconds": 3600},
-        "metadata": {
-            "name": "orders",
-            "labels": {"app.kubernetes.io/managed-by": "leasewarden", "app.kubernetes.io/component": "stream-lock"},
-            "annotations": {"leasewarden.dev/term": term.to_string()},
-        },
-    });
-    let leases = Api::<Lease>::namespaced(stage.client.clone(), NAMESPACE);
-    leases
-        .patch("orders", &PatchParams::apply("bench"), &Patch::Apply(lease))
-        .await?;
+    // Pod 0 comes last in a list.
+    lead(stage, NAMESPACE, 0).await?;
     Ok(Memory {
         pods,
         without_mib: peak(stage, &[], "LeaseHeld").await?,
@@ -78,9 +67,40 @@ async fn peak(stage: &Stage, args: &[&str], reason: &str) -> Result<f64, Error> 
     Ok(memory(operator.id())?.1)
 }
 
-/// A Pod of about 10 kB.
-async fn create_pod(stage: &Stage, n: usize) -> Result<(), Error> {
-    let name = format!("worker-{}", usize::MAX - n);
+fn mark(container: usize) -> String {
+    format!("leasewarden-ended:{container:032x}")
+}
+
+fn pod_name(pod: usize) -> String {
+    format!("worker-{}", usize::MAX - pod)
+}
+
+/// Lets a leader in this container hold the Lease `orders` for an hour.
+pub(super) async fn lead(stage: &Stage, namespace: &str, container: usize) -> Result<(), Error> {
+    let hash = HEXLOWER.encode(&Sha256::digest(mark(container)));
+    let term = json!({"id": "w", "holder": "a", "transitions": 0, "container": hash});
+    let lease = json!({
+        "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": {"holderIdentity": "a", "leaseDurationSeconds": 3600},
+        "metadata": {
+            "name": "orders",
+            "labels": {"app.kubernetes.io/managed-by": "leasewarden", "app.kubernetes.io/component": "stream-lock"},
+            "annotations": {"leasewarden.dev/term": term.to_string()},
+        },
+    });
+    let leases = Api::<Lease>::namespaced(stage.client.clone(), namespace);
+    leases
+        .patch(
+            "orders",
+            &PatchParams::apply("bench").force(),
+            &Patch::Apply(lease),
+        )
+        .await?;
+    Ok(())
+}
+
+/// A Pod of about 10 kB. It shows the crash of the container with the same number.
+pub(super) async fn create_pod(stage: &Stage, namespace: &str, n: usize) -> Result<(), Error> {
+    let name = pod_name(n);
     let env: Vec<_> = (0..10)
         .map(|n| json!({"name": format!("SETTING_{n}"), "value": "x".repeat(800)}))
         .collect();
@@ -88,12 +108,18 @@ async fn create_pod(stage: &Stage, n: usize) -> Result<(), Error> {
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
         "spec": {"containers": [{"name": "c", "image": "none", "env": env}]},
     });
-    let end = json!({"reason": "Error", "exitCode": 1, "message": format!("leasewarden-ended:{n:032x}\n")});
-    let status = json!({"status": {"containerStatuses": [{"name": "c", "lastState": {"terminated": end}}]}});
-    let pods = Api::<Pod>::namespaced(stage.client.clone(), NAMESPACE);
+    let pods = Api::<Pod>::namespaced(stage.client.clone(), namespace);
     pods.patch(&name, &PatchParams::apply("bench"), &Patch::Apply(pod))
         .await?;
-    pods.patch_status(&name, &PatchParams::default(), &Patch::Merge(status))
+    crash(stage, namespace, n, n).await
+}
+
+/// Writes the status of a Pod in which this container has crashed.
+pub(super) async fn crash(stage: &Stage, namespace: &str, pod: usize, container: usize) -> Result<(), Error> {
+    let end = json!({"reason": "Error", "exitCode": 1, "message": mark(container) + "\n"});
+    let status = json!({"status": {"containerStatuses": [{"name": "c", "lastState": {"terminated": end}}]}});
+    let pods = Api::<Pod>::namespaced(stage.client.clone(), namespace);
+    pods.patch_status(&pod_name(pod), &PatchParams::default(), &Patch::Merge(status))
         .await?;
     Ok(())
 }

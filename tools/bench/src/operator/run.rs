@@ -7,18 +7,19 @@ use serde::Serialize;
 
 use super::{
     footprint::{self, Footprint},
-    foreign, latency, pods,
+    foreign, latency, opt_in, pods,
     stage::Stage,
     takeover::Takeover,
 };
 use crate::{progress, stats::Summary};
 
 #[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "switches of a command line")]
 pub(crate) struct Options {
     /// Print JSON rather than tables
     #[arg(long)]
     pub(crate) json: bool,
-    /// Measure this `leasewarden` binary instead, such as that of an earlier release
+    /// Measure this `leasewarden` binary instead, such as that of an earlier release. Before 0.1.6, add --namespaces 0
     #[arg(long)]
     pub(crate) program: Option<PathBuf>,
     /// Leases that are held and renewed while changes of leadership are timed
@@ -45,6 +46,12 @@ pub(crate) struct Options {
     /// Measure only the memory for crash takeover
     #[arg(long)]
     pub(crate) only_pods: bool,
+    /// Namespaces that opt in to crash takeover, with 50 Pods each. As many others ask for it without a binding. 0 skips that
+    #[arg(long, default_value_t = 200)]
+    pub(crate) namespaces: usize,
+    /// Measure only those namespaces
+    #[arg(long)]
+    pub(crate) only_namespaces: bool,
     /// Measure only --all-leases, beside these numbers of other tools' elections, such as 50,500
     #[arg(long, value_delimiter = ',')]
     pub(crate) only_foreign: Vec<usize>,
@@ -97,12 +104,15 @@ struct Report {
     many: Option<Footprint>,
     takeover: Option<Takeover>,
     pods: Option<pods::Memory>,
+    opt_in: Option<opt_in::Report>,
 }
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 pub(crate) async fn run(options: &Options) -> Result<(), crate::Error> {
     if options.only_pods {
         print(options, &only_pods(options).await?)
+    } else if options.only_namespaces {
+        print(options, &opt_in::measure(options).await?)
     } else if !options.only_foreign.is_empty() {
         print(options, &foreign::measure(options).await?)
     } else {
@@ -142,6 +152,10 @@ async fn measure(options: &Options) -> Result<Report, Error> {
         pods => Some(pods::measure(&stage, pods).await?),
     };
     stage.end().await?;
+    let opt_in = match options.namespaces {
+        0 => None,
+        _ => Some(opt_in::measure(options).await?),
+    };
     Ok(Report {
         latency: truth.latency,
         bare: truth.bare,
@@ -151,6 +165,7 @@ async fn measure(options: &Options) -> Result<Report, Error> {
         many,
         takeover,
         pods,
+        opt_in,
     })
 }
 
@@ -187,6 +202,7 @@ impl fmt::Display for Report {
             writeln!(f, "| after a replica was stopped | {} |", ms(*ended))?;
             writeln!(f, "| after a replica was killed (TTL 15 s) | {killed:.1} s |")?;
         }
-        self.pods.iter().try_for_each(|pods| write!(f, "\n{pods}"))
+        self.pods.iter().try_for_each(|pods| write!(f, "\n{pods}"))?;
+        self.opt_in.iter().try_for_each(|opt_in| write!(f, "\n{opt_in}"))
     }
 }

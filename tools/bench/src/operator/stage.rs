@@ -1,6 +1,6 @@
 //! Shared by the measurements: an API server with the CRD, namespaces, and the operator in a process of its own.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, process::Command, time::Duration};
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, Client, api::PostParams};
@@ -68,10 +68,17 @@ impl Stage {
     }
 
     fn start(&self, namespace: &str, args: &[&str]) -> Process {
+        let mut operator = self.command();
+        operator.args(["--namespace", namespace, "--metrics-bind-address="]);
+        Process::start_uncaptured(operator.args(args))
+    }
+
+    /// The command of an operator with the administrator's kubeconfig.
+    pub(crate) fn command(&self) -> Command {
         let mut operator = command(&self.program);
-        operator.args(["operator", "--namespace", namespace, "--log", "error"]);
-        operator.arg("--metrics-bind-address=").args(args);
-        Process::start_uncaptured(operator.env("KUBECONFIG", self.plane.kubeconfig_path()))
+        operator.args(["operator", "--log", "error"]);
+        operator.env("KUBECONFIG", self.plane.kubeconfig_path());
+        operator
     }
 
     /// Stops the server. Fails if one of its processes had ended by itself.
