@@ -1,8 +1,4 @@
 # Two replicas, of which one leads. docs/getting-started.md explains it.
-#
-# To remove it, also delete its Lease. The leader may lose its permission before it can release the lock, and that looks like a crash:
-#   kubectl delete --filename getting-started.yaml --cascade=foreground
-#   kubectl delete lease orders
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -50,6 +50,8 @@ impl Drop for CleanUp<'_> {
         } else {
             run(self.0, "9. Clean up");
         }
+        // The README's test uses the same stream.
+        let _ = node().kubectl(&["delete", "lease", "orders", "--namespace", "default"]);
     }
 }
 

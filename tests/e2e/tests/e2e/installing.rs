@@ -77,6 +77,28 @@ fn helm_test_passes_and_promtool_accepts_the_metrics() {
 }
 
 #[test]
+fn with_a_replica_on_each_node_the_test_and_an_upgrade_finish() {
+    let namespace = Namespace::new("one-per-node");
+    let selector = json!({"matchLabels": {"app.kubernetes.io/name": "leasewarden"}});
+    let terms = json!([{"topologyKey": "kubernetes.io/hostname", "labelSelector": selector}]);
+    let affinity = format!("affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution={terms}");
+    let release = Release::install("lw", &namespace, &["replicaCount=1", &affinity]);
+    let before = release.pods();
+    let helm = |args: &[&str]| {
+        node()
+            .helm(&[args, &["-n", &namespace.0, "--timeout=180s"]].concat())
+            .unwrap()
+    };
+    helm(&["test", "lw"]);
+    let changes = "--set=strategy.rollingUpdate.maxSurge=0,operator.events=false";
+    helm(&["upgrade", "lw", &chart(), "--reuse-values", "--wait", changes]);
+    eventually("the Pod is replaced", || {
+        let pods = release.pods();
+        (pods.len() == 1 && pods != before).then_some(())
+    });
+}
+
+#[test]
 fn objects_survive_an_upgrade_of_the_crd_a_rollback_and_an_uninstallation() {
     let namespace = Namespace::new("upgrade");
     forget_crd();

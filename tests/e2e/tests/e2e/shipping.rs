@@ -1,4 +1,6 @@
 //! Deploys `examples/shipping` with the commands of `docs/rust-kubernetes.md`, and causes the faults that the page lists.
+//!
+//! The reader has only the role `admin` in one namespace, and the chart knows nothing of that namespace.
 
 use std::time::Instant;
 
@@ -7,7 +9,8 @@ use serde_json::Value;
 
 use crate::{
     getting_started::shell,
-    support::{Namespace, Recording, Release, keep, living, node, pod_of},
+    holders::signal,
+    support::{Namespace, Recording, Release, chart, keep, living, node, pod_of},
 };
 
 const NAME: &str = "shipping";
@@ -17,8 +20,17 @@ fn follow(heading: &str) -> String {
     let page = include_str!("../../../../docs/rust-kubernetes.md");
     let (_, section) = page.split_once(heading).unwrap();
     let commands = section.split("```").nth(1).unwrap().strip_prefix("sh").unwrap();
-    let commands = commands.replace("kubectl", "kubectl --namespace shipping");
-    shell(&format!("cd examples/shipping{commands}"))
+    // The release has other names than in the guide, because the README's test may still be removing those.
+    let commands = commands
+        .replace("--namespace default", "")
+        .replace("leasewarden-system", "shipping-operator")
+        .replace("leasewarden-opt-in.", "shipping-leasewarden-opt-in.")
+        .replace(":leasewarden", ":shipping-leasewarden");
+    as_reader(&format!("cd examples/shipping{commands}"))
+}
+
+fn as_reader(commands: &str) -> String {
+    shell(&commands.replace("kubectl", "kubectl --namespace shipping --as kim"))
 }
 
 fn log_shows(namespace: &Namespace, pod: &str, text: &str) {
@@ -49,16 +61,21 @@ fn pods(namespace: &Namespace) -> Vec<String> {
 #[test]
 fn the_guide_leads_to_three_pods_that_survive_its_faults() {
     let (home, namespace) = (Namespace::new("shipping-operator"), Namespace::new(NAME));
-    let values = [
-        "replicaCount=1",
-        r#"operator.crashTakeover.namespaces=["shipping"]"#,
-    ];
-    let _release = Release::install(NAME, &home, &values);
-    keep("shipping.txt", &follow("3. Deploy it"));
+    namespace.kubectl(&[
+        "create",
+        "rolebinding",
+        "kim",
+        "--clusterrole=admin",
+        "--user=kim",
+    ]);
+    let release = Release::install(NAME, &home, &["replicaCount=1"]);
+    follow("3. Enable crash takeover");
+    keep("shipping.txt", &follow("4. Deploy it"));
     assert_eq!(pods(&namespace).len(), 3);
 
     a_rolling_update_hands_over(&namespace);
     namespace.kubectl(&["wait", "csleaders/shipping", "--for=condition=CrashTakeover"]);
+    a_killed_leader_is_replaced(&namespace);
     let crashed = break_leader(&namespace, "allocate");
     // On a machine that stands still, the example's TTL can run out before the kubelet reports the crash.
     assert!(
@@ -73,18 +90,75 @@ fn the_guide_leads_to_three_pods_that_survive_its_faults() {
             .kubectl(&["get", "events"])
             .contains("Liveness probe failed: HTTP probe failed with statuscode: 503")
     });
+    its_object_pauses_it(&namespace);
     no_pod_is_killed_when_all_is_deleted(&namespace);
+    eventually("the stream is idle", || {
+        let row = as_reader("kubectl get csleaders shipping --output wide");
+        row.contains(" Idle ").then_some(()).ok_or(row)
+    });
+    a_deleted_namespace_leaves_nothing_behind(&release);
+}
+
+fn its_object_pauses_it(namespace: &Namespace) {
+    as_reader(
+        r#"kubectl patch csleaders shipping --type merge --patch '{"spec": {"paused": {"reason": "stocktaking"}}}'
+        kubectl wait csleaders/shipping --for=jsonpath='{.status.holderIdentity}=paused: stocktaking (spec.paused)' --timeout=2m
+        kubectl delete csleaders shipping"#,
+    );
+    working_leader_but(namespace, &["paused: stocktaking (spec.paused)"]);
+    namespace.kubectl(&["wait", "csleaders/shipping", "--for=condition=CrashTakeover"]);
+}
+
+fn a_deleted_namespace_leaves_nothing_behind(release: &Release<'_>) {
+    node().kubectl(&["delete", "namespace", NAME]).unwrap();
+    let (home, pod) = (release.namespace, &release.pods()[0]);
+    eventually("the operator has noticed it", || {
+        home.kubectl(&["logs", pod])
+            .contains("the namespace has opted out")
+    });
+    let path = format!("/api/v1/namespaces/{}/pods/{pod}:8080/proxy/metrics", home.0);
+    let metrics = node().kubectl(&["get", "--raw", &path]).unwrap();
+    assert!(!metrics.contains("leasewarden_request_failing{"), "{metrics}");
+    let upgrade = [
+        "upgrade",
+        NAME,
+        &chart(),
+        "-n",
+        &home.0,
+        "--reuse-values",
+        "--wait",
+    ];
+    node().helm(&upgrade).unwrap();
 }
 
 fn a_rolling_update_hands_over(namespace: &Namespace) {
     working_leader_but(namespace, &[]);
-    follow("4. Roll out an update");
+    follow("5. Roll out an update");
     let status = eventually("a new Pod leads", || {
         let status = namespace.status(NAME);
         let pod = pod_of(status["holderIdentity"].as_str()?);
         pods(namespace).contains(&pod).then_some(status)
     });
     assert_eq!(status["work"]["failures"].as_i64().unwrap_or(0), 0, "{status:#}");
+}
+
+fn a_killed_leader_is_replaced(namespace: &Namespace) {
+    let leader = working_leader_but(namespace, &[]);
+    let process = node().wait_for_process(NAME, &pod_of(&leader));
+    let began = Instant::now();
+    signal("-KILL", process);
+    namespace.leader_but(NAME, &[&leader]);
+    println!(
+        "the status showed the next leader {:.1?} after the kill",
+        began.elapsed()
+    );
+    as_reader("kubectl wait csleaders/shipping --for=condition=CrashTakeover");
+    eventually("the container is back", || {
+        let container = container(namespace, &pod_of(&leader));
+        (container["restartCount"] == 1 && container["ready"] == true)
+            .then_some(())
+            .ok_or(container)
+    });
 }
 
 /// Waits until another leader works and the broken container is back. Returns its entry in the history.
@@ -127,7 +201,7 @@ fn no_pod_is_killed_when_all_is_deleted(namespace: &Namespace) {
     };
     all_show("");
     let began = Instant::now();
-    follow("5. Clean up");
+    follow("6. Clean up");
     println!("the example was deleted after {:.1?}", began.elapsed());
     all_show("0");
 }
