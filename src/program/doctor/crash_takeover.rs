@@ -1,6 +1,9 @@
 //! Checks both halves of crash takeover. The Lease shows the leader's half, and a condition shows the operator's.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, HashMap},
+};
 
 use kube::{ResourceExt, api::ListParams};
 
@@ -55,10 +58,7 @@ pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Ve
         results.entry(result).or_default().push(lease.stream());
     }
     let findings = results.into_iter().map(|(result, names)| {
-        let names = match names.split_at_checked(NAMES) {
-            Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
-            _ => names.join(", "),
-        };
+        let names = first_few(&names);
         match result {
             Ok(terms) => Fine(format!("crash takeover is in effect for {names}. {terms}")),
             Err(missing) => Hint(format!(
@@ -69,6 +69,14 @@ pub(super) async fn check(streams: &LeaseReader, leases: &[ObservedLease]) -> Ve
     findings.collect()
 }
 
+/// The first names, and how many follow.
+pub(super) fn first_few(names: &[impl Borrow<str>]) -> String {
+    match names.split_at_checked(NAMES) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
 /// Returns the operator's promise, or the missing steps.
 fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, String> {
     let mut missing = Vec::new();
@@ -77,7 +85,7 @@ fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, 
                       minimum hold. If you do, the leader's log has the reason");
     }
     match operator {
-        // The operator tells what a namespace needs only after a leader has asked.
+        // The condition may be absent until a leader asks, so its absence says nothing about the operator.
         None if !missing.is_empty() => {}
         None => missing.push(
             "No ChangeStreamLeader shows that an operator offers it. Check that the operator runs, serves this namespace, and is up to date",

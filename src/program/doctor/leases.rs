@@ -6,7 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use kube::{ResourceExt, api::ListParams};
 
-use super::{crash_takeover, timing::long_hold, unknown, work};
+use super::{crash_takeover, pauses, timing::long_hold, unknown, work};
 use crate::{
     StreamName,
     lease::wire::LABEL_SELECTOR,
@@ -66,6 +66,7 @@ pub(super) async fn check(
         }
     }
     let of_crash_takeover = crash_takeover::check(streams, &leases).await;
+    let of_pauses = pauses::check(streams, only).await;
     leases
         .iter()
         .filter_map(|lease| stuck(lease, now))
@@ -74,6 +75,7 @@ pub(super) async fn check(
                 .filter_map(|row| work::check(row, only.is_some(), now)),
         )
         .chain(of_crash_takeover)
+        .chain(of_pauses)
         .collect()
 }
 

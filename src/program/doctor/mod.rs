@@ -3,6 +3,7 @@
 mod checks;
 mod crash_takeover;
 mod leases;
+mod pauses;
 mod permissions;
 mod records;
 mod timing;
