@@ -118,8 +118,8 @@ spec:
                 description: >-
                   Keeps all instances from leading, until you remove this field or delete this
                   object. The leader is asked to stop, so work may run until the condition Working
-                  says Paused. Ready is False until then. If the namespace has not enabled pauses,
-                  its message says how to.
+                  says Paused. Ready is False until then. If pauses are not enabled in the namespace,
+                  the message of Ready says how to enable them.
                 nullable: true
                 properties:
                   reason:

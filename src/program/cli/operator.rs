@@ -32,7 +32,7 @@ use crate::{
 /// --delete-unused-leases-after, it also needs delete on Leases. In each
 /// --crash-takeover-namespace, it needs list and watch on Pods, and update on Leases.
 /// In each --pause-namespace, it needs create and update on Leases. The ClusterRole
-/// of --opt-in-role needs all four.
+/// of --opt-in-role needs list and watch on Pods, and create and update on Leases.
 ///
 /// In its own namespace, it also needs this, except with --leader-election=false:
 ///
@@ -104,12 +104,12 @@ pub(crate) struct Args {
 
     /// Enable crash takeover and spec.paused in each namespace whose admin has granted the permissions for both, by binding this
     /// ClusterRole. That never applies to the operator's own namespace, kube-system or kube-node-lease. Default: no namespace can opt in.
-    #[arg(long, env = "LEASEWARDEN_OPT_IN_ROLE", value_name = "NAME", value_parser = role, requires = "opt_in_service_account")]
+    #[arg(long, env = "LEASEWARDEN_OPT_IN_ROLE", value_name = "NAME", value_parser = role)]
     #[allow(clippy::doc_markdown)]
     pub(crate) opt_in_role: Option<String>,
 
     /// The operator's service account, to which a namespace binds that role.
-    #[arg(long, env = "LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT", value_name = "NAMESPACE:NAME", value_parser = account, requires = "opt_in_role")]
+    #[arg(long, env = "LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT", value_name = "NAMESPACE:NAME", value_parser = account)]
     pub(crate) opt_in_service_account: Option<String>,
 
     /// In this namespace, watch Pods, and release a lock as soon as its leader's container has ended. The leader must ask for that, as
@@ -303,6 +303,9 @@ impl Args {
         }
         if self.crash_takeover_pod_selector.is_some() && self.crash_takeover_namespace.is_empty() {
             return Err("--crash-takeover-pod-selector needs --crash-takeover-namespace".into());
+        }
+        if self.opt_in_role.is_some() != self.opt_in_service_account.is_some() {
+            return Err("--opt-in-role and --opt-in-service-account need each other".into());
         }
         Ok(self)
     }

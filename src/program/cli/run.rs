@@ -140,8 +140,8 @@ pub(crate) struct Args {
     pub(crate) min_hold: Duration,
 
     /// Let a standby take over as soon as this replica has crashed, without waiting for the TTL. Use it only if all work ends with the
-    /// command. If this process dies, the command is killed at once. Works with --store local, and in a Pod whose namespace has
-    /// enabled it for the operator. Has no effect with --min-hold.
+    /// command. If this process dies, the command is killed at once. Works with --store local, and in a Pod if crash takeover is
+    /// enabled in its namespace. Has no effect with --min-hold.
     #[arg(long, env = "LEASEWARDEN_CRASH_TAKEOVER")]
     pub(crate) crash_takeover: bool,
 

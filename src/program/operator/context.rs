@@ -6,7 +6,7 @@ use kube::{Client, Config, api::PostParams};
 
 use super::{
     crd_probe::CrdProbe, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer,
-    requests::Requests,
+    pod_lists::PodLists, requests::Requests,
 };
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
@@ -28,6 +28,7 @@ pub(crate) struct Context {
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
     pub(crate) crd_probe: CrdProbe,
+    pub(crate) pod_lists: PodLists,
     /// `None` if namespaces cannot opt in.
     pub(crate) offer: Option<Offer>,
 }

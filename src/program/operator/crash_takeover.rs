@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::{FutureExt, StreamExt, future::join_all};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{OptionFuture, join_all},
+};
 use jiff::Timestamp;
 use kube::{
     Api, Client, Resource, ResourceExt,
@@ -23,7 +26,8 @@ use super::{
     change::Change,
     controller::{Controller, in_namespace},
     exits::{Exit, Exits, ObservedPod},
-    opt_in::{self, Offer, Permission},
+    opt_in::{self, Offer, Permission, REVIEWS_FAIL},
+    pod_lists::PAGE_SIZE,
     requests::Requests,
     selected_pods::SelectedPods,
     work_queue::Key,
@@ -44,8 +48,6 @@ use crate::{
     support::mutex::lock,
 };
 
-/// A page of a list is in memory as a whole, and Pods are large.
-const PAGE_SIZE: u32 = 100;
 /// How soon the statuses show that the API server refuses a request.
 const REFUSAL_POLL: Duration = Duration::from_secs(2);
 
@@ -67,8 +69,7 @@ pub(crate) struct Takeover {
     refusal: Mutex<Option<String>>,
 }
 
-/// Watches the Pods in those of the controller's namespaces that are listed, until dropped. The statuses show that from this call on,
-/// even before the future is polled.
+/// Puts crash takeover into effect in those of the controller's namespaces that are listed. The future watches their Pods until dropped.
 pub(crate) fn watch_listed(controller: &Controller) -> impl Future<Output = ()> {
     let is_own = |namespace: &&String| controller.namespace.as_ref().is_none_or(|own| own == *namespace);
     let listed = controller.context.args.crash_takeover_namespace.iter();
@@ -81,12 +82,14 @@ pub(crate) fn watch_listed(controller: &Controller) -> impl Future<Output = ()> 
     watches.then(|_| pending())
 }
 
-/// Watches the Pods of a namespace that has opted in, unless it is listed too. Runs until dropped.
-pub(crate) async fn watch_opted_in(controller: &Controller, offer: &Offer, namespace: &str) -> Infallible {
-    if let Some(takeover) = Takeover::begin(controller, namespace, Some(offer)) {
-        takeover.watch(controller).await;
-    }
-    pending().await
+/// The same for a namespace that has opted in. This does nothing if the namespace is listed too.
+pub(crate) fn watch_opted_in(
+    controller: &Controller,
+    offer: &Offer,
+    namespace: &str,
+) -> impl Future<Output = Infallible> {
+    let takeover = Takeover::begin(controller, namespace, Some(offer));
+    OptionFuture::from(takeover.map(|takeover| takeover.watch(controller))).then(|_| pending())
 }
 
 impl Takeover {
@@ -115,7 +118,7 @@ impl Takeover {
         lock(&controller.takeovers).get(namespace)?.upgrade()
     }
 
-    /// The selector belongs to the list. A team that opts in cannot change it, so it does not apply there.
+    /// The selector applies only to listed namespaces, because a team that opts in cannot change it.
     fn selector<'a>(&self, controller: &'a Controller) -> Option<&'a String> {
         let selector = controller.context.args.crash_takeover_pod_selector.as_ref();
         selector.filter(|_| self.is_listed)
@@ -128,7 +131,8 @@ impl Takeover {
         config.label_selector = selector.cloned();
         let (no_pods, _) = store();
         let api = Api::namespaced(self.client.clone(), &self.namespace);
-        let watching = watch(api, config, Recovery::Resume, no_pods).for_each(|event| {
+        let events = watch(api, config, Recovery::Resume, no_pods);
+        let watching = controller.context.pod_lists.pace(events).for_each(|event| {
             let Ok(event) = event else { return ready(()) };
             if selector.is_some() && lock(&self.selected).apply(&event) {
                 self.show_selected(controller, &event);
@@ -196,11 +200,9 @@ pub(crate) async fn reconcile(lease: &ObservedLease, controller: &Controller) ->
         return Ok(());
     };
     let namespace = lease.namespace().unwrap_or_default();
-    if !context.args.crash_takeover_namespace.contains(&namespace) {
-        opt_in::ask(controller, &namespace);
-    }
+    opt_in::ask(controller, &namespace, &context.args.crash_takeover_namespace);
     let takeover = Takeover::of(controller, &namespace);
-    // The release must not keep the `Takeover`, which would stay in effect after the namespace has opted out.
+    // Drop the `Takeover` before the request, so that an opt-out takes effect at once.
     let Some((exit, client)) =
         takeover.and_then(|own| Some((own.exit_of_holder(lease)?, own.client.clone())))
     else {
@@ -241,22 +243,20 @@ pub(crate) fn condition(
     now: Timestamp,
 ) -> Option<Condition> {
     let namespace = lease.meta().namespace.as_ref()?;
-    if !controller
-        .context
-        .args
-        .crash_takeover_namespace
-        .contains(namespace)
-    {
-        lease.container.as_ref()?;
-        if opt_in::ask(controller, namespace) == Permission::Denied {
+    let listed = &controller.context.args.crash_takeover_namespace;
+    if lease.container.is_none() && !listed.contains(namespace) {
+        return None;
+    }
+    let takeover = match opt_in::ask(controller, namespace, listed) {
+        Permission::Granted => Takeover::of(controller, namespace)?,
+        // A restart of the operator must not change the status.
+        Permission::Pending => return resource::condition(&object.status, CRASH_TAKEOVER),
+        Permission::Unknown => return Some(Condition::new(Reason::RequestRefused, REVIEWS_FAIL, now)),
+        Permission::Denied => {
             let advice = opt_in::how_to_enable(controller, namespace, "operator.crashTakeover.namespaces");
             let text = format!("The operator does not watch for crashes in this namespace. {advice}");
             return Some(Condition::new(Reason::NotEnabled, text, now));
         }
-    }
-    let Some(takeover) = Takeover::of(controller, namespace) else {
-        // The first review is under way. A restart of the operator must not change the status.
-        return resource::condition(&object.status, CRASH_TAKEOVER);
     };
     let selector = takeover.selector(controller);
     let is_missing = |pod: &&str| lock(&takeover.selected).lacks(pod);

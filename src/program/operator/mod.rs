@@ -50,6 +50,7 @@
 //! | `adoption` | hands a discovered object over to the user who has applied or changed it |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
 //! | `crash_takeover` | watches Pods, and releases the locks of crashed leaders |
+//! | `pod_lists` | limits how many namespaces list their Pods at once |
 //! | `selected_pods` | knows which Pods match the selector of crash takeover |
 //! | `pause` | pauses and resumes streams as `spec.paused` asks |
 //! | `opt_in` | finds out which namespaces have granted the permissions for crash takeover and pauses |
@@ -78,6 +79,7 @@ mod metrics;
 mod opt_in;
 mod pause;
 mod plan;
+mod pod_lists;
 mod reconcile;
 mod requests;
 mod selected_pods;

@@ -28,8 +28,8 @@ use crate::{
     support::{backoff::backoff, mutex::lock},
 };
 
-/// The rules of the chart's role, as group, resource and verb. The first two are those that a namespace lacks if only one of the
-/// operator's lists names it, so that a denial comes early.
+/// The rules of the chart's role, as group, resource and verb. They are ordered so that a namespace in only one of the two lists is
+/// denied by the first or the second review.
 const RULES: [(&str, &str, &str); 4] = [
     ("coordination.k8s.io", "leases", "create"),
     ("", "pods", "list"),
@@ -44,15 +44,20 @@ const SYSTEM_NAMESPACES: [&str; 2] = ["kube-system", "kube-node-lease"];
 const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
 /// The backoff after the first review that has failed.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// For how long a namespace is still reviewed after it has last asked, at least. Jobs hold their locks only now and then.
+/// After this many failures of its first review, a namespace's statuses say so. That takes about ten seconds.
+const FAILURES_MAX: u32 = 5;
+/// Reviews continue for at least this long after the last [`ask`], because a job holds its lock only while it runs.
 const LINGER: Duration = Duration::from_secs(300);
+
+/// The message for [`Permission::Unknown`].
+pub(crate) const REVIEWS_FAIL: &str = "The operator cannot find out whether this namespace has opted in, because its access reviews fail. Its log says why.";
 
 /// The operator's offer to all namespaces. It exists only with `--opt-in-role`.
 pub(crate) struct Offer {
     role: String,
     /// The operator's service account, as `NAMESPACE:NAME`.
     account: String,
-    /// The client for all requests that depend on a namespace's binding.
+    /// The client for access reviews, and for the Pods and the releases of namespaces that have opted in.
     pub(crate) client: Client,
     /// The failures of `client`. They affect neither alerts nor readiness, because a team may delete its binding at any time.
     pub(crate) requests: Arc<Requests>,
@@ -60,7 +65,7 @@ pub(crate) struct Offer {
 
 impl Offer {
     pub(crate) fn new(args: &Args, requests: &Requests, connection: &Arc<Connection>) -> Option<Self> {
-        let requests = Arc::new(requests.with_own_failures());
+        let requests = Arc::new(requests.expecting_refusals());
         Some(Self {
             role: args.opt_in_role.clone()?,
             account: args.opt_in_service_account.clone()?,
@@ -69,7 +74,7 @@ impl Offer {
         })
     }
 
-    /// In its own namespace, the operator may have all the permissions without anybody's consent, because of its election.
+    /// Excludes the system namespaces and the operator's own, where the Role for its election already grants one of the [`RULES`].
     fn includes(&self, namespace: &str) -> bool {
         !SYSTEM_NAMESPACES.contains(&namespace) && self.account.split(':').next() != Some(namespace)
     }
@@ -98,8 +103,10 @@ impl Offer {
 /// Whether a namespace has opted in.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// No review has been answered yet.
+    /// The first review is under way.
     #[default]
+    Pending,
+    /// No review has succeeded, in several attempts.
     Unknown,
     Granted,
     Denied,
@@ -131,9 +138,14 @@ fn offer<'a>(controller: &'a Controller, namespace: &str) -> Option<&'a Offer> {
     offer.filter(|offer| offer.includes(namespace))
 }
 
-/// Returns the result of the namespace's last review, and keeps the reviews going. Call this only for a Lease or an object that needs
-/// the permission. When the result changes, the namespace's Leases and objects are reconciled.
-pub(crate) fn ask(controller: &Controller, namespace: &str) -> Permission {
+/// Whether a feature is enabled in a namespace. Unless the feature's list names the namespace, this returns the result of the last
+/// review, and keeps the reviews going. So call it only for a Lease or an object that needs the feature.
+///
+/// When the result changes, the namespace's Leases and objects are reconciled.
+pub(crate) fn ask(controller: &Controller, namespace: &str, listed: &[String]) -> Permission {
+    if listed.iter().any(|listed| listed == namespace) {
+        return Permission::Granted;
+    }
     if offer(controller, namespace).is_none() {
         return Permission::Denied;
     }
@@ -152,9 +164,13 @@ pub(crate) fn how_to_enable(controller: &Controller, namespace: &str, list: &str
     match offer(controller, namespace) {
         // The command comes last, so that it is easy to copy.
         Some(Offer { role, account, .. }) => format!(
-            "An admin of the namespace can enable that with: kubectl create rolebinding leasewarden-opt-in --namespace {namespace} \
+            "An admin of the namespace can enable that by running: kubectl create rolebinding leasewarden-opt-in --namespace {namespace} \
              --clusterrole {role} --serviceaccount {account}"
         ),
+        None if SYSTEM_NAMESPACES.contains(&namespace) => {
+            "Run your program in another namespace, because this one has the Leases of Kubernetes itself."
+                .to_owned()
+        }
         None => format!("Add the namespace to the chart's value {list}. A RoleBinding is not enough here."),
     }
 }
@@ -180,7 +196,8 @@ pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
 /// Completes when the namespace has not asked for a whole [`LINGER`] period.
 async fn until_unused(controller: &Controller, namespace: &Arc<str>) {
     loop {
-        sleep(LINGER).await;
+        // Without jitter, all namespaces would be enqueued together after an election.
+        sleep(LINGER + random_below(LINGER / 2)).await;
         let has_asked = |reviewed: &mut Reviewed| take(&mut reviewed.has_asked);
         if !controller.opt_ins.update(namespace, has_asked) {
             return;
@@ -192,7 +209,7 @@ async fn until_unused(controller: &Controller, namespace: &Arc<str>) {
 
 /// Watches the namespace's Pods whenever that is permitted. Runs until dropped.
 async fn follow_permission(controller: &Controller, offer: &Offer, namespace: &Arc<str>) {
-    let mut permission = Permission::Unknown;
+    let mut permission = Permission::Pending;
     loop {
         let next = next_permission(offer, namespace, permission);
         let next = if permission == Permission::Granted {
@@ -214,19 +231,23 @@ async fn follow_permission(controller: &Controller, offer: &Offer, namespace: &A
     }
 }
 
-/// Reviews the namespace until the result differs from `known`. A review that fails changes nothing, and the client has logged it.
+/// Reviews the namespace until the result differs from `known`. The client logs a review that fails, and an earlier result stays.
 async fn next_permission(offer: &Offer, namespace: &str, known: Permission) -> Permission {
     let mut failures = 0;
     loop {
-        if known != Permission::Unknown {
+        if known != Permission::Pending {
             sleep(REVIEW_INTERVAL.saturating_sub(random_below(REVIEW_INTERVAL / 4))).await;
-        } else if failures > 0 {
-            sleep(backoff(INITIAL_BACKOFF, REVIEW_INTERVAL, failures)).await;
         }
         match offer.review(namespace).await {
             Ok(permission) if permission != known => return permission,
-            Ok(_) => {}
-            Err(_) => failures += 1,
+            Err(_) if known == Permission::Pending => {
+                failures += 1;
+                if failures == FAILURES_MAX {
+                    return Permission::Unknown;
+                }
+                sleep(backoff(INITIAL_BACKOFF, REVIEW_INTERVAL, failures)).await;
+            }
+            _ => {}
         }
     }
 }

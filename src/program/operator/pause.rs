@@ -4,6 +4,8 @@
 //! That name distinguishes the operator's pauses from manual ones, so the operator needs no finalizer and no state of its own. A
 //! leader may take minutes to stop, so pauses have their own work queue and never delay a status.
 
+mod status;
+
 use std::{
     collections::HashMap,
     future::pending,
@@ -19,8 +21,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+pub(crate) use self::status::condition;
 use super::{
-    cached_object::CachedObject,
     controller::Controller,
     opt_in::{self, Permission},
     requests::MAX_BACKOFF,
@@ -28,7 +30,7 @@ use super::{
 };
 use crate::{
     InstanceId, LeaseLockService, LockError, LockService, StreamName, Ttl,
-    crd::{ChangeStreamLeader, READY},
+    crd::ChangeStreamLeader,
     lease::Naming,
     lock::{DECLARED, Phase, chain, is_declared_pause, pause_holder},
     placement::commands::Command,
@@ -36,8 +38,8 @@ use crate::{
         observe::{
             explain, get_if_exists,
             lease::ObservedLease,
-            resource::{lease_name_of, of_stream, reason},
-            state::{Condition, Reason},
+            resource::{lease_name_of, of_stream},
+            state::Reason,
         },
         targets,
     },
@@ -90,11 +92,11 @@ enum Step {
 
 /// Whether the operator may pause and resume in the Lease's namespace. Call this only if the Lease needs a step.
 fn permission(controller: &Controller, key: &Key) -> Permission {
-    let listed = &controller.context.args.pause_namespace;
-    if listed.iter().any(|name| *name == *key.namespace) {
-        return Permission::Granted;
-    }
-    opt_in::ask(controller, &key.namespace)
+    opt_in::ask(
+        controller,
+        &key.namespace,
+        &controller.context.args.pause_namespace,
+    )
 }
 
 /// The holder's name, if the stream is paused.
@@ -322,9 +324,17 @@ fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>)
     }
     problems.remove(key);
     if let Some((reason, why)) = problem {
-        if !problems
+        // In a namespace that has opted in, a deleted binding or namespace is routine. Its statuses show why a request fails.
+        let is_listed = controller
+            .context
+            .args
+            .pause_namespace
             .iter()
-            .any(|(other, (same, _))| other.namespace == key.namespace && *same == reason)
+            .any(|name| *name == *key.namespace);
+        if (is_listed || reason == Reason::LeaderDoesNotStop)
+            && !problems
+                .iter()
+                .any(|(other, (same, _))| other.namespace == key.namespace && *same == reason)
         {
             tracing::warn!(
                 target: targets::OPERATOR_RECONCILE, namespace = &*key.namespace, lease = &*key.name, %reason,
@@ -334,62 +344,4 @@ fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>)
         problems.insert(key.clone(), (reason, why));
     }
     controller.enqueue_objects_of(key);
-}
-
-/// The condition `Ready` while the Lease differs from `spec.paused`. It is false, so that Helm and Flux wait. The column WHY of
-/// `kubectl get` shows its message too.
-pub(crate) fn condition(
-    controller: &Controller,
-    object: &CachedObject,
-    lease: Option<&ObservedLease>,
-    now: Timestamp,
-) -> Option<Condition> {
-    let (reason, why) = obstacle(controller, object, lease, now)?;
-    let difference = match object.spec.paused {
-        Some(_) => "spec.paused is not in effect.",
-        None => "The pause goes on without spec.paused.",
-    };
-    Some(Condition::new(reason, format!("{difference} {why}"), now))
-}
-
-/// Why the Lease differs from `spec.paused`, if it does.
-fn obstacle(
-    controller: &Controller,
-    object: &CachedObject,
-    lease: Option<&ObservedLease>,
-    now: Timestamp,
-) -> Option<(Reason, String)> {
-    let holder = lease.and_then(|lease| pause_of(lease, now));
-    let is_wanted = object.spec.paused.is_some();
-    if lease.is_some_and(|lease| !lease.may_lock(&object.spec.stream_name)) {
-        let text =
-            "Delete this object, and create it again with a leaseName and a streamName that belong together.";
-        return is_wanted.then(|| (Reason::LeaseConflict, text.to_owned()));
-    }
-    if !is_wanted && !holder.is_some_and(is_declared_pause) {
-        return None;
-    }
-    let key = &object.lease();
-    let problem = lock(&controller.pauses.problems).get(key).cloned();
-    let is_denied = || match permission(controller, key) {
-        // A restart of the operator must not change the status.
-        Permission::Unknown => reason(&object.status, READY) == Some(Reason::PauseNotEnabled),
-        permission => permission == Permission::Denied,
-    };
-    match problem {
-        _ if is_wanted && lease.is_some_and(|lease| lease.foreign.is_some()) => {
-            Some((Reason::RequestRefused, FOREIGN.to_owned()))
-        }
-        _ if needed_step(controller, key).is_some() && is_denied() => {
-            let advice = opt_in::how_to_enable(controller, &key.namespace, "operator.pause.namespaces");
-            let text = format!("The operator neither starts nor ends pauses in this namespace. {advice}");
-            Some((Reason::PauseNotEnabled, text))
-        }
-        Some((reason, why)) => Some((reason, format!("The operator keeps trying: {why}"))),
-        None if is_wanted && holder.is_none() => Some((
-            Reason::Pausing,
-            "The operator is pausing the stream. Work may still run.".to_owned(),
-        )),
-        None => None,
-    }
 }

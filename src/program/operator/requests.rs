@@ -69,6 +69,7 @@ struct Optional;
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
     pub(crate) sent: Family<[(&'static str, String); 3], Counter>,
+    expects_refusals: bool,
     failing: Mutex<BTreeMap<RequestKind, Failure>>,
     /// When a denial of a single object was last logged. The key is the kind of request, and the quota, policy or field that
     /// denied it.
@@ -83,11 +84,21 @@ struct Failure {
     last_logged: LastLogged<Problem>,
 }
 
+impl Failure {
+    /// A needed request is retried within [`MAX_BACKOFF`]. Much older failures do not count, because no success may ever come to clear
+    /// them.
+    fn is_current(&self) -> bool {
+        self.at.elapsed() < 2 * MAX_BACKOFF
+    }
+}
+
 impl Requests {
-    /// Shares the counters, but tracks failures apart from these.
-    pub(crate) fn with_own_failures(&self) -> Self {
+    /// For requests whose permission a namespace may take back at any time. The result shares the counters, but has its own failures,
+    /// and does not log a refusal in a namespace.
+    pub(crate) fn expecting_refusals(&self) -> Self {
         Self {
             sent: self.sent.clone(),
+            expects_refusals: true,
             ..Self::default()
         }
     }
@@ -109,13 +120,10 @@ impl Requests {
 
     /// Which kinds of requests fail, and why. This leaves out Events and adoptions, because no status depends on them.
     pub(crate) fn failing(&self) -> Vec<(RequestKind, Problem)> {
-        let mut failing = lock(&self.failing);
-        failing.retain(|_, failure| failure.at.elapsed() < REFUSAL_LOG_INTERVAL);
-        // A needed request is retried within `MAX_BACKOFF`. Ignore much older failures, because no success may ever come to clear
-        // them.
+        let failing = lock(&self.failing);
         let needed = failing
             .iter()
-            .filter(|(_, failure)| failure.at.elapsed() < 2 * MAX_BACKOFF)
+            .filter(|(_, failure)| failure.is_current())
             .filter(|(kind, _)| !kind.resource.starts_with("events.") && kind.verb != "patch");
         needed
             .map(|(kind, failure)| (kind.clone(), failure.problem.clone()))
@@ -124,14 +132,15 @@ impl Requests {
 
     /// Why the API server refuses requests for one of these resources, if it does.
     pub(crate) fn refusal(&self, namespace: &str, resources: &[&str]) -> Option<String> {
-        self.failing()
-            .into_iter()
-            .find_map(|(kind, problem)| match problem {
+        lock(&self.failing)
+            .iter()
+            .find_map(|(kind, failure)| match &failure.problem {
                 Problem::Refused(text)
                     if kind.namespace.as_deref() == Some(namespace)
-                        && resources.contains(&kind.resource.as_str()) =>
+                        && resources.contains(&kind.resource.as_str())
+                        && failure.is_current() =>
                 {
-                    Some(text)
+                    Some(text.clone())
                 }
                 _ => None,
             })
@@ -218,14 +227,17 @@ impl Requests {
             }
             return;
         };
+        failing.retain(|_, failure| failure.at.elapsed() < REFUSAL_LOG_INTERVAL);
         let known = failing.remove(kind);
         let mut last_logged = known.map(|known| known.last_logged).unwrap_or_default();
-        let every = if matches!(problem, Problem::Refused(_)) {
+        let is_refusal = matches!(problem, Problem::Refused(_));
+        let every = if is_refusal {
             REFUSAL_LOG_INTERVAL
         } else {
             LOG_AGAIN
         };
-        if last_logged.is_due(problem.clone(), every) {
+        let is_expected = is_refusal && self.expects_refusals && kind.namespace.is_some();
+        if !is_expected && last_logged.is_due(problem.clone(), every) {
             tracing::warn!(target: targets::OPERATOR_REQUESTS, "{problem}");
         }
         let failure = Failure {

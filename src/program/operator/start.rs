@@ -21,6 +21,7 @@ use super::{
     limiter::Limiter,
     metrics::Metrics,
     opt_in::Offer,
+    pod_lists::PodLists,
     requests::Requests,
 };
 use crate::program::{
@@ -61,6 +62,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
         config,
         connection,
         crd_probe: CrdProbe::default(),
+        pod_lists: PodLists::default(),
         limiter: Mutex::new(Limiter::new(args.status_writes_per_second)),
         requests: Arc::clone(&requests),
         metrics: Metrics::default(),

@@ -104,11 +104,16 @@ impl Program {
         self.events().iter().filter(is_for_it).count()
     }
 
-    /// Checks that neither the readiness probe nor the alert sees a refusal.
+    /// Checks that the readiness probe, the log and the alert see no refusal.
     async fn hides_refusals(&self) {
         let (_, probe) = self.get("/readyz").await;
         let (_, metrics) = self.get("/metrics").await;
-        assert!(!probe.contains("permission"), "{probe}");
+        for text in [probe, self.stderr()] {
+            assert!(
+                !text.contains("(403): list pods") && !text.contains("(403): watch pods"),
+                "{text}"
+            );
+        }
         let is_refusal =
             |line: &&str| line.starts_with("leasewarden_request_failing") && line.contains("pods");
         assert_eq!(metrics.lines().find(is_refusal), None);
@@ -149,8 +154,10 @@ async fn without_one_permission_nothing_is_written_and_the_command_is_shown() {
         let command = stage.command_to_opt_in();
         stage.crash_is_ignored(&command).await;
         stage.pause_is_ignored(&command).await;
-        let said = stage.cli(&["doctor", "orders"]).await;
-        assert!(said.contains(&command), "{said}");
+        for stream in ["orders", "returns"] {
+            let said = stage.cli(&["doctor", stream]).await;
+            assert_eq!(said.matches(&command).count(), 1, "{said}");
+        }
         assert_eq!(stage.operator().requests("pods"), 0);
         stage.operator().hides_refusals().await;
     };
@@ -170,7 +177,7 @@ async fn the_role_of_one_list_does_not_enable_the_other_feature() {
     stage.opt_in(&["create", "update"]).await;
     stage.ask_for_both().await;
     stage
-        .start_offering(&["--pause-namespace", &stage.ns.name().to_owned()])
+        .start_offering(&[&format!("--pause-namespace={}", stage.ns.name())])
         .await;
     stage.says("returns", WORKING, "Paused").await;
     stage.crash_is_ignored(&stage.command_to_opt_in()).await;
@@ -218,20 +225,18 @@ async fn a_new_operator_changes_no_condition_before_its_review_is_answered() {
     stage.pause_is_ignored(&command).await;
 
     let proxy = stage.ns.proxy();
-    let down = Canned::status(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable");
-    let reviews = proxy.rule(Match::post(REVIEWS), Fault::Respond(down));
-    stage.start_behind(&proxy, &[OFFER, SERVES].concat());
-    reviews.wait_fired(2, LIMIT).await.unwrap();
+    let reviews = proxy.rule(Match::post(REVIEWS), Fault::Hold);
+    stage.start_behind(&proxy, &OFFER);
+    reviews.wait_fired(1, LIMIT).await.unwrap();
+    // This pause has no earlier condition to keep.
+    stage.write_object("later", paused("later")).await;
+    stage
+        .ready_says("later", "Pausing", "checking its permissions")
+        .await;
     stage.crash_is_ignored(&command).await;
     stage.pause_is_ignored(&command).await;
-    stage
-        .operator()
-        .says("cannot create selfsubjectaccessreviews")
-        .await;
-    let (_, probe) = stage.operator().get("/readyz").await;
-    assert!(!probe.contains(REVIEWS), "{probe}");
     // Behind the proxy, the operator has all permissions.
-    reviews.remove();
+    proxy.clear_rules();
     stage.says("orders", HELD, "LeaderCrashed").await;
     stage.says("returns", WORKING, "Paused").await;
 }
@@ -300,6 +305,29 @@ async fn an_offer_that_cannot_be_printed_as_a_command_is_refused() {
 
 mod long {
     use super::*;
+
+    #[tokio::test]
+    async fn reviews_that_keep_failing_are_shown_and_enable_nothing() {
+        let mut stage = Stage::empty("opt-in-no-reviews").await;
+        stage.ask_for_both().await;
+        let proxy = stage.ns.proxy();
+        let forbidden = Canned::status(StatusCode::FORBIDDEN, "Forbidden");
+        let reviews = proxy.rule(Match::post(REVIEWS), Fault::Respond(forbidden));
+        stage.start_behind(&proxy, &[OFFER, SERVES].concat());
+        stage.says("orders", CRASH_TAKEOVER, "RequestRefused").await;
+        stage
+            .ready_says("returns", "RequestRefused", "access reviews fail")
+            .await;
+        stage
+            .operator()
+            .says("(403): create selfsubjectaccessreviews")
+            .await;
+        let (_, probe) = stage.operator().get("/readyz").await;
+        assert!(!probe.contains(REVIEWS), "{probe}");
+        assert!(stage.ns.is_held("orders").await);
+        reviews.remove();
+        stage.says("orders", HELD, "LeaderCrashed").await;
+    }
 
     #[tokio::test]
     async fn a_binding_takes_effect_without_a_restart_and_ends_quietly() {

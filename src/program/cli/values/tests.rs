@@ -48,6 +48,12 @@ fn table(arg: &Arg) -> Vec<(String, Option<String>)> {
             ("orders", None),
             ("shop/", None),
         ]
+    } else if arg.get_long() == Some("opt-in-service-account") {
+        &[
+            ("shop:007", Some("shop:007")),
+            ("shop/007", None),
+            ("shop:", None),
+        ]
     } else if is::<u8>(arg) || is::<u32>(arg) || is::<u64>(arg) || is::<usize>(arg) {
         &[("010", Some("10")), ("-1", None), ("1,5", None)]
     } else if is::<String>(arg) || is::<PathBuf>(arg) {
