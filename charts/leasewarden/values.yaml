@@ -39,10 +39,15 @@ crds:
 # -- Replicas of the operator. One writes, and the others stand by. `null`: the chart does not set the number, so that you can scale the
 # Deployment by other means.
 replicaCount: 2
-# @schema {additionalProperties: true}
-# -- Strategy of the Deployment. Empty: start a new Pod before an old one stops. If your anti-affinity leaves no node for that Pod, set
-# `{rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}`.
-strategy: {}
+
+strategy:
+  # @schema {enum: [RollingUpdate, Recreate]}
+  # -- How an upgrade replaces the operator's Pods.
+  type: RollingUpdate
+  # @schema {additionalProperties: true}
+  # -- `maxSurge` and `maxUnavailable`. Empty: with leader election, start a new Pod before an old one stops. If your anti-affinity
+  # leaves no node for that Pod, set `maxSurge: 0`.
+  rollingUpdate: {}
 
 image:
   # @schema {minLength: 1}
@@ -81,7 +86,7 @@ operator:
   deleteUnusedLeasesAfter: ""
   # @schema {x-empty: true}
   # -- Let the admin of a namespace enable crash takeover and `spec.paused` there, by binding a ClusterRole that the chart creates. The
-  # chart does not bind it. This has no effect without `scope: Cluster`, `rbac.create` and `serviceAccount.create`.
+  # chart does not bind it. This needs all of `scope: Cluster`, `rbac.create` and `serviceAccount.create`.
   optIn: true
   crashTakeover:
     # @schema {items: {type: string, minLength: 1, maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"}, uniqueItems: true}

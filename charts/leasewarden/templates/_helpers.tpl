@@ -79,8 +79,8 @@ annotations:
 {{- end -}}
 {{- end -}}
 
-{{/* The ClusterRole with which a namespace opts in to crash takeover and pauses. Empty if there is none. Permissions that the chart has
-not granted would count as an opt-in, so it must manage both the operator's roles and its service account. */}}
+{{/* The ClusterRole with which a namespace opts in to crash takeover and pauses. Empty if there is none. It exists only if the chart
+creates the operator's roles and service account. Otherwise, permissions from elsewhere could look like an opt-in. */}}
 {{- define "leasewarden.optInRole" -}}
 {{- if and .Values.operator.optIn (eq .Values.scope "Cluster") .Values.rbac.create .Values.serviceAccount.create -}}
 {{- printf "%s-opt-in.%s" (include "leasewarden.fullname" .) .Release.Namespace -}}

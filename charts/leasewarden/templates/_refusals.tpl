@@ -29,9 +29,9 @@ misspelt names are refused by values.schema.json. */}}
 {{- if and (include "leasewarden.several" .) (not $v.operator.leaderElection.enabled) -}}
 {{- $no = append $no "replicaCount: must be 0 or 1 with operator.leaderElection.enabled=false, or all replicas would write" -}}
 {{- end -}}
-{{- if and $v.strategy (not $v.operator.leaderElection.enabled) (ne (toString $v.strategy.type) "Recreate") -}}
-{{- if not (regexMatch "^0+%?$" (toString ($v.strategy.rollingUpdate).maxSurge)) -}}
-{{- $no = append $no "strategy: needs type=Recreate or rollingUpdate.maxSurge=0 with operator.leaderElection.enabled=false, or two replicas would write" -}}
+{{- if and (eq $v.strategy.type "RollingUpdate") $v.strategy.rollingUpdate (not $v.operator.leaderElection.enabled) -}}
+{{- if not (regexMatch "^0+%?$" (toString $v.strategy.rollingUpdate.maxSurge)) -}}
+{{- $no = append $no "strategy.rollingUpdate.maxSurge: must be 0 with operator.leaderElection.enabled=false, or two replicas would write" -}}
 {{- end -}}
 {{- end -}}
 {{- if and (not $v.serviceAccount.create) (not $v.serviceAccount.name) -}}

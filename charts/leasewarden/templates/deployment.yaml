@@ -19,13 +19,13 @@ spec:
     matchLabels:
       {{- include "leasewarden.selectorLabels" . | nindent 6 }}
   strategy:
-    {{- with .Values.strategy }}
-    {{- toYaml (merge (dict) . (dict "type" "RollingUpdate")) | nindent 4 }}
-    {{- else }}
-    type: RollingUpdate
+    type: {{ .Values.strategy.type }}
+    {{- if eq .Values.strategy.type "RollingUpdate" }}
     rollingUpdate:
+      {{- if .Values.strategy.rollingUpdate }}
+      {{- toYaml .Values.strategy.rollingUpdate | nindent 6 }}
+      {{- else if .Values.operator.leaderElection.enabled }}
       # Start the new Pod before the old one stops, so that it can take over at once.
-      {{- if .Values.operator.leaderElection.enabled }}
       maxSurge: 1
       maxUnavailable: 0
       {{- else }}

@@ -216,6 +216,7 @@ pub(crate) fn cases(other: &str) -> Vec<Case> {
                 ]}},
             }),
         ),
+        case("no rolling update", json!({"strategy": {"type": "Recreate"}})),
         case("no opt-in", json!({"operator": {"optIn": false}})),
         case("a network policy", json!({"networkPolicy": {"enabled": true}})),
         case(

@@ -36,8 +36,8 @@ fn values_that_cannot_work_together_are_refused_with_a_reason() {
             "replicaCount: must be 0 or 1 with operator.leaderElection.enabled=false",
         ),
         (
-            json!({"replicaCount": 1, "operator": {"leaderElection": {"enabled": false}}, "strategy": {"type": "RollingUpdate"}}),
-            "strategy: needs type=Recreate or rollingUpdate.maxSurge=0",
+            json!({"replicaCount": 1, "operator": {"leaderElection": {"enabled": false}}, "strategy": {"rollingUpdate": {"maxUnavailable": 1}}}),
+            "strategy.rollingUpdate.maxSurge: must be 0",
         ),
         (
             json!({"serviceAccount": {"create": false}}),
