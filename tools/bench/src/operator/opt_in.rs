@@ -33,7 +33,6 @@ use crate::{
 };
 
 const ACCOUNT: &str = "leasewarden-system:leasewarden";
-const PODS_PER_NAMESPACE: usize = 50;
 /// A container that never crashes.
 const RUNNING: usize = usize::MAX;
 const CRASH_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,24 +58,25 @@ pub(crate) async fn measure(options: &Options) -> Result<Report, Error> {
     if namespaces == 0 {
         return Err(Error::Failed("--namespaces must be at least 1".to_owned()));
     }
+    let pods = (options.pods / namespaces).max(1);
     let stage = Stage::new(options).await?;
     grant_as_the_chart(&stage).await?;
 
     progress("measuring crash takeover in one namespace");
-    add_teams(&stage, 0..1, true).await?;
+    add_teams(&stage, 0..1, pods).await?;
     let operator = Operator::start(&stage)?;
     wait_for(&stage, "InEffect", 1).await;
     let one = crashes(&stage, options, 1).await?;
 
     progress(&format!("measuring {namespaces} namespaces without a binding"));
-    add_teams(&stage, namespaces..2 * namespaces, false).await?;
+    add_teams(&stage, namespaces..2 * namespaces, 0).await?;
     wait_for(&stage, "NotEnabled", namespaces).await;
     let requests_without_binding = operator.requests_per_second(options.window()).await;
     drop(operator);
 
     progress(&format!("measuring {namespaces} namespaces that have opted in"));
     lead(&stage, &namespace(0), RUNNING).await?;
-    add_teams(&stage, 1..namespaces, true).await?;
+    add_teams(&stage, 1..namespaces, pods).await?;
     // A new operator lists all Pods at once, which needs the most memory.
     let operator = Operator::start(&stage)?;
     wait_for(&stage, "InEffect", namespaces).await;
@@ -118,8 +118,8 @@ async fn grant_as_the_chart(stage: &Stage) -> Result<(), Error> {
         rule("coordination.k8s.io", "leases", &["create", "update"]),
     ];
     for (name, rules) in [("operator", &operator[..]), ("opt-in", &opt_in)] {
-        let role = json!({"metadata": {"name": name}, "rules": rules});
-        create_rbac(stage, "clusterroles", &role).await?;
+        let object = json!({"metadata": {"name": name}, "rules": rules});
+        create_rbac(stage, "clusterroles", &object).await?;
     }
     create_rbac(stage, "clusterrolebindings", &binding("operator")).await
 }
@@ -137,15 +137,15 @@ async fn create_rbac(stage: &Stage, path: &str, object: &Value) -> Result<(), Er
     send(&stage.client, request, "application/json", object).await
 }
 
-/// Creates namespaces, each with a leader that asks for crash takeover. Those that opt in also get the binding and their Pods.
-async fn add_teams(stage: &Stage, teams: Range<usize>, opts_in: bool) -> Result<(), Error> {
+/// Creates namespaces, each with a leader that asks for crash takeover. If they get Pods, they opt in too.
+async fn add_teams(stage: &Stage, teams: Range<usize>, pods: usize) -> Result<(), Error> {
     let add = async |team| {
         let namespace = namespace(team);
         stage.namespace(&namespace).await?;
-        if opts_in {
+        if pods > 0 {
             let path = format!("namespaces/{namespace}/rolebindings");
             create_rbac(stage, &path, &binding("opt-in")).await?;
-            for pod in 0..PODS_PER_NAMESPACE {
+            for pod in 0..pods {
                 create_pod(stage, &namespace, pod).await?;
             }
         }
@@ -174,7 +174,7 @@ async fn crashes(stage: &Stage, options: &Options, teams: usize) -> Result<Summa
         .boxed();
     // The condition `InEffect` does not wait for the list of Pods, but a release does. So this round is not timed.
     for team in 0..teams {
-        time_release(stage, &mut leases, team, PODS_PER_NAMESPACE).await?;
+        time_release(stage, &mut leases, team, RUNNING - 1).await?;
     }
     let (mut ticks, end) = (interval(CRASH_INTERVAL), Instant::now() + options.window());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

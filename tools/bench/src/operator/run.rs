@@ -46,7 +46,7 @@ pub(crate) struct Options {
     /// Measure only the memory for crash takeover
     #[arg(long)]
     pub(crate) only_pods: bool,
-    /// Namespaces that opt in to crash takeover, with 50 Pods each. As many others ask for it without a binding. 0 skips that
+    /// Namespaces that opt in to crash takeover, and share as many Pods as --pods says. As many others ask for it without a binding. 0 skips that
     #[arg(long, default_value_t = 200)]
     pub(crate) namespaces: usize,
     /// Measure only those namespaces
