@@ -1,4 +1,4 @@
-//! The controller: the watches that fill the caches, the work queues that call the reconcilers, and the error policy.
+//! The controller: the watches that fill the caches, and the work queues that call the reconcilers.
 //!
 //! Every replica runs [`Controller::watch`], so that a standby takes over with warm caches. Only the elected replica runs
 //! [`Controller::run`].
@@ -25,23 +25,22 @@ use kube::{
         watcher::{Config, Event},
     },
 };
-use tokio::{sync::watch::Sender, time::Instant};
-use tracing::Instrument;
+use tokio::sync::watch::Sender;
 
 use super::{
     cached_object::CachedObject,
     context::Context,
     crash_takeover::{self, Takeovers},
     discovery::SUFFIX,
+    error_policy::with_error_policy,
     opt_in::{self, OptIns},
     pause::{self, Pauses},
     reconcile::{reconcile, reconcile_lease},
     triggers,
-    work_queue::{Action, Key, WorkQueue},
+    work_queue::{Key, WorkQueue},
 };
 use crate::{
-    LockError,
-    lease::{is_terminating, wire::LOCK_AND_NOTE_SELECTOR},
+    lease::wire::LOCK_AND_NOTE_SELECTOR,
     program::{
         observe::{
             foreign::{ELECTION_FIELDS, ELECTION_LABELS},
@@ -53,10 +52,7 @@ use crate::{
         },
         targets,
     },
-    support::{
-        last_logged::{LOG_AGAIN, LastLogged},
-        mutex::lock,
-    },
+    support::mutex::lock,
 };
 
 /// Pages are small because a whole page is in memory while it is parsed, and one object may have hundreds of kilobytes.
@@ -367,58 +363,4 @@ pub(super) fn in_namespace<K: Resource<DynamicType = ()> + Clone>(
     namespace: &str,
 ) -> Vec<Arc<K>> {
     store.state_filter(|object| object.meta().namespace.as_deref() == Some(namespace))
-}
-
-/// Wraps a reconciler for a [`WorkQueue`]: looks the key up in the cache, reconciles within a span, and turns an error into an [`Action`].
-fn with_error_policy<K: Resource<DynamicType = ()> + Clone + 'static>(
-    controller: &Controller,
-    store: &Store<K>,
-    reconcile: impl AsyncFn(&Controller, &K) -> kube::Result<Action>,
-) -> impl AsyncFn(&Key) -> Action {
-    let logged = Mutex::new(LastLogged::default());
-    async move |key| {
-        let begun = Instant::now();
-        let object = key.to_ref();
-        let Some(stored) = store.get(&object) else {
-            return Action::AwaitChange;
-        };
-        let span = tracing::debug_span!(target: targets::OPERATOR_RECONCILE, "reconcile", %object);
-        let reconciled = reconcile(controller, &stored).instrument(span.clone()).await;
-        let _entered = span.enter();
-        tracing::debug!(
-            target: targets::OPERATOR_RECONCILE,
-            duration_ms = i64::try_from(begun.elapsed().as_millis()).ok(),
-            error = reconciled.as_ref().err().map(|error| crate::lock::chain(error)),
-            "reconciled"
-        );
-        let (action, is_ok) = match reconciled {
-            Ok(action) => (action, true),
-            // A deleted object, a terminating namespace and a write conflict are routine, so the metric counts no error.
-            Err(kube::Error::Api(status)) if status.code == 404 || is_terminating(&status) => {
-                (Action::AwaitChange, true)
-            }
-            Err(kube::Error::Api(status)) if status.code == 409 => (Action::RequeueWithBackoff, true),
-            Err(error) => {
-                // Rate-limit the warning, because thousands of objects may fail for the same reason.
-                if !is_logged(&error) && lock(&logged).is_due((), LOG_AGAIN) {
-                    tracing::warn!(
-                        target: targets::OPERATOR_RECONCILE, %object, error = crate::lock::chain(&error),
-                        "could not reconcile this object, and maybe others. Trying again"
-                    );
-                }
-                (Action::RequeueWithBackoff, false)
-            }
-        };
-        controller.context.metrics.reconciled(begun.elapsed(), is_ok);
-        action
-    }
-}
-
-/// Whether [`requests`](super::requests) has logged this error.
-fn is_logged(error: &kube::Error) -> bool {
-    match error {
-        kube::Error::Api(_) => true,
-        kube::Error::Service(error) => matches!(error.downcast_ref(), Some(LockError::ActionRequired(_))),
-        _ => false,
-    }
 }

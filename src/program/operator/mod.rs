@@ -37,7 +37,8 @@
 //! |---|---|
 //! | `start` | starts the controllers, the probes and the metrics, and decides readiness |
 //! | `election` | elects the replica that reconciles |
-//! | `controller` | runs the watches and the work queues, and has the error policy |
+//! | `controller` | runs the watches and the work queues |
+//! | `error_policy` | decides what follows a failed reconcile |
 //! | `reconcile` | reconciles one object or one Lease |
 //! | `plan` | **decides what a status says, how urgent its write is, and which Events it causes** |
 //! | `limiter` | **decides which statuses may be written now**, and how many show an `expirationTime` |
@@ -72,6 +73,7 @@ mod crash_takeover;
 mod crd_probe;
 mod discovery;
 mod election;
+mod error_policy;
 mod events;
 mod exits;
 mod limiter;

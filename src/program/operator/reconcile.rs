@@ -1,7 +1,6 @@
 //! The two reconcilers: [`reconcile`] for a `ChangeStreamLeader`, and [`reconcile_lease`] for a Lease.
 //!
-//! This file does the I/O. [`plan()`] decides what a status says, and [`controller`](super::controller) calls the reconcilers
-//! and handles their errors.
+//! This file does the I/O. [`plan()`] decides what a status says, and [`controller`](super::controller) calls the reconcilers.
 
 use std::{sync::Arc, time::Duration};
 
