@@ -206,7 +206,8 @@ pub struct ChangeStreamLeaderSpec {
     pub alert_labels: BTreeMap<String, String>,
 
     /// Keeps all instances from leading, until you remove this field or delete this object. The leader is asked to stop, so work
-    /// may run until the condition Working says Paused. Ready is False until then. If pauses are not enabled in the namespace, the message of Ready says how to enable them.
+    /// may run until the condition Working says Paused. Ready is False until then. If pauses are not enabled in the
+    /// namespace, the message of Ready says how to enable them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<Pause>,
 }
