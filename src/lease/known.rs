@@ -237,7 +237,10 @@ impl Known {
     /// usually prove the expiry again.
     pub(crate) fn is_forgettable(&self, now: Moment) -> bool {
         let held = self.lease.as_ref().is_some_and(|lease| {
-            lease.holder_who_may_act().is_some() && now < self.expires() + self.contender_ttl(lease)
+            // The server's time is rounded down to whole seconds.
+            let until_proven = evidence::ALLOWANCE + Duration::from_secs(1);
+            let keep = self.contender_ttl(lease).max(until_proven);
+            lease.holder_who_may_act().is_some() && now < self.expires() + keep
         });
         !held && self.deleted.iter().all(|deleted| now >= deleted.until)
     }

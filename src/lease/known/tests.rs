@@ -429,6 +429,25 @@ fn a_grant_whose_caller_has_crashed_is_forgotten_after_the_lock_expired() {
 }
 
 #[test]
+fn a_short_lock_is_forgotten_only_once_a_reply_proves_its_expiry() {
+    let (mut before, mut a) = (seen(&json!({})), own("a"));
+    a.ttl = Ttl::from_secs(2).unwrap();
+    acquires(&mut before, &mut a, 0);
+    let millis = (0..).find(|&millis| before.is_forgettable(now(millis))).unwrap();
+
+    let mut reply = before.lease.unwrap();
+    reply.metadata.written = Some(wall(0));
+    reply.date = Some(wall(millis - 999));
+    let mut after = known();
+    after.learn(now(millis), wall(millis), reply).unwrap();
+    let answer = ask(&mut after, &mut own("a"), millis, Operation::Renew);
+    assert!(
+        matches!(answer, Err(LockError::NotHeld(NotHeld::Expired))),
+        "{answer:?}"
+    );
+}
+
+#[test]
 fn an_expired_lock_is_not_held_by_the_instance_that_renews_it() {
     let (mut known, _) = led();
     // A TTL after its grant has ended, the process forgets an instance.
