@@ -433,7 +433,9 @@ fn a_short_lock_is_forgotten_only_once_a_reply_proves_its_expiry() {
     let (mut before, mut a) = (seen(&json!({})), own("a"));
     a.ttl = Ttl::from_secs(2).unwrap();
     acquires(&mut before, &mut a, 0);
-    let millis = (0..).find(|&millis| before.is_forgettable(now(millis))).unwrap();
+    let millis = (0..60_000)
+        .find(|&millis| before.is_forgettable(now(millis)))
+        .unwrap();
 
     let mut reply = before.lease.unwrap();
     reply.metadata.written = Some(wall(0));
