@@ -1,5 +1,5 @@
 //! The loop that passes events to a handler, saves the checkpoint, and asks the failure hook. After a transient error of the
-//! handler's transaction, it tries the event again. After any other transient fault of MongoDB, it starts again from the checkpoint.
+//! handler, it tries the event again. After any other transient fault of MongoDB, it starts again from the checkpoint.
 
 use std::{
     marker::PhantomData,
@@ -18,10 +18,10 @@ use super::{
     advice::{naming, note_stream},
     checkpoint::Checkpoint,
     decode::decode,
-    error::{FollowError, HandlerError, describe, summarize},
+    error::{FollowError, HandlerError, OVERLOADED, describe, summarize},
     event::{Event, age},
     failure::{Decision, Failure, pause},
-    fault::{Fault, Stage},
+    fault::{Fault, Stage, has_label},
     follower::Settings,
     handler::Handler,
     position::Position,
@@ -323,7 +323,10 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             // The handler may have failed because of the stop. That must not cost the event.
             _ if leadership.is_stop_requested() => Ok(Decision::Retry(Duration::ZERO)),
             _ if is_transient => Ok(Decision::Retry(self.streak.next_backoff())),
-            Some(hook) => hook.call(failure).await,
+            Some(hook) => match hook.call(failure).await {
+                Err(error) if has_label(&*error, OVERLOADED) => Ok(Decision::Retry(self.streak.next_backoff())),
+                decision => decision,
+            },
             None => Ok({ failure }.retry_or_stop()),
         };
         leadership.progress();

@@ -7,7 +7,7 @@ use mongodb::{
     error::{self as driver, Error, ErrorKind},
 };
 
-use super::advice::command;
+use super::{advice::command, fault::has_label};
 use crate::{
     election::LeadershipLost,
     lock::WorkProblem,
@@ -25,6 +25,9 @@ const CHANGE_STREAM_HISTORY_LOST: i32 = 286;
 const INTERRUPTIONS: [i32; 12] = [
     43, 50, 91, 175, 189, 237, 10107, 11600, 11601, 11602, 13435, 13436,
 ];
+
+/// The label of an error with which the server sheds load. Older drivers have no constant for it.
+pub(super) const OVERLOADED: &str = "SystemOverloadedError";
 
 /// Any error of your handler.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
@@ -166,10 +169,13 @@ impl FollowError {
 
     /// False if the driver finds no server in time: then the leader should make way for a replica that may reach one.
     pub(super) fn is_transient(&self) -> bool {
-        let Self::Mongo(error) = self else {
-            return matches!(self, Self::Timeout);
+        let error = match self {
+            Self::Mongo(error) => error,
+            Self::Rebuild(error) => return has_label(&**error, OVERLOADED),
+            _ => return matches!(self, Self::Timeout),
         };
         let labels = [
+            OVERLOADED,
             // Older drivers have no constant for it.
             "ResumableChangeStreamError",
             driver::RETRYABLE_WRITE_ERROR,

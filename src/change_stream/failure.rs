@@ -45,7 +45,7 @@ impl Failure {
         &**self.error
     }
 
-    /// How often this event has failed alone, from 1. Transient transaction errors do not count. A new leader counts again.
+    /// How often this event has failed alone, from 1. Transient errors of MongoDB do not count. A new leader counts again.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }

@@ -10,7 +10,7 @@ use serde::de::Error as _;
 
 use super::{
     advice::command,
-    error::{FollowError, HandlerError, summarize},
+    error::{FollowError, HandlerError, OVERLOADED, summarize},
 };
 use crate::stores::mongodb::error::code;
 
@@ -45,15 +45,34 @@ fn explain(source: Error, if_code: i32, hint: &'static str) -> HandlerError {
     }
 }
 
+/// Whether an error of the user's code was caused by one of the driver that has `label`, and not by `NoSuchTransaction`.
+///
+/// `NoSuchTransaction` has the label of a transient error. But it comes at each attempt if the handler swallows an error, or takes too long.
+pub(super) fn has_label(error: &(dyn StdError + 'static), label: &str) -> bool {
+    let chain = || successors(Some(error), |&error| error.source());
+    let causes = || {
+        chain().filter_map(|error| {
+            // The driver boxes the cause of a failed bulk write.
+            let boxed = error.downcast_ref::<Box<Error>>().map(Box::as_ref);
+            boxed.or_else(|| error.downcast_ref::<Error>())
+        })
+    };
+    if causes().next().is_none() {
+        return chain().any(|error| text_has_label(&error.to_string(), label));
+    }
+    causes().any(|error| error.contains_label(label))
+        && causes().all(|error| code(error) != Some(NO_SUCH_TRANSACTION))
+}
+
 /// `anyhow`, `#[error(transparent)]` and `to_string` hide the type of the driver's error, and leave only its text.
-fn reads_as_transient(text: &str) -> bool {
+fn text_has_label(text: &str, label: &str) -> bool {
     // The labels follow the server's message, which may quote a document.
     let Some((kind, rest)) = text.rsplit_once(", labels: {") else {
         return false;
     };
     let labels = rest.split('}').next().unwrap_or_default();
     kind.starts_with("Kind: ")
-        && labels.contains(&format!("{TRANSIENT_TRANSACTION_ERROR:?}"))
+        && labels.contains(&format!("{label:?}"))
         && !kind.contains(&format!("Error code {NO_SUCH_TRANSACTION} "))
 }
 
@@ -91,24 +110,9 @@ impl Fault {
         }
     }
 
-    /// Whether the transaction has failed through no fault of the event, by the rule of the drivers' "Convenient API for Transactions".
-    ///
-    /// `NoSuchTransaction` has the label too. But it comes at each attempt if the handler swallows an error, or takes too long.
+    /// Whether the event is not at fault: MongoDB is overloaded, or the drivers' "Convenient API for Transactions" would retry.
     pub(super) fn is_transient(&self) -> bool {
-        let first: &(dyn StdError + 'static) = &*self.error;
-        let chain = || successors(Some(first), |&error| error.source());
-        let causes = || {
-            chain().filter_map(|error| {
-                // The driver boxes the cause of a failed bulk write.
-                let boxed = error.downcast_ref::<Box<Error>>().map(Box::as_ref);
-                boxed.or_else(|| error.downcast_ref::<Error>())
-            })
-        };
-        if causes().next().is_none() {
-            return chain().any(|error| reads_as_transient(&error.to_string()));
-        }
-        causes().any(|error| error.contains_label(TRANSIENT_TRANSACTION_ERROR))
-            && causes().all(|error| code(error) != Some(NO_SUCH_TRANSACTION))
+        has_label(&*self.error, OVERLOADED) || has_label(&*self.error, TRANSIENT_TRANSACTION_ERROR)
     }
 
     /// A panic goes on instead, as it would without a failure hook.

@@ -121,8 +121,9 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// Sets the hook that decides what happens after a [`Failure`]. If the hook itself fails or panics, the follower stops.
     ///
     /// The default tries an event five times within three seconds, and then stops. It never skips.
-    /// [Transient transaction errors](Self::run_in_transactions) do not reach the hook. A watchdog limits each call of the handler and
-    /// of the hook, but not the number of attempts or the pauses between them.
+    /// [Transient transaction errors](Self::run_in_transactions) do not reach the hook. Nor do errors with the label
+    /// `SystemOverloadedError`, which are also retried if a hook returns them. A watchdog limits each call of the handler and of the
+    /// hook, but not the number of attempts or the pauses between them.
     ///
     /// Each call gets a clone of the closure, so keep state that changes in an `Arc`.
     ///

@@ -43,7 +43,10 @@ _TEXTS = {
     REBUILD: "the rebuild failed, and runs again at the next start",
 }
 
+# The label of an error with which the server sheds load.
+_OVERLOADED = "SystemOverloadedError"
 _PASSING_LABELS = (
+    _OVERLOADED,
     "ResumableChangeStreamError",
     "RetryableWriteError",
     "TransientTransactionError",
@@ -108,11 +111,20 @@ def is_passing(error: PyMongoError) -> bool:
     return is_labelled or error.timeout or isinstance(error, ConnectionFailure) or code(error) in _PASSING_CODES
 
 
-def is_transient_in_transaction(error: BaseException | None) -> bool:
-    """Whether the event is not at fault, by the rule of the drivers' "Convenient API for Transactions".
+def is_transient(error: BaseException) -> bool:
+    """Whether the event is not at fault: MongoDB is overloaded, or `with_transaction` of pymongo would retry."""
+    return is_overload(error) or _has_label(error, "TransientTransactionError")
 
-    Two errors have the label too, but can come at each attempt: `NoSuchTransaction` if the handler swallows an error,
-    and the handler's own timeout.
+
+def is_overload(error: BaseException) -> bool:
+    return _has_label(error, _OVERLOADED)
+
+
+def _has_label(error: BaseException | None, label: str) -> bool:
+    """Whether an error of the user's code was caused by one of pymongo that has `label`.
+
+    Two errors do not count, because they can come at each attempt: `NoSuchTransaction` if the handler swallows an
+    error, and the handler's own timeout.
     """
     causes: list[BaseException] = []
     while error is not None and error not in causes:
@@ -120,7 +132,7 @@ def is_transient_in_transaction(error: BaseException | None) -> bool:
             return False
         causes.append(error)
         error = error.__cause__ if error.__suppress_context__ else error.__context__
-    return any(isinstance(one, PyMongoError) and one.has_error_label("TransientTransactionError") for one in causes)
+    return any(isinstance(one, PyMongoError) and one.has_error_label(label) for one in causes)
 
 
 def explained(error: OperationFailure) -> OperationFailure:

@@ -16,7 +16,7 @@ class Failure:
 
     error: BaseException
     attempt: int
-    """Counts from 1, for each event and leader. Transient transaction errors do not count."""
+    """Counts from 1, for each event and leader. Transient errors of MongoDB do not count."""
     key: Document | None
     """The event's `documentKey`, if it has one."""
     position: Document

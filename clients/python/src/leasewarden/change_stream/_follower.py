@@ -76,6 +76,7 @@ class Follower:
 
         An exception of the handler goes to `on_failure` first. So does a panic in an extension, and an event that
         cannot be decoded. An exit or a cancellation, such as `KeyboardInterrupt`, only ends the follower.
+        An error with the label `SystemOverloadedError` is retried without a limit, also if a hook raises it.
         Python cannot interrupt the handler, so give its calls a timeout. A watchdog limits each call of the handler
         and of `on_failure`, but not the number of attempts or the pauses between them.
         """

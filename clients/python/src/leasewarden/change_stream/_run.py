@@ -91,6 +91,8 @@ class Run:
         except PyMongoError as error:
             self._wait_to_retry(error)
         except Fatal as fatal:
+            if fatal.kind == errors.REBUILD and fatal.cause and errors.is_overload(fatal.cause):
+                return self._back_off(fatal.cause)
             self._fail(fatal)
 
     def _request_rebuild(self, why: Fatal) -> None:
@@ -141,7 +143,7 @@ class Run:
             # The next leader would count from 1. So the watchdog limits each call of the user's code, not their sum.
             self._reports.progress()
             kind, error = failed
-            if errors.is_transient_in_transaction(error):
+            if errors.is_transient(error):
                 retries += 1
                 decision: Decision = Retry(backoff(retries))
             else:
@@ -211,7 +213,7 @@ class Run:
             return None
         if refusal := self._checkpoint.commit(event.position):
             # `explained` drops the labels.
-            if isinstance(refusal, OperationFailure) and not errors.is_transient_in_transaction(refusal):
+            if isinstance(refusal, OperationFailure) and not errors.is_transient(refusal):
                 refusal = explained(refusal)
             return errors.HANDLER, refusal
         self._saved_at = time.monotonic()
@@ -225,6 +227,8 @@ class Run:
             if not isinstance(decision, Retry | Skip | Stop):
                 raise TypeError(f"on_failure must return Retry(seconds), Skip() or Stop(), but returned {decision!r}")
         except BaseException as own:
+            if errors.is_overload(own):
+                return Retry(backoff(self._attempts))
             raise Fatal(errors.HOOK, failure_of(own), event, event.position) from own
         return decision
 
@@ -243,6 +247,9 @@ class Run:
         patience = self._settings.checkpoint_in.client.options.server_selection_timeout
         if isinstance(error, ServerSelectionTimeoutError) and time.monotonic() - self._first_fault_at >= patience:
             self._fail(Fatal(errors.MONGO, error), can_record=False)
+        self._back_off(error)
+
+    def _back_off(self, error: BaseException) -> None:
         self._requests.check()
         _log.warning("%s starts again from its checkpoint: %s", self._stream, describe(error))
         self._reports.set_problem("cannot-follow")
