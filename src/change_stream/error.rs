@@ -106,6 +106,18 @@ pub enum FollowError {
         command = command()
     )]
     ForeignCheckpoint,
+    /// Some of the streams that this one [continues](super::Follower::continues) have no usable position, so their events could be lost.
+    #[error(
+        "cannot continue these streams: {}. Correct their names, or run their followers until each has a usable position. To begin \
+         without their events instead, run `{command} --from-now`, or with a rebuild hook `{command} --rebuild`",
+        printable(streams),
+        command = command()
+    )]
+    #[non_exhaustive]
+    CannotContinue {
+        /// The name of each such stream with the reason, for people.
+        streams: String,
+    },
     /// The collection or database that you follow was dropped or renamed.
     #[error(
         "the followed collection or database was dropped or renamed. With a rebuild hook, run `{command} --rebuild`. \
@@ -156,6 +168,7 @@ impl FollowError {
             Self::Hook(_) => "the failure hook failed",
             Self::Rebuild(_) => "the rebuild failed",
             Self::ForeignCheckpoint => "the checkpoint was made for another source",
+            Self::CannotContinue { .. } => "a continued stream has no usable position",
             Self::Timeout => "MongoDB does not answer",
             Self::HistoryLost(_) => "the checkpoint has left the oplog",
             Self::Invalidated { .. } => "the followed collection or database was dropped or renamed",

@@ -20,8 +20,9 @@ use crate::Leadership;
 
 /// Follows the changes of a collection or a database while this process leads. `T` is the type of the documents.
 ///
-/// The checkpoint has the name of the leadership's stream, so give each follower a stream of its own. Without a checkpoint, a
-/// [rebuild hook](Self::rebuild) or a starting point in the [options](Self::options), the follower begins at the current time.
+/// The checkpoint has the name of the leadership's stream, so give each follower a stream of its own. A new stream begins at the
+/// current time, unless it [continues others](Self::continues), or has a [rebuild hook](Self::rebuild) or a starting point in its
+/// [options](Self::options).
 ///
 /// ```no_run
 /// # use leasewarden::{Leadership, change_stream::{FollowError, Follower}, mongodb::Database};
@@ -46,6 +47,8 @@ pub struct Follower<T = Document> {
 pub(super) struct Settings {
     pub(super) source: Source,
     pub(super) checkpoints: Database,
+    /// The streams that this one continues.
+    pub(super) predecessors: Vec<String>,
     pub(super) on_failure: Option<Hook<Failure, Decision>>,
     pub(super) rebuild: Option<Hook<Leadership, ()>>,
     rebuild_when_lost: bool,
@@ -75,6 +78,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     fn new(database: Database, collection: Option<Collection<Document>>) -> Self {
         let settings = Settings {
             checkpoints: database.clone(),
+            predecessors: Vec::new(),
             source: Source {
                 database,
                 collection,
@@ -118,6 +122,19 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
         self
     }
 
+    /// Names the streams whose work this one takes over, after you have renamed a stream or
+    /// [changed its parts](https://github.com/leasewarden/leasewarden/blob/main/docs/change-stream-parts.md).
+    ///
+    /// If this stream has no position yet, it begins at the oldest position of `streams`, and runs no rebuild hook. Their checkpoints must
+    /// be in the same database as its own, and are only read. If none of them has a checkpoint, the follower warns, and begins as it
+    /// would without this setting. Otherwise it [fails](FollowError::CannotContinue) unless each has a usable position.
+    ///
+    /// Stop the followers of `streams` first. Events that only some of them have handled come again, even with transactions.
+    pub fn continues(mut self, streams: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.settings.predecessors = streams.into_iter().map(|name| name.as_ref().to_owned()).collect();
+        self
+    }
+
     /// Sets the hook that decides what happens after a [`Failure`]. If the hook itself fails or panics, the follower stops.
     ///
     /// The default tries an event five times within three seconds, and then stops. It never skips.
@@ -153,9 +170,9 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
         })
     }
 
-    /// Sets the hook that brings your results up to date with the documents that exist. It runs if the checkpoint has no position, and
-    /// after `leasewarden checkpoint STREAM --rebuild`. Then the handler gets all events since the hook first began, so it may see a
-    /// change that the hook has seen too.
+    /// Sets the hook that brings your results up to date with the documents that exist. It runs if the stream has no position of its
+    /// own or to [continue](Self::continues), and after `leasewarden checkpoint STREAM --rebuild`. Then the handler gets all events since
+    /// the hook first began, so it may see a change that the hook has seen too.
     ///
     /// A request to stop drops the hook's future. Each new leader runs the hook again until one completes it. With a watchdog, call
     /// [`Leadership::progress`] in it. Each call gets a clone of the closure.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::TryStreamExt;
 use mongodb::bson::{Bson, Document, doc};
 
 use super::{
@@ -11,7 +12,7 @@ use super::{
     follower::Settings,
     position::Position,
 };
-use crate::{Leadership, support::telemetry::CHANGE_STREAM};
+use crate::{Leadership, support::{telemetry::CHANGE_STREAM, text::printable}};
 
 /// Returns the position after which events are due, or `None` if the work should stop. `stored` is the checkpoint's document.
 pub(super) async fn start(
@@ -26,10 +27,8 @@ pub(super) async fn start(
     let planned = rebuild.map(position_in).transpose()?.flatten();
     // A rebuild also replaces a position that is not valid.
     let saved = position_in(stored);
-    let hook = settings
-        .rebuild
-        .as_ref()
-        .filter(|_| rebuild.is_some() || matches!(saved, Ok(None)));
+    let is_new = matches!(saved, Ok(None));
+    let hook = settings.rebuild.as_ref().filter(|_| rebuild.is_some() || is_new);
 
     let here = within(WRITE_DEADLINE, origin(&checkpoint.collection)).await?;
     match (stored.get("origin"), &here) {
@@ -42,6 +41,20 @@ pub(super) async fn start(
         (_, None) => {
             tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} cannot tell whether its checkpoint is a copy. Grant `listCollections` on that database");
         }
+    }
+
+    let must_rebuild = rebuild.is_some() && hook.is_some();
+    if is_new && planned.is_none() && !must_rebuild && !settings.predecessors.is_empty() {
+        let names = printable(&settings.predecessors.join(", "));
+        if let Some(oldest) = oldest_position(checkpoint, &settings.predecessors, here.as_ref()).await? {
+            checkpoint.mark_handled(&oldest);
+            checkpoint.save().await?;
+            let time = oldest.wall_time();
+            tracing::info!(target: CHANGE_STREAM, %stream, "{stream} continues {names} from {time}");
+            return Ok(Some(oldest));
+        }
+        let database = settings.checkpoints.name();
+        tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} should continue {names}, but the database {database} has no such checkpoint");
     }
 
     let Some(hook) = hook else {
@@ -98,6 +111,47 @@ pub(super) async fn start(
     checkpoint.note_saved(&first);
     tracing::info!(target: CHANGE_STREAM, %stream, "{stream} is rebuilt, and follows the changes since the rebuild began");
     Ok(Some(first))
+}
+
+/// The oldest position of these streams, or `None` if none of them has a checkpoint. `here` is the [`origin`] of their collection.
+async fn oldest_position(
+    checkpoint: &Checkpoint,
+    streams: &[String],
+    here: Option<&Bson>,
+) -> Result<Option<Position>, FollowError> {
+    let find = async {
+        let found = checkpoint.collection.find(doc! { "_id": { "$in": streams } });
+        found.await?.try_collect::<Vec<_>>().await
+    };
+    let found = within(WRITE_DEADLINE, find).await?;
+    if found.is_empty() {
+        return Ok(None);
+    }
+    let (mut positions, mut unusable) = (Vec::new(), Vec::new());
+    for stream in streams {
+        let stored = found.iter().find(|stored| stored.get_str("_id").is_ok_and(|id| id == stream));
+        match stored.map_or(Err("no checkpoint"), |stored| usable_position(stored, here)) {
+            Ok(position) => positions.push(position),
+            Err(reason) => unusable.push(format!("{stream} ({reason})")),
+        }
+    }
+    if !unusable.is_empty() {
+        let streams = unusable.join(", ");
+        return Err(FollowError::CannotContinue { streams });
+    }
+    Ok(positions.into_iter().min_by(|a, b| a.data().cmp(b.data())))
+}
+
+/// The position of another stream's checkpoint, or the reason why it cannot be continued.
+fn usable_position(stored: &Document, here: Option<&Bson>) -> Result<Position, &'static str> {
+    let is_foreign = |there: &Bson| *there == Bson::Null || here.is_some_and(|here| here != there);
+    if stored.get("origin").is_some_and(is_foreign) {
+        return Err("a copied checkpoint");
+    }
+    if stored.get_document("rebuild").is_ok() {
+        return Err("an unfinished rebuild");
+    }
+    position_in(stored).ok().flatten().ok_or("no position")
 }
 
 /// Makes the next [`start`] run the rebuild hook, with a new position. `why` has made the old one useless.

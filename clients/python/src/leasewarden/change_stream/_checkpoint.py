@@ -87,6 +87,11 @@ class Checkpoint:
             return None
         return next((found.get("info", {}).get("uuid") for found in reply["cursor"]["firstBatch"]), None)
 
+    def read_others(self, streams: list[str]) -> dict[str, Document]:
+        """The checkpoints of those streams that have one."""
+        found = self._requests.send(lambda: list(self._collection.find({"_id": {"$in": streams}})))
+        return {stored["_id"]: stored for stored in found}
+
     def update(self, values: Document, *unset: str) -> None:
         """A stop does not end this wait, because the next leader should repeat nothing."""
         if self._fence is None:

@@ -14,6 +14,7 @@ from ._events import Document, Event
 FENCED = "the checkpoint belongs to another follower"
 HISTORY_LOST = "the checkpoint has left the oplog"
 FOREIGN = "the checkpoint was made for another source"
+CANNOT_CONTINUE = "a continued stream has no usable position"
 INVALIDATED = "the followed collection or database was dropped or renamed"
 HANDLER = "the handler failed"
 UNREADABLE = "MongoDB cannot send an event"
@@ -33,6 +34,9 @@ _TEXTS = {
     FOREIGN: "the checkpoint was made for another source, or copied from another database. If the data was copied too, "
     "run `{command} --from-now` before writes begin, or with a rebuild hook `{command} --rebuild`. If only the "
     "checkpoint has moved, run `{command} --keep-position`",
+    CANNOT_CONTINUE: "cannot continue these streams: {streams}. Correct their names, or run their followers until each "
+    "has a usable position. To begin without their events instead, run `{command} --from-now`, or with a rebuild hook "
+    "`{command} --rebuild`",
     INVALIDATED: INVALIDATED + ". With a rebuild hook, run `{command} --rebuild`. To go on with the events since then "
     "instead, run `{command} --skip`",
     HANDLER: "the handler failed on the {event}, and gets the same event again at the next start. Fix it, or run "
@@ -87,10 +91,13 @@ class Fatal(Exception):
     skip_to: Document | None = None
     """The position after the obstacle, for `leasewarden checkpoint --skip`."""
     text: str | None = None
+    streams: str = ""
+    """The streams that cannot be continued, with the reasons."""
 
     def explain(self, stream: str) -> str:
         text = self.text or _TEXTS.get(self.kind, self.kind)
-        text = text.format(event=self.event, command=f"leasewarden checkpoint {shlex.quote(stream)}")
+        command = f"leasewarden checkpoint {shlex.quote(stream)}"
+        text = text.format(event=self.event, streams=self.streams, command=command)
         return f"{text}: {describe(self.cause)}" if self.cause else text
 
 

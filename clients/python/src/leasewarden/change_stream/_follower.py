@@ -12,7 +12,8 @@ from ._dead_letters import DeadLetters
 from ._errors import check_function
 from ._events import Document
 from ._failures import Decision, Failure, Skip, Stop, by_default
-from ._run import Run, Settings
+from ._run import Run
+from ._settings import Settings
 from ._source import Source
 
 
@@ -24,6 +25,9 @@ class Follower:
     - `source`: its codec options decode the events. Of a database, Leasewarden's own collections are left out.
     - `pipeline`: stages such as `$match`. They must keep `_id` and `operationType`.
     - `checkpoint_in`: the database of the checkpoint, on any client. Default: that of the source.
+    - `continues`: the streams whose work this one takes over, after a rename or a change of parts. Without a position
+      of its own, it begins at their oldest, and does not rebuild. It fails if only some have a usable position. Stop
+      their followers first. Events that only some of them have handled come again, even with transactions.
     - `on_failure`: decides about an event that has failed. Default: five attempts, and then `Stop()`.
     - `dead_letters`: instead of that stop, stores the event and skips it.
     - `rebuild`: builds your results from the existing documents, if there is no position, or on request. Changes since
@@ -38,6 +42,7 @@ class Follower:
         pipeline: Iterable[Document] = (),
         *,
         checkpoint_in: Database[Any] | None = None,
+        continues: Iterable[str] = (),
         on_failure: Callable[[Failure], Decision] | None = None,
         dead_letters: DeadLetters | None = None,
         rebuild: Callable[[Leadership], object] | None = None,
@@ -49,6 +54,9 @@ class Follower:
             checkpoint_in = source.database if isinstance(source, Collection) else source
         if not isinstance(checkpoint_in, Database):
             raise TypeError(f"checkpoint_in must be a Database of a MongoClient, but is {type(checkpoint_in)}")
+        names = list(continues)
+        if isinstance(continues, str) or not all(isinstance(name, str) for name in names):
+            raise TypeError(f'continues must be a list of streams, such as ["orders"], but is {continues!r}')
         if not isinstance(dead_letters, DeadLetters | None):
             raise TypeError(f"dead_letters must be DeadLetters(database), but is {type(dead_letters)}")
         if on_failure and dead_letters:
@@ -66,7 +74,7 @@ class Follower:
                 return Skip()
             return decision
 
-        self._settings = Settings(followed, checkpoint_in, on_failure or decide, rebuild, rebuild_when_lost)
+        self._settings = Settings(followed, checkpoint_in, names, on_failure or decide, rebuild, rebuild_when_lost)
 
     def run(self, leadership: Leadership, handler: Callable[[Any], object]) -> None:
         """Calls `handler(event)` for each event, in order and at least once: a crash repeats about the last second.

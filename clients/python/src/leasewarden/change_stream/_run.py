@@ -4,13 +4,11 @@ import logging
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from typing import Any
 
 from bson import decode
 from bson.raw_bson import RawBSONDocument
 from pymongo.client_session import ClientSession
-from pymongo.database import Database
 from pymongo.errors import OperationFailure, PyMongoError, ServerSelectionTimeoutError
 
 from .._leadership import Leadership
@@ -21,8 +19,8 @@ from ._events import RAW, Document, Event, age
 from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
 from ._reader import Reader
 from ._requests import Requests
-from ._source import Source
-from ._start import Rebuild, start
+from ._settings import Settings
+from ._start import start
 
 # A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
 _SAVE_INTERVAL = 1
@@ -34,15 +32,6 @@ _SKIPS_AS_PROBLEM = 10
 _PROGRESS_INTERVAL = 0.1
 
 _log = logging.getLogger("leasewarden")
-
-
-@dataclass(frozen=True)
-class Settings:
-    source: Source
-    checkpoint_in: Database[Any]
-    on_failure: Callable[[Failure], Decision]
-    rebuild: Rebuild | None
-    rebuild_when_lost: bool
 
 
 class Run:
@@ -105,9 +94,8 @@ class Run:
         self._has_requested_rebuild = True
 
     def _follow(self) -> None:
-        source = self._settings.source
-        position = start(self._leadership, self._requests, source, self._checkpoint, self._settings.rebuild)
-        reader = Reader(source, self._requests, position, self._reports.progress)
+        position = start(self._settings, self._leadership, self._requests, self._checkpoint)
+        reader = Reader(self._settings.source, self._requests, position, self._reports.progress)
         self._saved_at = time.monotonic()
         try:
             for event in reader:
