@@ -13,6 +13,7 @@ use super::{
     error::{FollowError, WRITE_DEADLINE, within},
     event::Event,
     position::Position,
+    source::Source,
 };
 use crate::{
     Leadership,
@@ -23,6 +24,10 @@ use crate::{
 
 pub(crate) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 
+/// A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
+pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time by which [`Checkpoint::pass_filtered_events`] delays a hand-over.
+const LAST_SEARCH_LIMIT: Duration = Duration::from_secs(1);
 /// A claim that waits for this long is taken to be blocked by a transaction.
 const CLAIM_LIMIT: Duration = Duration::from_secs(2);
 const PRIMARY: SelectionCriteria = SelectionCriteria::ReadPreference(ReadPreference::Primary);
@@ -133,6 +138,29 @@ impl Checkpoint {
             self.note_saved(&position);
         }
         Ok(())
+    }
+
+    pub(super) async fn save_if_due(&mut self) -> Result<(), FollowError> {
+        if self.since_saved() >= SAVE_INTERVAL {
+            self.save().await?;
+        }
+        Ok(())
+    }
+
+    /// At a stop, moves the saved position past the events that the pipeline has left out. Other parts have handled those, so a stream
+    /// that continues all parts would repeat them. If this fails, no event is lost.
+    pub(super) async fn pass_filtered_events(&mut self, source: &Source) {
+        let saved = self.saved.as_ref().and_then(Bson::as_document).cloned().and_then(Position::new);
+        let Some(saved) = saved.filter(|_| !source.pipeline.is_empty()) else {
+            return;
+        };
+        let pass = async {
+            self.unsaved = source.end_if_quiet(&saved, LAST_SEARCH_LIMIT).await?;
+            self.save().await
+        };
+        if let Err(error) = within(LAST_SEARCH_LIMIT, pass).await {
+            tracing::debug!(target: CHANGE_STREAM, %error, "the checkpoint stays at the last handled event");
+        }
     }
 
     pub(super) fn note_saved(&mut self, position: &Position) {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::{
     advice::{naming, note_stream},
-    checkpoint::Checkpoint,
+    checkpoint::{Checkpoint, SAVE_INTERVAL},
     decode::decode,
     error::{FollowError, HandlerError, OVERLOADED, describe, summarize},
     event::{Event, age},
@@ -34,8 +34,6 @@ use crate::{
     support::{backoff::backoff, telemetry::CHANGE_STREAM},
 };
 
-/// A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps the position of a quiet stream inside the oplog.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// It doubles after each timeout in a row, because the server does not answer while it searches a long oplog for a rare event.
@@ -193,7 +191,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
                 if checkpoint.since_saved() >= IDLE_SAVE_INTERVAL {
                     checkpoint.mark_handled(reader.position());
                 }
-                save_if_due(checkpoint).await?;
+                checkpoint.save_if_due().await?;
             }
             for batch in events.chunks(size) {
                 self.deliver(batch, checkpoint, &mut reader).await?;
@@ -202,7 +200,9 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         if !leadership.is_valid() {
             return Err(FollowError::from(leadership.lost().await).into());
         }
-        Ok(checkpoint.save().await?)
+        checkpoint.save().await?;
+        checkpoint.pass_filtered_events(&settings.source).await;
+        Ok(())
     }
 
     /// Returns early if a stop is requested. Events come without a wait, so nothing else would check that between them.
@@ -286,7 +286,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             if H::TAKES_BATCHES {
                 checkpoint.save().await?;
             }
-            save_if_due(checkpoint).await?;
+            checkpoint.save_if_due().await?;
             self.skips = 0;
             self.got_on();
         }
@@ -385,11 +385,4 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             .set_problem((self.skips >= SKIPS_AS_PROBLEM).then_some(WorkProblem::SkippingEvents));
         self.streak = Streak::default();
     }
-}
-
-async fn save_if_due(checkpoint: &mut Checkpoint) -> Result<(), FollowError> {
-    if checkpoint.since_saved() >= SAVE_INTERVAL {
-        checkpoint.save().await?;
-    }
-    Ok(())
 }

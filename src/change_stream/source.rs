@@ -131,6 +131,19 @@ impl Source {
             .await
     }
 
+    /// The current position, if the pipeline has left out every event since `position`.
+    pub(super) async fn end_if_quiet(
+        &self,
+        position: &Position,
+        deadline: Duration,
+    ) -> Result<Option<Position>, FollowError> {
+        let (span, options) = (Some(Span::After(position)), self.aggregate_options(Some(1), None));
+        let mut cursor = self.open(self.spec()?, span, self.pipeline.clone(), options, deadline).await?;
+        let batch = cursor.next(deadline).await?;
+        let is_quiet = batch.events()?.is_empty() && !batch.is_last();
+        Ok(Some(batch.end()?).filter(|end| is_quiet && end.is_after(position)))
+    }
+
     /// Up to `count` events without the pipeline and their documents, so that the server cannot fail on them. Empty if there are none.
     pub(super) async fn stubs(
         &self,

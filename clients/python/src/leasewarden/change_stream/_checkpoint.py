@@ -18,10 +18,13 @@ from .._leadership import Leadership
 from ._errors import FENCED, STALE_TOKEN, Changed, Fatal, shorten
 from ._events import LENIENT, Document, Event
 from ._requests import DEADLINE, Requests
+from ._source import Source
 
 _NAME = "_leasewarden_checkpoints"
 # A claim that waits for this long is taken to be blocked by a transaction.
 _CLAIM_LIMITS = (2, 4, 8)
+# The longest time by which `pass_filtered_events` delays a hand-over.
+_LAST_SEARCH_LIMIT = 1
 _UNAUTHORIZED = 13
 _MAJORITY = WriteConcern("majority")
 
@@ -106,6 +109,16 @@ class Checkpoint:
                 raise Changed if self._collection.find_one(edited) else Fatal(FENCED)
         if not self.session.in_transaction:
             self._position = values.get("resumeToken", self._position)
+
+    def pass_filtered_events(self, source: Source) -> None:
+        """At a stop, moves the saved position past the events that the pipeline has left out.
+
+        Other parts have handled those, so a stream that continues all parts would repeat them. If this fails, no event
+        is lost.
+        """
+        with suppress(PyMongoError, Fatal, Changed), pymongo.timeout(_LAST_SEARCH_LIMIT):
+            if self._position and (end := source.end_if_quiet(self._position)):
+                self.update({"resumeToken": end})
 
     def record(self, message: str, event: Event | None, skip_to: Document | None) -> None:
         """For `leasewarden checkpoint`. The error blocks the stream while the position stays what it is now."""

@@ -96,7 +96,7 @@ class Run:
     def _follow(self) -> None:
         position = start(self._settings, self._leadership, self._requests, self._checkpoint)
         reader = Reader(self._settings.source, self._requests, position, self._reports.progress)
-        self._saved_at = time.monotonic()
+        self._saved_at, has_stopped = time.monotonic(), False
         try:
             for event in reader:
                 self._requests.check()
@@ -112,11 +112,16 @@ class Run:
                 self._requests.got_on()
                 if time.monotonic() - self._saved_at >= _SAVE_INTERVAL:
                     self._save()
+        except Stopped:
+            has_stopped = True
+            raise
         finally:
             self._checkpoint.abort()
             try:
                 if self._leadership.remaining():
                     self._save()
+                    if has_stopped:
+                        self._checkpoint.pass_filtered_events(self._settings.source)
             except (PyMongoError, Fatal, Changed) as error:
                 _log.warning(
                     "%s could not save its checkpoint, and may repeat events (%s)", self._stream, type(error).__name__
@@ -229,15 +234,16 @@ class Run:
     def _wait_to_retry(self, error: PyMongoError) -> None:
         if not is_passing(error):
             self._fail(Fatal(errors.MONGO, error))
-        if not self._faults:
-            self._first_fault_at = time.monotonic()
         # A leader that finds no server makes way for a replica that may reach one.
         patience = self._settings.checkpoint_in.client.options.server_selection_timeout
-        if isinstance(error, ServerSelectionTimeoutError) and time.monotonic() - self._first_fault_at >= patience:
+        has_lasted = self._faults and time.monotonic() - self._first_fault_at >= patience
+        if isinstance(error, ServerSelectionTimeoutError) and has_lasted:
             self._fail(Fatal(errors.MONGO, error), can_record=False)
         self._back_off(error)
 
     def _back_off(self, error: BaseException) -> None:
+        if not self._faults:
+            self._first_fault_at = time.monotonic()
         self._requests.check()
         _log.warning("%s starts again from its checkpoint: %s", self._stream, describe(error))
         self._reports.set_problem("cannot-follow")

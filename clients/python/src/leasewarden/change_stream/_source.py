@@ -56,6 +56,7 @@ class Source:
         self._pipeline: list[Document] = [
             RawBSONDocument(encode(stage, codec_options=self.codec_options), RAW) for stage in stages
         ]
+        self._has_stages = bool(stages)
         if isinstance(source, Database):
             # This runs before images are looked up, which our collections do not have. The second branch never matches.
             # It keeps the server from turning the first into a filter on the oplog, which is slow if most events pass.
@@ -63,6 +64,16 @@ class Source:
 
     def events(self, requests: Requests, start: Document, size: int = 0) -> "Cursor":
         return self._open(requests, {**start, **self._images}, self._pipeline, size or self._batch_size)
+
+    def end_if_quiet(self, position: Document) -> Document | None:
+        """The current position, if the user's stages have left out every event since `position`."""
+        if not self._has_stages:
+            return None
+        start = {"$changeStream": {**self._kinds, **self._images, "startAfter": position}}
+        cursor: Any = self._target.aggregate([start, *self._pipeline], batchSize=1, **self._command)
+        if cursor._has_next() or not cursor.alive:
+            return None
+        return max(position, dict(cursor._post_batch_resume_token), key=order)
 
     def only(self, requests: Requests, positions: list[Document]) -> "Cursor":
         """Runs the user's stages for these events alone."""
