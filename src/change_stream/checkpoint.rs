@@ -150,7 +150,12 @@ impl Checkpoint {
     /// At a stop, moves the saved position past the events that the pipeline has left out. Other parts have handled those, so a stream
     /// that continues all parts would repeat them. If this fails, no event is lost.
     pub(super) async fn pass_filtered_events(&mut self, source: &Source) {
-        let saved = self.saved.as_ref().and_then(Bson::as_document).cloned().and_then(Position::new);
+        let saved = self
+            .saved
+            .as_ref()
+            .and_then(Bson::as_document)
+            .cloned()
+            .and_then(Position::new);
         let Some(saved) = saved.filter(|_| !source.pipeline.is_empty()) else {
             return;
         };

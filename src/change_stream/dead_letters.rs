@@ -11,13 +11,16 @@ use mongodb::{
 use serde::de::DeserializeOwned;
 
 use super::{
-    checkpoint::own_collection,
+    checkpoint::{CHECKPOINTS, own_collection},
     decode::decode,
     error::{FollowError, HandlerError, WRITE_DEADLINE, summarize, within},
     failure::Failure,
     fault::panicked,
 };
-use crate::support::{telemetry::CHANGE_STREAM, text::shorten};
+use crate::support::{
+    telemetry::CHANGE_STREAM,
+    text::{printable, shorten},
+};
 
 pub(crate) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
 
@@ -132,7 +135,19 @@ impl DeadLetters {
                 .await?;
             }
         }
+        if position.is_empty() && !self.has_checkpoint(stream).await {
+            let (stream, database) = (printable(stream), self.collection.namespace().db);
+            tracing::warn!(target: CHANGE_STREAM, %stream, "found neither dead letters nor a checkpoint of {stream} in the database {database}. Check both names");
+        }
         Ok(left)
+    }
+
+    /// Tells a stream without letters from a misspelt one. False also if the user may not read checkpoints.
+    async fn has_checkpoint(&self, stream: &str) -> bool {
+        let database = self.collection.client().database(&self.collection.namespace().db);
+        let checkpoints = own_collection(&database, CHECKPOINTS);
+        let found = within(WRITE_DEADLINE, checkpoints.find_one(doc! { "_id": stream })).await;
+        matches!(found, Ok(Some(_)))
     }
 
     /// One query for each letter, because a cursor would expire under a slow handler.

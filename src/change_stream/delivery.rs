@@ -324,7 +324,9 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             _ if leadership.is_stop_requested() => Ok(Decision::Retry(Duration::ZERO)),
             _ if is_transient => Ok(Decision::Retry(self.streak.next_backoff())),
             Some(hook) => match hook.call(failure).await {
-                Err(error) if has_label(&*error, OVERLOADED) => Ok(Decision::Retry(self.streak.next_backoff())),
+                Err(error) if has_label(&*error, OVERLOADED) => {
+                    Ok(Decision::Retry(self.streak.next_backoff()))
+                }
                 decision => decision,
             },
             None => Ok({ failure }.retry_or_stop()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use mongodb::{
     Collection, Database,
+    action::Action,
     bson::{Bson, Document, RawBsonRef, RawDocument, Timestamp, doc, serialize_to_document},
     error::{Error, ErrorKind},
     options::{AggregateOptions, ChangeStreamOptions, ReadConcern},
@@ -21,9 +22,12 @@ use super::{
     event::Event,
     position::Position,
 };
-use crate::stores::mongodb::{
-    error::code,
-    record::{LOCKS, TOKENS},
+use crate::{
+    stores::mongodb::{
+        error::code,
+        record::{LOCKS, TOKENS},
+    },
+    support::text::printable,
 };
 
 const OWN_COLLECTIONS: [&str; 4] = [CHECKPOINTS, DEAD_LETTERS, TOKENS, LOCKS];
@@ -102,6 +106,40 @@ fn confine_expressions(filter: &mut Document, bounds: &Document) {
 }
 
 impl Source {
+    /// Such as `shop.orders`, or `the database shop`.
+    pub(super) fn name(&self) -> String {
+        printable(&match &self.collection {
+            Some(collection) => collection.namespace().to_string(),
+            None => format!("the database {}", self.database.name()),
+        })
+    }
+
+    /// Whether the server says that the source does not exist. It opens a stream for any name, also a misspelt one.
+    pub(super) async fn is_missing(&self, deadline: Duration) -> Result<bool, FollowError> {
+        let (name, inherited) = match &self.collection {
+            Some(collection) => (doc! { "$eq": collection.name() }, collection.selection_criteria()),
+            None => (
+                doc! { "$nin": OWN_COLLECTIONS.as_slice() },
+                self.database.selection_criteria(),
+            ),
+        };
+        // With these two options, the command needs no permission of its own.
+        let list = doc! { "listCollections": 1, "filter": { "name": name }, "nameOnly": true, "authorizedCollections": true };
+        let server = self.options.selection_criteria.as_ref().or(inherited).cloned();
+        let list = self
+            .database
+            .run_command(list)
+            .optional(server, |list, server| list.selection_criteria(server));
+        let reply = match within(deadline, list).await {
+            Err(FollowError::Mongo(error)) if code(&error).is_some() => return Ok(false),
+            reply => reply?,
+        };
+        let found = reply
+            .get_document("cursor")
+            .and_then(|cursor| cursor.get_array("firstBatch"));
+        Ok(found.is_ok_and(Vec::is_empty))
+    }
+
     /// The current position, or else the starting point of the options if `as_configured`.
     pub(super) async fn first_position(
         &self,
@@ -138,7 +176,9 @@ impl Source {
         deadline: Duration,
     ) -> Result<Option<Position>, FollowError> {
         let (span, options) = (Some(Span::After(position)), self.aggregate_options(Some(1), None));
-        let mut cursor = self.open(self.spec()?, span, self.pipeline.clone(), options, deadline).await?;
+        let mut cursor = self
+            .open(self.spec()?, span, self.pipeline.clone(), options, deadline)
+            .await?;
         let batch = cursor.next(deadline).await?;
         let is_quiet = batch.events()?.is_empty() && !batch.is_last();
         Ok(Some(batch.end()?).filter(|end| is_quiet && end.is_after(position)))

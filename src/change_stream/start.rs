@@ -12,7 +12,10 @@ use super::{
     follower::Settings,
     position::Position,
 };
-use crate::{Leadership, support::{telemetry::CHANGE_STREAM, text::printable}};
+use crate::{
+    Leadership,
+    support::{telemetry::CHANGE_STREAM, text::printable},
+};
 
 /// Returns the position after which events are due, or `None` if the work should stop. `stored` is the checkpoint's document.
 pub(super) async fn start(
@@ -23,6 +26,13 @@ pub(super) async fn start(
     deadline: Duration,
 ) -> Result<Option<Position>, FollowError> {
     let stream = leadership.stream();
+    let source = settings.source.name();
+    if settings.source.is_missing(deadline).await? {
+        tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} follows {source}, which does not exist yet. Check the name and the URL");
+    } else {
+        tracing::info!(target: CHANGE_STREAM, %stream, "{stream} follows {source}");
+    }
+
     let rebuild = stored.get_document("rebuild").ok();
     let planned = rebuild.map(position_in).transpose()?.flatten();
     // A rebuild also replaces a position that is not valid.
@@ -129,7 +139,9 @@ async fn oldest_position(
     }
     let (mut positions, mut unusable) = (Vec::new(), Vec::new());
     for stream in streams {
-        let stored = found.iter().find(|stored| stored.get_str("_id").is_ok_and(|id| id == stream));
+        let stored = found
+            .iter()
+            .find(|stored| stored.get_str("_id").is_ok_and(|id| id == stream));
         match stored.map_or(Err("no checkpoint"), |stored| usable_position(stored, here)) {
             Ok(position) => positions.push(position),
             Err(reason) => unusable.push(format!("{stream} ({reason})")),

@@ -20,7 +20,7 @@ from ._events import LENIENT, Document, Event
 from ._requests import DEADLINE, Requests
 from ._source import Source
 
-_NAME = "_leasewarden_checkpoints"
+CHECKPOINTS = "_leasewarden_checkpoints"
 # A claim that waits for this long is taken to be blocked by a transaction.
 _CLAIM_LIMITS = (2, 4, 8)
 # The longest time by which `pass_filtered_events` delays a hand-over.
@@ -38,7 +38,7 @@ def own_collection(database: Database[Any], name: str) -> Collection[Any]:
 
 class Checkpoint:
     def __init__(self, database: Database[Any], leadership: Leadership, requests: Requests) -> None:
-        self._collection, self._requests = own_collection(database, _NAME), requests
+        self._collection, self._requests = own_collection(database, CHECKPOINTS), requests
         self._stream, self._token = leadership.stream, Int64(leadership.token)
         self.session: ClientSession = database.client.start_session()
         self._fence: Document | None = None
@@ -80,7 +80,7 @@ class Checkpoint:
         database = self._collection.database
         try:
             reply = self._requests.send(
-                lambda: database.command("listCollections", filter={"name": _NAME}, codec_options=LENIENT)
+                lambda: database.command("listCollections", filter={"name": CHECKPOINTS}, codec_options=LENIENT)
             )
         except OperationFailure as error:
             if error.code != _UNAUTHORIZED:

@@ -2,14 +2,16 @@
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any
 
 import pymongo
 from bson import decode
 from pymongo.database import Database
+from pymongo.errors import PyMongoError
 
-from ._checkpoint import own_collection
+from ._checkpoint import CHECKPOINTS, own_collection
 from ._errors import check_function, check_result, describe, failure_of
 from ._events import RAW, Document, Event, order
 from ._failures import Failure
@@ -64,13 +66,24 @@ class DeadLetters:
         To replay invalid text or extreme dates, use a client with `unicode_decode_error_handler="replace"` and
         `datetime_conversion="DATETIME_AUTO"`.
         """
+        if not isinstance(stream, str):
+            raise TypeError(f"the stream must be a string, but is {stream!r}")
         check_function("the handler", handler)
         position, left = "", 0
         while letter := self._next(stream, position):
             position = letter["_id"]["position"]
             if not (letter["complete"] and self._replay(letter, stream, position, handler)):
                 left += 1
+        if not position and not self._has_checkpoint(stream):
+            text = "found neither dead letters nor a checkpoint of %s in the database %s. Check both names"
+            _log.warning(text, stream, self._letters.database.name)
         return left
+
+    def _has_checkpoint(self, stream: str) -> bool:
+        """Tells a stream without letters from a misspelt one. False also if the user may not read checkpoints."""
+        with suppress(PyMongoError), pymongo.timeout(DEADLINE):
+            return own_collection(self._letters.database, CHECKPOINTS).find_one({"_id": stream}) is not None
+        return False
 
     def _next(self, stream: str, position: str) -> Document | None:
         # A cursor would time out under a slow handler.

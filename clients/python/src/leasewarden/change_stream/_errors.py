@@ -169,9 +169,10 @@ def shorten(text: str) -> str:
 
 
 def check_function(name: str, function: object) -> None:
-    """Nobody would await a coroutine, so each event would count as handled."""
-    if not callable(function) or inspect.iscoroutinefunction(function):
-        raise TypeError(f"{name} must be a function that is not async, but is {function!r}")
+    """Nobody would await a coroutine or iterate over a generator, so each event would count as handled."""
+    lazy = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+    if not callable(function) or any(is_kind(function) for is_kind in lazy):
+        raise TypeError(f"{name} must be a function that is not async and has no yield, but is {function!r}")
 
 
 def check_result(result: object) -> None:

@@ -14,7 +14,7 @@ from pymongo.database import Database
 from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
 
-from ._events import RAW, Document, Event, cluster_time, order
+from ._events import LENIENT, RAW, Document, Event, cluster_time, order
 from ._requests import Requests
 
 _OWN_COLLECTIONS = ["_leasewarden_checkpoints", "_leasewarden_dead_letters", "_leasewarden_tokens", "_fw_locks"]
@@ -61,6 +61,25 @@ class Source:
             # This runs before images are looked up, which our collections do not have. The second branch never matches.
             # It keeps the server from turning the first into a filter on the oplog, which is slow if most events pass.
             self._pipeline.insert(0, {"$match": {"$or": [{"ns.coll": {"$nin": _OWN_COLLECTIONS}}, {"_id": 0}]}})
+
+    def __str__(self) -> str:
+        """Such as `shop.orders`, or `the database shop`."""
+        return self._target.full_name if isinstance(self._target, Collection) else f"the database {self._target.name}"
+
+    def is_missing(self, requests: Requests) -> bool:
+        """Whether the server says that the source does not exist. It opens a stream for any name, also a wrong one."""
+        target = self._target
+        database = target.database if isinstance(target, Collection) else target
+        name = {"$eq": target.name} if isinstance(target, Collection) else {"$nin": _OWN_COLLECTIONS}
+        # With these two options, the command needs no permission of its own.
+        command = {"listCollections": 1, "filter": {"name": name}, "nameOnly": True, "authorizedCollections": True}
+        try:
+            reply = requests.send(
+                lambda: database.command(command, read_preference=target.read_preference, codec_options=LENIENT)
+            )
+        except OperationFailure:
+            return False
+        return not reply["cursor"]["firstBatch"]
 
     def events(self, requests: Requests, start: Document, size: int = 0) -> "Cursor":
         return self._open(requests, {**start, **self._images}, self._pipeline, size or self._batch_size)

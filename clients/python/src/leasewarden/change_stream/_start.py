@@ -16,6 +16,11 @@ def start(settings: Settings, leadership: Leadership, requests: Requests, checkp
     """Claims the checkpoint, and returns the position after which to read."""
     source, rebuild = settings.source, settings.rebuild
     stream, stored, origin = leadership.stream, checkpoint.claim(), checkpoint.origin()
+    if source.is_missing(requests):
+        _log.warning("%s follows %s, which does not exist yet. Check the name and the URL", stream, source)
+    else:
+        _log.info("%s follows %s", stream, source)
+
     pending: Document | None = stored.get("rebuild")
     saved: Document | None = stored.get("resumeToken")
     planned: Document | None = (pending or {}).get("resumeToken")
