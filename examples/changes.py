@@ -12,11 +12,11 @@ from pymongo import MongoClient
 
 logging.basicConfig(level=logging.INFO, format="%(message)s")
 shop = MongoClient[Any](os.environ["MONGODB_URL"]).get_default_database()
-follower = Follower(shop.orders)
+follower = Follower(shop.orders, full_document="updateLookup")
 
 
 def show(event: dict[str, Any]) -> None:
-    print(event["operationType"], event.get("documentKey"), flush=True)
+    print(event["operationType"], event.get("fullDocument") or event.get("documentKey"), flush=True)
 
 
 shutdown = Event()

@@ -3,7 +3,11 @@
 use leasewarden::{
     DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership,
     change_stream::{FollowError, Follower},
-    mongodb::{Client, Database, bson::Document},
+    mongodb::{
+        Client, Database,
+        bson::Document,
+        options::{ChangeStreamOptions, FullDocumentType},
+    },
     stores::MongoLockService,
 };
 
@@ -19,10 +23,12 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn follow(shop: Database, leadership: Leadership) -> Result<(), FollowError> {
+    let options = ChangeStreamOptions::builder().full_document(Some(FullDocumentType::UpdateLookup));
     Follower::collection(&shop.collection::<Document>("orders"))
+        .options(options.build())
         .run_each(&leadership, async move |event| {
-            let key = event.document_key.unwrap_or_default();
-            println!("{:?} {key}", event.operation_type);
+            let order = event.full_document.or(event.document_key).unwrap_or_default();
+            println!("{:?} {order}", event.operation_type);
             Ok(())
         })
         .await

@@ -1,42 +1,60 @@
-//! Follows a collection in `PARTS` parts, which spread over the replicas. `docs/scale-out.md` shows this code.
+//! Follows a collection in `PARTS` parts, which spread over the replicas. `docs/change-stream-parts.md` shows this code.
 
 use std::env;
 
 use anyhow::Context;
 use leasewarden::{
-    DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership, LeaseLockService,
+    DeploymentMode, LeaderElectionCoordinator, LeaderElector, Leadership,
     change_stream::{FollowError, Follower},
     mongodb::{
-        Client, Database,
+        Client,
         bson::{Document, doc},
+        options::{ChangeStreamOptions, FullDocumentType},
     },
+    stores::MongoLockService,
 };
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_ansi(false).init();
+    let url = env::var("MONGODB_URL").context("set MONGODB_URL")?;
+    let shop = Client::with_uri_str(&url).await?.database("shop");
     let parts = env::var("PARTS").context("set PARTS")?.parse()?;
-    let client = Client::with_uri_str(env::var("MONGODB_URL").context("set MONGODB_URL")?).await?;
-    let shop = client.default_database().context("the URL names no database")?;
+    let old_streams = match env::var("OLD_PARTS") {
+        Ok(old_parts) => streams(old_parts.parse()?),
+        Err(_) => vec!["changes".to_owned()],
+    };
+    let options = ChangeStreamOptions::builder().full_document(Some(FullDocumentType::UpdateLookup));
+    let follower = Follower::collection(&shop.collection::<Document>("orders"))
+        .options(options.build())
+        .continues(old_streams);
 
-    let elector = LeaderElector::new(LeaseLockService::connect().await?);
+    let elector = LeaderElector::new(MongoLockService::new(&url)?);
     let coordinator = LeaderElectionCoordinator::new(elector).spread();
-    for part in 0..parts {
-        let stream = format!("orders-{part}-of-{parts}");
-        let shop = shop.clone();
-        let work = move |leadership| follow(shop.clone(), part, parts, leadership);
+    for (part, stream) in (0..).zip(streams(parts)) {
+        let follower = follower.clone().pipeline([only(part, parts)]);
+        let work = move |leadership| follow(follower.clone(), part, leadership);
         coordinator.register_fallible(stream, DeploymentMode::SingleLeader, work)?;
     }
     Ok(coordinator.run_until_shutdown().await?)
 }
 
-async fn follow(shop: Database, part: u32, parts: u32, leadership: Leadership) -> Result<(), FollowError> {
+fn streams(parts: u32) -> Vec<String> {
+    (0..parts)
+        .map(|part| format!("orders-{part}-of-{parts}"))
+        .collect()
+}
+
+fn only(part: u32, parts: u32) -> Document {
     // The rest of `documentKey` is the shard key, which can change.
     let hash = doc! { "$toHashedIndexKey": "$documentKey._id" };
     // Without `$abs`, no part would match a negative remainder.
     let remainder = doc! { "$abs": { "$mod": [hash, parts] } };
-    Follower::collection(&shop.collection::<Document>("orders"))
-        .pipeline([doc! { "$match": { "$expr": { "$eq": [remainder, part] } } }])
+    doc! { "$match": { "$expr": { "$eq": [remainder, part] } } }
+}
+
+async fn follow(follower: Follower, part: u32, leadership: Leadership) -> Result<(), FollowError> {
+    follower
         .run_each(&leadership, async move |event| {
             let order = event.full_document.or(event.document_key).unwrap_or_default();
             println!("part {part}: {:?} {order}", event.operation_type);

@@ -26,8 +26,8 @@ pub(crate) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 
 /// A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
 pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest time by which [`Checkpoint::pass_filtered_events`] delays a hand-over.
-const LAST_SEARCH_LIMIT: Duration = Duration::from_secs(1);
+/// The longest time by which [`Checkpoint::pass_filtered_events`] delays a hand-over. The next leader would have to do the same search.
+const LAST_SEARCH_LIMIT: Duration = Duration::from_secs(5);
 /// A claim that waits for this long is taken to be blocked by a transaction.
 const CLAIM_LIMIT: Duration = Duration::from_secs(2);
 const PRIMARY: SelectionCriteria = SelectionCriteria::ReadPreference(ReadPreference::Primary);

@@ -37,6 +37,10 @@ async fn the_guides_first_program_resumes_after_a_handover_in_mongodb() {
     second.signal(Signal::CONT);
     shows(&second, "changes resumes").await;
     assert_eq!(second.prints("Insert").await, r#"{ "_id": 2 }"#);
+    let orders = shop.collection("orders");
+    let update = orders.update_one(doc! { "_id": 2 }, doc! { "$set": { "paid": true } });
+    update.await.unwrap();
+    assert_eq!(second.prints("Update").await, r#"{ "_id": 2, "paid": true }"#);
 }
 
 #[tokio::test]

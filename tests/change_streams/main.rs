@@ -37,12 +37,15 @@ mod long {
 fn the_guides_show_the_tested_programs() {
     let rust = include_str!("../../docs/change-streams.md");
     let python = include_str!("../../docs/change-streams-python.md");
+    let parts = include_str!("../../docs/change-stream-parts.md");
     let shows =
         |guide: &str, code: &str| assert!(guide.contains(code), "the guide does not show this:\n{code}");
     for (guide, program) in [
         (rust, include_str!("../../examples/changes.rs")),
         (python, include_str!("../../examples/changes.py")),
         (python, include_str!("../../examples/follow.py")),
+        (parts, include_str!("../../examples/parts.rs")),
+        (parts, include_str!("../../examples/parts.py")),
     ] {
         let (_comment, code) = program.split_once("\n\n").unwrap();
         shows(guide, code);

@@ -1,10 +1,8 @@
-//! "A change stream in parts" in `docs/scale-out.md`, with its program.
+//! The Rust program of `docs/change-stream-parts.md`. `tests/interop` changes the number of parts, in both languages.
 
-use std::{collections::BTreeSet, fs};
+use std::fs;
 
-use leasewarden_harness::{
-    Mongo, Namespace, Process, Signal, built, command, eventually_within, output_within,
-};
+use leasewarden_harness::{Mongo, Process, Signal, built, command, eventually_within, leasewarden, output};
 use mongodb::{
     Collection,
     bson::{Document, doc},
@@ -25,7 +23,6 @@ struct Order {
 
 struct Scene {
     shop: Shop,
-    namespace: Namespace,
     /// All replicas append to this file, so it has the order in which they have handled the events.
     log: NamedTempFile,
     versions: u32,
@@ -35,11 +32,8 @@ struct Scene {
 impl Scene {
     async fn new() -> Self {
         let mongo = replica_set(&[]).await;
-        let mut namespace = Namespace::new("parts").await;
-        namespace.put_into_kubeconfig();
         Self {
             shop: Shop::new(&mongo, "shop").await,
-            namespace,
             log: tempfile::Builder::new().append(true).tempfile().unwrap(),
             versions: 0,
             _mongo: mongo,
@@ -50,7 +44,6 @@ impl Scene {
     async fn start(&self, name: &str, parts: u64) -> Process {
         let replica = Process::start_uncaptured(
             command(built("examples/parts"))
-                .env("KUBECONFIG", &self.namespace.kubeconfig)
                 .env("MONGODB_URL", &self.shop.url)
                 .env("POD_NAME", name)
                 .env("PARTS", parts.to_string())
@@ -105,7 +98,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn on_leases_parts_get_each_event_of_mongodb_once_and_in_order_across_handovers() {
+async fn parts_get_each_event_of_mongodb_once_and_in_order_across_handovers() {
     let mut scene = Scene::new().await;
     let mut first = scene.start("first", 4).await;
     scene.write().await;
@@ -114,13 +107,8 @@ async fn on_leases_parts_get_each_event_of_mongodb_once_and_in_order_across_hand
     eventually_within(PATIENCE, "a part spreads to the new replica", async || {
         scene.write().await;
         scene.handled().await;
-        for part in 0..4 {
-            let lease = scene.namespace.lease(&format!("orders-{part}-of-4")).await;
-            if lease["spec"]["holderIdentity"].to_string().contains("second") {
-                return true;
-            }
-        }
-        false
+        let status = output(&mut leasewarden(&["status", "--store", &scene.shop.url])).await;
+        status.stdout.contains("second_")
     })
     .await;
     scene.write().await;
@@ -142,54 +130,4 @@ async fn on_leases_parts_get_each_event_of_mongodb_once_and_in_order_across_hand
         )
         .await;
     assert_eq!(scene.log().matches(": Drop ").count(), 1);
-}
-
-#[tokio::test]
-async fn on_leases_new_parts_that_begin_at_the_oldest_checkpoint_miss_no_event_of_mongodb() {
-    let mut scene = Scene::new().await;
-    let mut old = scene.start("old", 4).await;
-    scene.write().await;
-    scene.handled().await;
-    // One part falls behind, so that the checkpoint of any other would lose events.
-    let pause = ["pause", "orders-2-of-4", "--reason=test", "--timeout=4m"];
-    output_within(PATIENCE, &mut scene.namespace.command(&pause))
-        .await
-        .success();
-    scene.write().await;
-    scene.write().await;
-    eventually_within(PATIENCE, "another part is ahead", async || {
-        scene.log().contains(r#""version": 2"#)
-    })
-    .await;
-    assert!(old.ends_after(Signal::TERM).await.success());
-    scene.write().await;
-
-    // The steps of the guide's script for mongosh.
-    let checkpoints = scene.checkpoints();
-    let old = doc! { "_id": { "$regex": r"^orders-\d+-of-4$" } };
-    let oldest = checkpoints
-        .find_one(old.clone())
-        .sort(doc! { "resumeToken._data": 1 });
-    let oldest = oldest.await.unwrap().unwrap();
-    let new = (0..6).map(|part| {
-        doc! { "_id": format!("orders-{part}-of-6"), "token": 0, "resumeToken": oldest.get("resumeToken"), "origin": oldest.get("origin") }
-    });
-    checkpoints.insert_many(new).await.unwrap();
-    checkpoints.delete_many(old).await.unwrap();
-
-    let _new = scene.start("new", 6).await;
-    for versions in scene.handled().await {
-        assert_eq!(
-            BTreeSet::from_iter(versions),
-            BTreeSet::from_iter(0..scene.versions)
-        );
-    }
-}
-
-#[test]
-fn the_guide_shows_the_tested_program() {
-    let (_comment, code) = include_str!("../../../examples/parts.rs")
-        .split_once("\n\n")
-        .unwrap();
-    assert!(include_str!("../../../docs/scale-out.md").contains(code));
 }

@@ -88,6 +88,7 @@ def main() -> str:
         shop if settings.get("database") else shop.orders,
         settings.get("pipeline", ()),
         checkpoint_in=home if "checkpoint_url" in settings else None,
+        continues=settings.get("continues", ()),
         on_failure=decide if "hook" in settings else None,
         dead_letters=DeadLetters(home) if settings.get("dead_letters") else None,
         rebuild=rebuild if "rebuild" in settings else None,

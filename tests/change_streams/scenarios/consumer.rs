@@ -50,6 +50,7 @@ pub(super) struct Settings {
     /// Follow the database instead of its collection `orders`.
     database: bool,
     pipeline: Vec<Document>,
+    continues: Vec<String>,
     /// The starting point, as Unix time.
     since: Option<u32>,
     full_document: Option<FullDocumentType>,
@@ -212,6 +213,7 @@ impl Consumer {
             .full_document_before_change(settings.full_document_before_change.clone());
         let mut follower = follower
             .pipeline(settings.pipeline.clone())
+            .continues(&settings.continues)
             .options(options.build());
         if settings.checkpoint_url.is_some() {
             follower = follower.checkpoint_in(&self.home);

@@ -4,7 +4,10 @@
 //! To run only some rows, set `LEASEWARDEN_TEST_ROWS` to a part of their names.
 
 mod consumer;
+mod continuing;
 mod failures;
+mod names;
+mod overload;
 mod positions;
 mod proxy;
 mod reading;
@@ -18,7 +21,10 @@ use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
 pub(crate) use self::scene::Language;
 use self::{
     Variant::{Plain, Swapped, Transactions},
+    continuing::*,
     failures::*,
+    names::*,
+    overload::*,
     positions::*,
     reading::*,
     scene::{Scene, Servers},
@@ -58,6 +64,8 @@ const TABLE: &[Row] = table! {
     a_handler_that_fails_now_and_then_keeps_its_lock: Plain, Transactions;
     transient_errors_behind_an_index_build_cost_no_event: Transactions;
     transient_errors_as_text_cost_no_event: Transactions;
+    an_overload_costs_no_event_and_no_attempt: Plain, Transactions;
+    an_overload_in_a_hook_is_retried: Plain;
     a_lost_position_is_rebuilt_only_on_request: Plain;
     the_copy_of_a_quiet_database_is_refused: Plain;
     the_copy_of_a_busy_database_is_refused: Transactions;
@@ -87,6 +95,12 @@ const TABLE: &[Row] = table! {
     a_dead_letter_holds_invalid_text: Plain;
     a_starting_point_applies_only_without_a_position: Plain;
     a_new_leader_logs_where_it_resumes: Plain;
+    a_new_stream_continues_at_the_oldest_position: Plain, Transactions;
+    streams_that_cannot_be_continued_are_named: Plain;
+    without_any_checkpoint_to_continue_it_warns_and_rebuilds: Plain;
+    a_stop_passes_only_the_events_that_the_pipeline_leaves_out: Plain, Transactions;
+    a_missing_source_is_a_warning: Plain;
+    a_replay_for_an_unknown_stream_is_a_warning: Plain;
     a_view_is_an_error: Plain;
     only_the_first_start_rebuilds: Transactions;
     a_killed_rebuild_is_repeated_at_the_same_position: Plain, Swapped;

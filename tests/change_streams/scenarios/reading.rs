@@ -18,13 +18,15 @@ fn only_paid() -> Value {
 
 pub(super) async fn it_goes_on_if_the_last_event_no_longer_passes(scene: Scene<'_>) {
     scene.shop.insert([1]).await;
-    let consumer = scene.start(&only_paid()).await;
+    scene.save_now().await;
     scene.set(1, doc! { "status": "paid" }).await;
+    scene.insert([doc! { "_id": 2, "status": "paid" }]).await;
+    // After a clean stop, the position would be past the event.
+    let until_2 = with(&only_paid(), json!({"refuse": 2, "hook": ["stop"]}));
+    scene.start(&until_2).await.fails("refused").await;
     scene.handled([1]).await;
-    consumer.stop().await;
 
     scene.set(1, doc! { "status": "shipped" }).await;
-    scene.insert([doc! { "_id": 2, "status": "paid" }]).await;
     let _next = scene.start(&only_paid()).await;
     scene.handled([1, 2]).await;
 }

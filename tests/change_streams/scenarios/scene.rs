@@ -177,9 +177,13 @@ impl<'a> Scene<'a> {
 
     /// Saves the current position. The first consumer then gets all later events in one batch.
     pub(super) async fn save_now(&self) {
+        self.save(self.now().await).await;
+    }
+
+    /// The current position.
+    pub(super) async fn now(&self) -> Document {
         let events = self.orders.watch().batch_size(0).await.unwrap();
-        self.save(serialize_to_document(&events.resume_token()).unwrap())
-            .await;
+        serialize_to_document(&events.resume_token()).unwrap()
     }
 
     pub(super) async fn insert(&self, orders: impl IntoIterator<Item = Document>) {
@@ -246,9 +250,9 @@ impl Consumer {
         self.ends_with(1, text).await
     }
 
-    /// Waits until a replay has ended with this many letters left.
-    pub(super) async fn leaves(self, letters: u64) {
-        self.ends_with(0, &format!("{letters} left")).await;
+    /// Waits until a replay has ended with this many letters left, and returns the log.
+    pub(super) async fn leaves(self, letters: u64) -> String {
+        self.ends_with(0, &format!("{letters} left")).await
     }
 
     async fn ends_with(mut self, code: i32, text: &str) -> String {

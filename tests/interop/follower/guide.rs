@@ -81,6 +81,10 @@ async fn the_first_python_program_resumes_after_a_handover_in_mongodb() {
     let mut second = Process::start(&mut program);
     second.logs("changes resumes").await;
     assert_eq!(second.line().await, "insert {'_id': 2}");
+    let orders = desk.shop.collection("orders");
+    let update = orders.update_one(doc! { "_id": 2 }, doc! { "$set": { "paid": true } });
+    update.await.unwrap();
+    assert_eq!(second.line().await, "update {'_id': 2, 'paid': True}");
 }
 
 pub(super) async fn its_programs_work_as_printed(mongo: &Mongo) {

@@ -3,6 +3,7 @@
 #[path = "../../change_streams/faults.rs"]
 mod faults;
 mod guide;
+mod parts;
 #[path = "../../change_streams/replicas.rs"]
 #[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
 mod replicas;

@@ -23,8 +23,8 @@ from ._source import Source
 CHECKPOINTS = "_leasewarden_checkpoints"
 # A claim that waits for this long is taken to be blocked by a transaction.
 _CLAIM_LIMITS = (2, 4, 8)
-# The longest time by which `pass_filtered_events` delays a hand-over.
-_LAST_SEARCH_LIMIT = 1
+# The longest time by which `pass_filtered_events` delays a hand-over. The next leader would do the same search.
+_LAST_SEARCH_LIMIT = 5
 _UNAUTHORIZED = 13
 _MAJORITY = WriteConcern("majority")
 

@@ -1,0 +1,44 @@
+"""Follows a collection in `PARTS` parts, each in a thread. `docs/change-stream-parts.md` shows this code."""
+
+import logging
+import os
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+from typing import Any
+
+from leasewarden import lead_until_shutdown
+from leasewarden.change_stream import Follower
+from pymongo import MongoClient
+
+
+def streams(parts: int) -> list[str]:
+    return [f"orders-{part}-of-{parts}" for part in range(parts)]
+
+
+logging.basicConfig(level=logging.INFO, format="%(message)s")
+shop = MongoClient[Any](os.environ["MONGODB_URL"]).get_default_database()
+parts = int(os.environ["PARTS"])
+old_streams = streams(int(os.environ["OLD_PARTS"])) if "OLD_PARTS" in os.environ else ["changes"]
+
+
+def follow(part: int, stream: str) -> None:
+    def show(event: dict[str, Any]) -> None:
+        order = event.get("fullDocument") or event.get("documentKey")
+        logging.info("part %d: %s %s", part, event["operationType"], order)
+
+    # Only `_id` is hashed, because a shard key can change. Without `$abs`, no part would match a negative remainder.
+    remainder = {"$abs": {"$mod": [{"$toHashedIndexKey": "$documentKey._id"}, parts]}}
+    only = {"$match": {"$expr": {"$eq": [remainder, part]}}}
+    try:
+        follower = Follower(shop.orders, [only], continues=old_streams, full_document="updateLookup")
+        lead_until_shutdown(stream, lambda leadership: follower.run(leadership, show), restart=True, shutdown=shutdown)
+    finally:
+        shutdown.set()  # end the program, so that it never runs without one of its parts
+
+
+shutdown = Event()
+signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
+signal.signal(signal.SIGINT, lambda *_: shutdown.set())
+with ThreadPoolExecutor(parts) as threads:
+    list(threads.map(follow, range(parts), streams(parts)))
