@@ -3,10 +3,11 @@
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from contextvars import copy_context
+from functools import partial
 from threading import Event
 from typing import Any
 from unittest.mock import patch
@@ -214,22 +215,61 @@ def a_decorated_function_never_runs_unlocked_in_silence(stream: str) -> None:
     async def async_generator() -> AsyncIterator[None]:
         yield
 
+    class Handler:
+        async def __call__(self) -> None:
+            pass
+
     cases: list[tuple[Any, object, str]] = [
-        (lock, generator, "Take the lock inside it"),
-        (lock, async_generator, "Take the lock inside it"),
-        (lock, contextmanager(generator), "Take the lock inside it"),
-        (lock, classmethod(print), "directly above"),
-        (lock, asyncio.sleep, "@aio.lock"),
-        (lock, lambda: asyncio.sleep(0), "@aio.lock"),
         (aio.lock, async_generator, "Take the lock inside it"),
+        (aio.lead, async_generator, "Take the lock inside it"),
         (aio.lock, pass_through, "use `leasewarden.lock`"),
     ]
+    for plain in lock, lead:
+        cases += [
+            (plain, generator, "Take the lock inside it"),
+            (plain, async_generator, "Take the lock inside it"),
+            (plain, partial(generator), "Take the lock inside it"),
+            (plain, contextmanager(generator), "Take the lock inside it"),
+            (plain, classmethod(print), "directly above"),
+            (plain, asyncio.sleep, f"@aio.{plain.__name__}"),
+            (plain, partial(asyncio.sleep, 0), f"@aio.{plain.__name__}"),
+            (plain, Handler(), f"@aio.{plain.__name__}"),
+            (plain, lambda: asyncio.sleep(0), f"@aio.{plain.__name__}"),
+        ]
     for take, function, advice in cases:
         with raises(TypeError, advice):
             take(stream)(function)()
     lock(stream)(lambda: generator())()
     logged("does not cover the generator")
     logged("does not compete", 0)
+
+
+@promise
+async def lead_decorates_a_plain_function_that_returns_a_coroutine(stream: str) -> None:
+    @aio.lead(stream)
+    def later(number: int) -> Awaitable[int]:
+        return asyncio.sleep(0, number)
+
+    assert [await later(1), await later(2)] == [1, 2]
+    logged("Unless it returns a coroutine")
+    has_outcomes(stream, "finished", "finished")
+
+
+@promise
+async def only_a_result_that_has_yet_to_run_gets_a_warning(stream: str) -> None:
+    @aio.lock(stream)
+    async def returns(result: object) -> object:
+        return result
+
+    future = asyncio.get_running_loop().create_future()
+    future.set_result(None)
+    await returns(future)
+    logged("does not cover", 0)
+    coroutine = asyncio.sleep(600)
+    await returns(coroutine)
+    logged("does not cover the coroutine")
+    await returns(asyncio.create_task(coroutine))
+    logged("does not cover the future")
 
 
 @promise

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import sys
+from concurrent.futures import Future
 from datetime import timedelta
 from threading import Event
 
@@ -27,6 +28,10 @@ async def coroutine(leadership):
 
 def generator(leadership):
     yield
+
+
+async def returns(result):
+    return result
 
 
 async def enter(manager):
@@ -62,7 +67,7 @@ for line in sys.stdin:
     said.clear()
     stop = Event()
     try:
-        result = eval(line, {**vars(leasewarden), **globals(), "aio": aio, "timedelta": timedelta})
+        result = eval(line, {**vars(leasewarden), **globals(), "aio": aio, "timedelta": timedelta, "Future": Future})
         if asyncio.iscoroutine(result):
             asyncio.run(result)
     except Exception as error:

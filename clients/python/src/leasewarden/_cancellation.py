@@ -11,11 +11,11 @@ from typing import Any
 
 
 @types.coroutine
-def insistently(work: Awaitable[object], lost: asyncio.Event) -> Generator[Any, None, None]:
+def insistently(work: Awaitable[object], lost: asyncio.Event) -> Generator[Any, None, object]:
     """Awaits the work. If `wait_for` drops a cancellation after the loss, this cancels what the work awaits next."""
 
-    async def run() -> None:
-        await work
+    async def run() -> object:
+        return await work
 
     steps = run()
     try:
@@ -33,8 +33,8 @@ def insistently(work: Awaitable[object], lost: asyncio.Event) -> Generator[Any, 
                     awaited.cancel()
                 # The event loop has not run since the work began to wait, so no result can be ready.
                 awaited = steps.throw(asyncio.CancelledError())
-    except StopIteration:
-        return
+    except StopIteration as end:
+        return end.value
 
 
 def _was_dropped(error: BaseException | None) -> bool:

@@ -4,14 +4,14 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from threading import Event, current_thread
 
 from ._campaign import QUIET_WAIT, Campaign
 from ._endings import disguised
 from ._lock_objects import Lock
 from ._nesting import is_nested, note_hold, refuse_nesting
-from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._options import Options, Seconds, check_work, must_enter, warn_if_unfinished, warn_once
 from ._turns import Run, Turns
 
 _IS_ASYNC = "work is an async function, which would never run here. Use the function of this name in `leasewarden.aio`"
@@ -73,7 +73,7 @@ def lead(
     min_hold: Seconds = 0,
     shutdown: Event | None = None,
     url: str | None = None,
-) -> AbstractContextManager[Leadership]:
+) -> Lock[Leadership]:
     """Waits until this process leads the stream. The end of the `with` block releases the lock.
 
     An exception in the block is reported as a failure, with its type only. The report waits at most 2 seconds for
@@ -82,9 +82,10 @@ def lead(
     With `wait`, this raises a `LockError` with the code "held" if another instance leads for longer. 0 tries once.
     With `min_hold`, the lock stays held for at least that long, even if the block ends sooner.
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop.
+    As a decorator, this takes a plain function.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
-    return must_enter(_lead(options, shutdown), options, "with")
+    return must_enter(Lock(options, lambda: _lead(options, shutdown)), options, "with")
 
 
 def lock(
@@ -100,7 +101,7 @@ def lock(
 
     If the lock was lost or the work was asked to stop, the end of the block raises a `LockError` with the code
     "interrupted". With any other code, the block never began. An exception of the block comes first.
-    The server's request to stop counts only if `is_valid()` has returned false, or the block has read `stopping`.
+    The server's request to stop counts only if `is_valid()` has returned false, or the block uses `stopping` at all.
     The lock is not reentrant: a thread that already holds it gets the code "held" at once.
     You can reuse the result, share it between threads, and decorate a plain function with it.
     """
@@ -210,3 +211,4 @@ def _call(work: Callable[[Leadership], object], leadership: Leadership) -> None:
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError(_IS_ASYNC)
+    warn_if_unfinished(leadership.stream, result)

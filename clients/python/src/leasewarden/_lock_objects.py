@@ -1,6 +1,7 @@
-"""What `lock` and `aio.lock` return: a reusable context manager and decorator, which refuses any other use.
+"""The result of `lock` and `lead`: a reusable context manager and decorator, which refuses any other use.
 
-Each use gets a block of its own, which waits for the lock and releases it.
+Each use gets a block of its own, which waits for the lock and releases it. The decorators of `contextlib` would accept
+an async function or a generator, and release the lock before its first line runs.
 """
 
 import inspect
@@ -11,7 +12,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, ParamSpec, TypeVar
 
 from ._endings import Cancelled
-from ._options import Options, warn_once
+from ._options import Options, warn_if_unfinished, warn_once
 from ._server import LockError
 
 _Block = TypeVar("_Block")
@@ -19,8 +20,8 @@ _Held = TypeVar("_Held")
 _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")
 
-_USE_AIO = "`leasewarden.lock` is not for async code. Use `async with aio.lock(...)` or `@aio.lock(...)`"
-_USE_ASYNC_WITH = "`aio.lock` needs `async with`, or an async function to decorate. Elsewhere, use `leasewarden.lock`"
+_USE_AIO = "`leasewarden.{0}` is not for async code. Use `async with aio.{0}(...)` or `@aio.{0}(...)`"
+_USE_ASYNC_WITH = "`aio.{0}` needs `async with`, or an async function to decorate. Elsewhere, use `leasewarden.{0}`"
 _IS_GENERATOR = "a lock cannot decorate a generator, which would run after the release. Take the lock inside it"
 
 
@@ -29,6 +30,7 @@ class _Reusable(Generic[_Block]):
 
     def __init__(self, options: Options, new_block: Callable[[], _Block]) -> None:
         self._options, self._new_block = options, new_block
+        self._call = "lock" if options.kind == "lock" else "lead"
         # By process, because a forked child inherits the block of its parent.
         self._running: dict[int, _Block] = {}
 
@@ -54,11 +56,13 @@ class _Reusable(Generic[_Block]):
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> NoReturn:
-            raise AttributeError(f"a lock has no `{name}`. Use `{self._usage} as leadership`. To try once, pass wait=0")
+            # `copy` asks for attributes before `__init__` has run.
+            usage = self._usage.format(vars(self).get("_call", "lock"))
+            raise AttributeError(f"a lock has no `{name}`. Use `{usage} as leadership`. To try once, pass wait=0")
 
 
 class Lock(_Reusable[AbstractContextManager[_Held]]):
-    _usage = "with lock(...)"
+    _usage = "with {}(...)"
 
     def __enter__(self) -> _Held:
         block = self._new_block()
@@ -74,7 +78,7 @@ class Lock(_Reusable[AbstractContextManager[_Held]]):
     def __call__(self, function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
         self._begin_decorating(function)
         if inspect.iscoroutinefunction(function):
-            raise TypeError(_USE_AIO)
+            raise TypeError(_USE_AIO.format(self._call))
 
         @wraps(function)
         def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
@@ -89,25 +93,23 @@ class Lock(_Reusable[AbstractContextManager[_Held]]):
         """Another decorator may hide an async function or a generator. Only the result tells whether that has run."""
         if inspect.iscoroutine(result):
             result.close()
-            raise TypeError(_USE_AIO)
+            raise TypeError(_USE_AIO.format(self._call))
         is_lazy = inspect.isgenerator(result) or inspect.isasyncgen(result)
         is_manager = isinstance(result, AbstractContextManager | AbstractAsyncContextManager)
         if (is_lazy or is_manager) and _is_generator(inspect.unwrap(function)):
             raise TypeError(_IS_GENERATOR)
-        if is_lazy:
-            # The function may have done its work, and only return its results this way.
-            warn_once(f"the lock {self._options.stream!r} does not cover the generator that its function returns")
+        warn_if_unfinished(self._options.stream, result)
 
     if not TYPE_CHECKING:
 
         def __aenter__(self, *_: object) -> NoReturn:
-            raise TypeError(_USE_AIO)
+            raise TypeError(_USE_AIO.format(self._call))
 
         __aexit__ = __aenter__
 
 
 class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
-    _usage = "async with aio.lock(...)"
+    _usage = "async with aio.{}(...)"
 
     async def __aenter__(self) -> _Held:
         block = self._new_block()
@@ -117,8 +119,9 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
             self._refuse_overlap()
         return leadership
 
-    async def __aexit__(self, *error: Any) -> None:
-        await self._leave().__aexit__(*error)
+    async def __aexit__(self, *error: Any) -> bool | None:
+        """The block of `lead` swallows the cancellation that a loss has caused."""
+        return await self._leave().__aexit__(*error)
 
     def __call__(
         self, function: Callable[_Arguments, Awaitable[_Result]]
@@ -126,19 +129,27 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
         self._begin_decorating(function)
         is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
         if inspect.isfunction(function) and not is_async:
-            raise TypeError(_USE_ASYNC_WITH)
+            if self._call == "lock":
+                raise TypeError(_USE_ASYNC_WITH.format(self._call))
+            # Released programs may decorate a plain function that returns a coroutine.
+            warn_once(
+                f"`@aio.lead` is on {function.__name__}, which is not an async function. "
+                "Unless it returns a coroutine, use `@leasewarden.lead`"
+            )
 
         @wraps(function)
         async def locked(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result:
             async with self._new_block():
-                return await function(*args, **kwargs)
+                result = await function(*args, **kwargs)
+                warn_if_unfinished(self._options.stream, result)
+                return result
 
         return locked
 
     if not TYPE_CHECKING:
 
         def __enter__(self, *_: object) -> NoReturn:
-            raise TypeError(_USE_ASYNC_WITH)
+            raise TypeError(_USE_ASYNC_WITH.format(self._call))
 
         __exit__ = __enter__
 

@@ -3,8 +3,10 @@
 import inspect
 import logging
 import math
+import sys
 import weakref
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
@@ -46,7 +48,7 @@ def milliseconds(name: str, value: object) -> int:
 
 def check_name(name: str, value: object) -> None:
     if callable(value):
-        raise TypeError(f'{name} must be a string, but is {value!r}. As a decorator, write @lock("name")')
+        raise TypeError(f'{name} must be a string, but is {value!r}. A decorator needs one, as in @lock("name")')
     if not isinstance(value, str | bytes):
         raise TypeError(f"{name} must be a string, but is {value!r}")
 
@@ -113,3 +115,17 @@ def check_work(work: Callable[..., object]) -> None:
             inspect.signature(work, follow_wrapped=False).bind(None)
     except TypeError as error:
         raise TypeError(f"work must take one argument, the leadership: {error}") from None
+
+
+def warn_if_unfinished(stream: str, result: object) -> None:
+    """Warns of a result that runs after the release. It is no error, because the function may have done its work."""
+    asyncio = sys.modules.get("asyncio")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        kind, advice = "generator", "Iterate over it"
+    elif inspect.iscoroutine(result):
+        kind, advice = "coroutine", "Await it"
+    elif isinstance(result, (Future, asyncio.Future if asyncio else Future)) and not result.done():
+        kind, advice = "future", "Wait for it"
+    else:
+        return
+    warn_once(f"the lock {stream!r} does not cover the {kind} that its function returns. {advice} before you return")

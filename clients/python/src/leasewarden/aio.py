@@ -34,7 +34,7 @@ from ._jobs import Jobs, is_left_behind
 from ._leadership import BaseLeadership
 from ._lock_objects import AsyncLock
 from ._nesting import is_nested, note_hold, refuse_nesting
-from ._options import Options, Seconds, check_work, must_enter, warn_once
+from ._options import Options, Seconds, check_work, must_enter, warn_if_unfinished, warn_once
 from ._server import LockError
 from ._turns import Run, Turns
 
@@ -83,7 +83,7 @@ def lead(
     min_hold: Seconds = 0,
     shutdown: asyncio.Event | None = None,
     url: str | None = None,
-) -> AbstractAsyncContextManager[Leadership]:
+) -> AsyncLock[Leadership]:
     """Waits until this process leads the stream. The end of the `async with` block releases the lock.
 
     If the lock is lost, the block is cancelled, and your code goes on after it, without an exception.
@@ -92,9 +92,10 @@ def lead(
     Setting `shutdown` ends the wait with `Cancelled`, or asks the work to stop. You can also cancel the task,
     which reaches the block at once.
     If a function that the block gave to `asyncio.to_thread` or `run_in_executor` still runs, the release waits for it.
+    As a decorator, this takes an async function.
     """
     options = Options(stream, ttl, watchdog=watchdog, wait=wait, min_hold=min_hold, shutdown=shutdown, url=url)
-    return must_enter(_lead_block(options, shutdown), options, "async with")
+    return must_enter(AsyncLock(options, lambda: _lead_block(options, shutdown)), options, "async with")
 
 
 @asynccontextmanager
@@ -331,7 +332,8 @@ async def _supervise(work: Work, leadership: Leadership, ttl: float) -> None:
             if not inspect.isawaitable(result := work(leadership)):
                 raise TypeError(f"work is not an async function, so {_IS_PLAIN}")
             with _until_lost(leadership):
-                await (result if sys.version_info >= (3, 12) else insistently(result, leadership.lost))
+                returned = await (result if sys.version_info >= (3, 12) else insistently(result, leadership.lost))
+                warn_if_unfinished(leadership.stream, returned)
         except (SystemExit, KeyboardInterrupt) as error:
             # Out of a task, these would stop the event loop before the caller can handle them.
             exits.append(error)
