@@ -79,7 +79,7 @@ export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Pr
 /**
  * Waits for the lock, awaits `work`, releases the lock, and returns the work's result. If the lock was lost or the work was asked to stop,
  * this throws a `LockError` with the code "interrupted". With any other code, the work never began. An error of `work` comes first.
- * The server's request to stop counts only if `isValid()` has returned false, or the work has read `stopping`.
+ * The server's request to stop counts only if `isValid()` has returned false, or the work uses `stopping` at all.
  * The lock is not reentrant: work that awaits the same lock waits forever, or until `waitMs` has passed.
  */
 export function withLock<T>(

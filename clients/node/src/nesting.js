@@ -5,23 +5,31 @@
 /** @import * as api from "./api.js" */
 const { AsyncLocalStorage } = require("./builtins.js").asyncHooks;
 
-/** @type {import("node:async_hooks").AsyncLocalStorage<api.Leadership>} */
+/** @typedef {{stream: string, url?: string}} Target */
+
+/** @type {import("node:async_hooks").AsyncLocalStorage<(Target & {leadership: api.Leadership})[]>} */
 const outer = new AsyncLocalStorage();
 let running = 0;
 
-/** @returns {boolean} false in a timer that has outlived the work */
-const isNested = () => Boolean(outer.getStore()?.remaining());
+/** The locks of the work that the caller is inside. A timer that has outlived the work has none. */
+const holds = () => (outer.getStore() ?? []).filter((hold) => hold.leadership.remaining());
+
+const isNested = () => holds().length > 0;
+
+/** @type {(target: Target) => boolean} */
+const isInside = ({ stream, url }) => holds().some((hold) => hold.stream === stream && hold.url === url);
 
 /**
- * Wraps the work, so that `isNested` is true inside it.
+ * Wraps the work, so that `isNested` and `isInside` are true inside it.
  * @template T
+ * @param {Target} target
  * @param {(leadership: api.Leadership) => T | PromiseLike<T>} work
  * @returns {(leadership: api.Leadership) => Promise<T>}
  */
-const tracked = (work) => async (leadership) => {
+const tracked = (target, work) => async (leadership) => {
   running += 1;
   try {
-    return await outer.run(leadership, work, leadership);
+    return await outer.run([...holds(), { ...target, leadership }], work, leadership);
   } finally {
     running -= 1;
     // Before Node.js 24, an enabled storage slows down every promise of the program.
@@ -41,4 +49,4 @@ function noteService(leadership) {
 /** @returns {boolean} whether a service was asked to stop, and still runs. Any lock may then be one that it needs to finish */
 const isServiceFinishing = () => [...services].some((service) => service.stopping.aborted);
 
-module.exports = { isNested, isServiceFinishing, noteService, tracked };
+module.exports = { isInside, isNested, isServiceFinishing, noteService, tracked };

@@ -3,7 +3,7 @@
 "use strict";
 
 /** @import * as api from "./api.js" */
-const { inspect } = require("./builtins.js").util;
+const { inspect, types } = require("./builtins.js").util;
 
 /** @typedef {api.LeadOnceOptions & api.LoopOptions & {ttlMs: number}} Options */
 
@@ -96,4 +96,22 @@ function checkWork(work) {
   }
 }
 
-module.exports = { checkOptions, checkWork, warnOnce };
+/**
+ * Wraps the work, to warn of a result that runs after the release. That is no error, because the work may be done.
+ * @template T
+ * @param {string} stream
+ * @param {(leadership: api.Leadership) => Promise<T> | T} work
+ * @returns {(leadership: api.Leadership) => Promise<T>}
+ */
+const checkingResult = (stream, work) => async (leadership) => {
+  const result = await work(leadership);
+  const lock = `the lock ${JSON.stringify(stream)}`;
+  if (types.isGeneratorObject(result)) {
+    warnOnce(`${lock} does not cover the generator that its work returns. Iterate over it before you return`);
+  } else if (Array.isArray(result) && result.some(types.isPromise)) {
+    warnOnce(`${lock} does not wait for the array of promises that its work returns. Wrap the array in Promise.all`);
+  }
+  return result;
+};
+
+module.exports = { checkOptions, checkWork, checkingResult, warnOnce };

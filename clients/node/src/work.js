@@ -6,8 +6,8 @@
 /** @import { Leadership } from "./leadership.js" */
 const { describe, isAbortOf, typeOf } = require("./errors.js");
 const { RETRY_PAUSE_MS, compete } = require("./lead.js");
-const { isNested, tracked } = require("./nesting.js");
-const { checkOptions, checkWork, warnOnce } = require("./options.js");
+const { isInside, isNested, tracked } = require("./nesting.js");
+const { checkOptions, checkWork, checkingResult, warnOnce } = require("./options.js");
 const { LockError, checkTarget } = require("./server.js");
 const { pause } = require("./signals.js");
 
@@ -19,7 +19,7 @@ const QUIET_WAIT_MS = 2000;
 async function leadOnce(stream, work, given) {
   checkWork(work);
   const options = checkOptions("leadOnce", given);
-  return perform(await compete(stream, options), work, options.signal);
+  return perform(await compete(stream, options), checkingResult(stream, work), options.signal);
 }
 
 /** @type {typeof api.withLock} */
@@ -27,19 +27,21 @@ async function withLock(name, work, given) {
   checkWork(work);
   const options = checkOptions("withLock", given);
   const lock = `the lock ${JSON.stringify(name)}`;
-  // We cannot tell a nested call from one that the holder has only started, and does not await.
-  const warning = `waiting for ${lock}. It is not reentrant, so a call nested in withLock of the same name never gets it`;
-  const notice = setTimeout(() => process.emitWarning(warning, "Leasewarden"), QUIET_WAIT_MS);
+  const target = { stream: name, url: options.url };
+  // A nested call is not refused, because the holder may have only started it, and may end without awaiting it.
+  const nested = " inside work that holds it. It is not reentrant, so that work must not await this call";
+  const notice = setTimeout(() => process.emitWarning(`waiting for ${lock}${isInside(target) ? nested : ""}`, "Leasewarden"), QUIET_WAIT_MS);
   const leadership = await compete(name, options, isNested() ? "nested" : "lock").finally(() => clearTimeout(notice));
   try {
     // Checked before our own release, because the work may have released the lock too.
-    const watched = async () => ({ result: await work(leadership), isComplete: leadership.isUndisturbed() });
-    const { result, isComplete } = await perform(leadership, tracked(watched), options.signal);
+    const watched = async () => ({ result: await checkingResult(name, work)(leadership), isComplete: leadership.isUndisturbed() });
+    const { result, isComplete } = await perform(leadership, tracked(target, watched), options.signal);
     if (isComplete) return result;
   } catch (error) {
     if (!isAbort(error, options.signal, leadership)) throw error;
   }
-  const event = leadership.wasLost ? "was lost" : `was released ${leadership.ending ? "by its work" : "after a request to stop"}`;
+  const cause = leadership.ending ? { failed: "after a failure", returned: "by its work" }[leadership.ending] : "after a request to stop";
+  const event = leadership.wasLost ? "was lost" : `was released ${cause}`;
   const detail = `${lock} ${event}, so its work may be unfinished. Check that before you repeat it`;
   throw new LockError({ status: 409, code: "interrupted", detail });
 }
@@ -51,7 +53,7 @@ async function runJob(stream, work, given) {
   let leadership;
   try {
     leadership = await compete(stream, options, isNested() ? "nested" : "job");
-    await perform(leadership, tracked(work), options.signal, stream);
+    await perform(leadership, tracked({ stream, url: options.url }, checkingResult(stream, work)), options.signal, stream);
   } catch (error) {
     const isHeld = !leadership && error instanceof LockError && error.code === "held";
     if (!isHeld && !isAbort(error, options.signal, leadership)) throw error;
@@ -72,7 +74,7 @@ async function leadUntilShutdown(stream, work, given) {
     try {
       leadership = await compete(stream, options);
       begun = performance.now();
-      await perform(leadership, work, signal);
+      await perform(leadership, checkingResult(stream, work), signal);
     } catch (error) {
       if (!isAbort(error, signal, leadership)) failure = { error };
     }

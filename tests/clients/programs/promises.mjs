@@ -195,13 +195,33 @@ const promises = {
     assert.equal(await withLock("restarts", () => ask("restarts", "kinds"), { waitMs: 600000 }), "lock,lock,lock,");
   },
 
-  async the_warning_about_a_long_wait_names_nesting() {
-    const shutdown = new AbortController();
-    const call = withLock("waits", () => {}, { signal: shutdown.signal });
-    while (!said.join().includes('waiting for the lock "waits"')) await once(process, "warning");
-    shutdown.abort();
-    await assert.rejects(call, { name: "AbortError" });
-    await logged('"waits". It is not reentrant, so a call nested in withLock', 1);
+  async only_a_nested_call_is_told_that_the_lock_is_not_reentrant(stream) {
+    /** @type {(name: string, calls: number) => Promise<void>} */
+    const waitFor = async (name, calls) => {
+      said.length = 0;
+      const shutdown = new AbortController();
+      const waits = Array.from({ length: calls }, () => withLock(name, () => {}, { signal: shutdown.signal }));
+      while (said.filter((line) => line.includes(`waiting for the lock "${name}"`)).length < calls) await sleep(30);
+      shutdown.abort();
+      await Promise.all(waits.map((call) => assert.rejects(call, { name: "AbortError" })));
+    };
+    const holder = new AbortController();
+    let isHeld = false;
+    const held = withLock("once-beside", () => {
+      isHeld = true;
+      return aborted(holder.signal);
+    });
+    while (!isHeld) await sleep(30);
+    await waitFor("once-beside", 9);
+    holder.abort();
+    await held;
+    await logged("not reentrant", 0);
+
+    await withLock(stream, () => waitFor("waits", 1));
+    await logged("not reentrant", 0);
+
+    await withLock("once-nested", () => withLock(stream, () => waitFor("once-nested", 1)));
+    await logged('"once-nested" inside work that holds it. It is not reentrant', 1);
   },
 
   async the_options_reach_the_server(stream) {

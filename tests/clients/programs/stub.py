@@ -3,6 +3,7 @@
 It grants each lock at once, unless the stream's name begins with:
 
 - `waits`: it never grants the lock.
+- `once`: it grants only the first request.
 - `silent`: the store fails twice, for longer than a client waits for a line. Then it grants the lock.
 - `denied` or `wrong`: it refuses the first request with 401 or 400.
 - `restarts`: a stopping server refuses the first request with a status, and the second with a line.
@@ -75,6 +76,7 @@ class Stub(BaseHTTPRequestHandler):
                 self.lead(stream, {"progress_ms": 100} if "watchdog_ms" in body else {})
 
     def lead(self, stream: str, watchdog: Json) -> None:
+        is_taken = stream.startswith("once") and stream in latest
         self.begin(200, "Transfer-Encoding", "chunked")
         latest[stream] = self.line
         self.line({"event": "waiting"})
@@ -82,7 +84,7 @@ class Stub(BaseHTTPRequestHandler):
             problem = {"detail": f'the store of "{stream}" is silent: {"z" * second}'}
             self.line({"event": "waiting", **({} if second == 8 else problem)})
             time.sleep(1)
-        if not stream.startswith("waits"):
+        if not is_taken and not stream.startswith("waits"):
             self.line({"event": "leading", **TERM, **watchdog})
         self.rfile.read(1)
 
