@@ -82,6 +82,7 @@ leasewarden_supervisor() { # function stream command...
     if [ -n "$lw_watchdog" ]; then
         [[ $lw_watchdog =~ ^[1-9][0-9]{2,}$ ]] ||
             leasewarden_fail "the watchdog must be a number of at least 100 milliseconds, or empty, but is ${lw_watchdog@Q}" || return
+        leasewarden_check_unit watchdog "$lw_watchdog"
         lw_folder=$(mktemp -d) || leasewarden_fail "the watchdog needs a folder for its progress file. Set TMPDIR" || return
         local -x LEASEWARDEN_PROGRESS_FILE=$lw_folder/progress
     fi
@@ -352,7 +353,15 @@ leasewarden_settings() {
     lw_bearer=${BASH_REMATCH[2]}
 }
 
-leasewarden_check_ttl() { [[ $1 =~ ^(0|[1-9][0-9]*)$ ]] || leasewarden_fail "the TTL must be a number of milliseconds, but is ${1@Q}"; }
+leasewarden_check_ttl() {
+    [[ $1 =~ ^(0|[1-9][0-9]*)$ ]] || leasewarden_fail "the TTL must be a number of milliseconds, but is ${1@Q}" || return
+    leasewarden_check_unit TTL "$1"
+}
+
+# Warns of a time below a second, which probably means seconds.
+leasewarden_check_unit() { # name milliseconds
+    [[ ! $2 =~ ^[1-9][0-9]{0,2}$ ]] || leasewarden_fail "the $1 is in milliseconds, and is only $2. Did you mean ${2}000?" || true
+}
 
 # Prints a string of JSON. The server refuses control characters.
 leasewarden_quote() {

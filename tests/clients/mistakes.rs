@@ -28,6 +28,13 @@ run_job("d", lambda: 1, min_hold=0)                                  => throws: 
 run_job("d", generator, min_hold=0)                                  => throws: work must not be a generator
 run_job("a", coroutine, min_hold=0)                                  => throws: work is an async function
 run_job("e", lambda l: coroutine(l), ttl=600, min_hold=0)            => throws: work is an async function
+run_job("h", lambda l: generator(l), ttl=600, min_hold=0)            => warning: the lock 'h' does not cover the generator
+run_job("i", lambda l: Future(), ttl=600, min_hold=0)                => warning: the lock 'i' does not cover the future
+lead("j", 600)(plain)(None)                                          =>
+lock("k", 600)(Future)()                                             => warning: the lock 'k' does not cover the future
+lead("d")(coroutine)                                                 => throws: `leasewarden.lead` is not for async code
+lead("d")(generator)                                                 => throws: a lock cannot decorate a generator
+lead("d").is_valid()                                                 => Use `with lead(...) as leadership`
 lead_until_shutdown("a", coroutine, restart=True, shutdown=stop)     => throws: work is an async function
 lead_until_shutdown("d", plain, shutdown=True)                       => throws: shutdown must be an Event
 lead_until_shutdown("d", plain, restart="no", shutdown=stop)         => throws: restart must be True or False
@@ -46,6 +53,11 @@ enter(aio.lead_in_background("a", plain))                            => throws: 
 stop.set() or aio.lead_until_shutdown("a", plain, shutdown=stop)     => warning: work (plain) is not an async function
 bool(aio.lead_in_background("a", coroutine))                         => the call needs `async with`
 aio.run_job("b", lambda l: plain(l), ttl=600, min_hold=0)            => throws: work is not an async function
+aio.run_job("d", lambda l: returns(Future()), ttl=600, min_hold=0)   => warning: the lock 'd' does not cover the future
+aio.lead("e", 600)(coroutine)(None)                                  =>
+aio.lead("g", 600)(returns)(generator(None))                         => warning: the lock 'g' does not cover the generator
+aio.lead("e")(plain)                                                 => warning: `@aio.lead` is on plain, which is not an async function
+aio.lead("e")(generator)                                             => throws: a lock cannot decorate a generator
 aio.lead_until_shutdown("a", None, shutdown=stop)                    => error: cannot lead 'a': work must be a function
 aio.lead_until_shutdown("c", awaits_a_cancelled_task_once, 600, restart=True, shutdown=stop) => error: the work of 'c' has failed
 cancels_work_that_raises(Cancelled())                                => cancelled: True
@@ -69,6 +81,11 @@ runJob("a", plain, { minHold: 30000 })                               => throws: 
 runJob("a", plain)                                                   => throws: runJob needs the option minHoldMs
 runJob("a", (async () => {})(), { minHoldMs: 0 })                    => throws: work must be a function
 runJob("a", async function* () {}, { minHoldMs: 0 })                 => throws: work must not be a generator
+runJob("e", () => (function* () {})(), { ttlMs: 600000, minHoldMs: 0 }) => warning: the lock "e" does not cover the generator
+leadOnce("f", () => (async function* () {})(), { ttlMs: 600000 })    => warning: the lock "f" does not cover the generator
+withLock("g", () => [1].map(async () => {}), { ttlMs: 600000 })      => warning: the lock "g" does not wait for the array of promises
+leadOnce("h", () => Promise.all([1].map(async () => {})), { ttlMs: 600000 }) =>
+withLock("i", (held) => held.fail("no"), { ttlMs: 600000 })          => throws: the lock "i" was released after a failure
 leadOnce("d", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 16000)) => warning: no longer leading "d"
 lead("a", async () => {})                                            => Did you mean leadOnce?
 "#;
@@ -86,6 +103,8 @@ no hold                        => throws: runJob needs minHold
 a job that restarts            => throws: restart is only for leadUntilShutdown
 a loop that gives up           => throws: leadUntilShutdown waits without a limit
 async work                     => warning: the work of "c" has returned while this process leads
+a future as the result         => warning: the lock "g" does not cover the future
+a Stream as the result         => warning: the lock "h" does not cover the Stream
 a wrapped interrupt            => throws: interrupted
 an interrupt that the work handles =>
 lockAtLeastFor without a unit  => warning: lockAtLeastFor of "d" is only 30 ms

@@ -7,7 +7,9 @@ import dev.leasewarden.ShedLockProvider;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Scanner;
+import java.util.concurrent.CompletableFuture;
 import java.util.logging.Logger;
+import java.util.stream.Stream;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 
 /** Makes the call that each line of its input names, and prints the errors and warnings on one line. See ../mistakes.rs. */
@@ -44,6 +46,8 @@ final class Mistakes {
             case "a job that restarts" -> client.runJob("b", job.restart(), leadership -> {});
             case "a loop that gives up" -> client.leadUntilShutdown("b", job.waitAtMost(ofSeconds(5)), leadership -> {});
             case "async work" -> client.leadUntilShutdown("c", job, leadership -> leadership.lost().thenRunAsync(client::shutdown));
+            case "a future as the result" -> client.withLock("g", job, leadership -> new CompletableFuture<>());
+            case "a Stream as the result" -> client.withLock("h", job, leadership -> Stream.of(1));
             case "a wrapped interrupt" -> client.leadUntilShutdown("e", job.restart(), leadership -> {
                 throw new IllegalStateException("interrupted", new InterruptedException());
             });

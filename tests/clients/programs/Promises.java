@@ -85,6 +85,11 @@ final class Promises {
             raises(CancellationException.class, () -> client.runWithLock("waits", defaults(), leadership -> {}));
             assert SAID.equals(List.of("waiting for the lock \"waits\"")) : SAID;
         });
+        promise("a plain lock returns a completed future without a warning", (client, stream) -> {
+            client.withLock(stream, defaults(), leadership -> CompletableFuture.completedFuture(1));
+            client.withLock(stream, defaults(), leadership -> CompletableFuture.completedStage(1));
+            logged("does not cover", 0);
+        });
         promise("the server learns the kind of work", (client, stream) -> {
             client.runWithLock(stream, defaults(), leadership -> {});
             client.leadOnce(stream, defaults().waitAtMost(Duration.ZERO), leadership -> {});

@@ -22,6 +22,15 @@ lead silent true 2>log
 [ "$(grep -c 'cannot lead .*: the store of "silent" is silent: z*. Trying again$' log)" = 2 ]
 [ "$(ask silent bodies)" = ttl_ms=15000, ]
 
+# A time that probably means seconds gets a warning, and is still used.
+acquire short me 30 >/dev/null 2>log
+grep -q 'the TTL is in milliseconds, and is only 30. Did you mean 30000?' log
+[ "$(ask short bodies)" = ttl_ms=30, ]
+LEASEWARDEN_WATCHDOG_MS=300 lead short true 2>log
+grep -q 'the watchdog is in milliseconds, and is only 300' log
+acquire short me 1000 >/dev/null 2>log
+[ ! -s log ]
+
 # Any program can show progress with `touch`.
 touches() {
     until [ -n "$(ask watched progress)" ]; do

@@ -10,8 +10,10 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.BaseStream;
 
 /** Decides whether {@code withLock} may wait, and may return the work's result. The wait, renewals and release are those of {@code lead}. */
 final class PlainLock {
@@ -37,7 +39,10 @@ final class PlainLock {
         var leadership = acquire(client, name, options);
         HOLDS.put(hold, leadership);
         try {
-            leadership.perform(held -> result.set(work.run(held)));
+            leadership.perform(held -> {
+                result.set(work.run(held));
+                warnIfUnfinished(name, result.get());
+            });
         } finally {
             HOLDS.remove(hold);
         }
@@ -46,6 +51,18 @@ final class PlainLock {
         }
         throw new LockException(409, "interrupted",
                 "the lock " + Json.quote(name) + " " + interruption(leadership) + ", so its work may be unfinished. Check that before you repeat it");
+    }
+
+    /** Warns of a result that runs after the release. It is no error, because the work may be done. */
+    private static void warnIfUnfinished(String name, Object result) {
+        // The result of `completedStage` throws in `isDone`, but its copy does not.
+        var value = result instanceof CompletableFuture<?> stage ? stage.toCompletableFuture() : result;
+        var uncovered = "the lock " + Json.quote(name) + " does not cover the ";
+        if (value instanceof Future<?> future && !future.isDone()) {
+            LeadOptions.warnOnce(uncovered + "future that its work returns. Wait for it before you return");
+        } else if (value instanceof BaseStream<?, ?>) {
+            LeadOptions.warnOnce(uncovered + "Stream that its work returns. Collect it before you return");
+        }
     }
 
     /** The thread would wait forever, and so would all other replicas. The code is "held", as at the end of a limited wait. */
