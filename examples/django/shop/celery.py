@@ -13,4 +13,4 @@ app.autodiscover_tasks()
 def start_new_schedules(**kwargs: object) -> None:
     from django_celery_beat.models import PeriodicTask
 
-    PeriodicTask.objects.filter(last_run_at=None, start_time=None).update(last_run_at=timezone.now())
+    PeriodicTask.objects.filter(enabled=True, last_run_at=None, start_time=None).update(last_run_at=timezone.now())

@@ -33,6 +33,14 @@ CELERY_BEAT_SCHEDULE = {
 }
 ";
 
+/// Saves the task as its form in Django's admin does.
+const TOGGLE_CRONTAB: &str = "
+from django_celery_beat.models import PeriodicTask
+task = PeriodicTask.objects.get(name='crontab')
+task.enabled = not task.enabled
+task.save()
+";
+
 struct Shop {
     project: PathBuf,
     database: Postgres,
@@ -104,8 +112,16 @@ async fn three_replicas_migrate_once_with_postgresql_and_redis() {
     assert_eq!(log.matches("No migrations to apply").count(), 2);
 }
 
+/// Happens just before a beat starts.
+#[derive(PartialEq)]
+enum Event {
+    Kill,
+    DisableCrontab,
+    EnableCrontab,
+}
+
 /// Two replicas lead in turn, from each of these times on. Returns how many of the two hourly tasks each leader has sent.
-async fn sent_by_each_beat(options: &[&str], times: &[&str], killed_at: Option<&str>) -> Vec<usize> {
+async fn sent_by_each_beat(options: &[&str], times: &[&str], events: &[(&str, Event)]) -> Vec<usize> {
     let shop = Shop::new().await;
     shop.run(MIGRATE).await;
     let file = |name| shop.store.folder().join(name);
@@ -119,12 +135,20 @@ async fn sent_by_each_beat(options: &[&str], times: &[&str], killed_at: Option<&
     let (mut replicas, mut sent) = (Vec::new(), Vec::new());
     for (turn, &time) in times.iter().enumerate() {
         fs::write(file("clock"), time).unwrap();
+        let happens = |event| events.contains(&(time, event));
+        if happens(Event::DisableCrontab) || happens(Event::EnableCrontab) {
+            let mut django = shop.command("python");
+            django
+                .args(["-m", "django", "shell", "--settings=hourly", "-c", TOGGLE_CRONTAB])
+                .current_dir(file("first"));
+            output_within(LIMIT, &mut django).await.success();
+        }
         if turn == 0 {
             replicas.push(start("first"));
             replicas[0].parent.logs("this process leads").await;
             replicas.push(start("second"));
             replicas[1].parent.logs("standing by").await;
-        } else if killed_at == Some(time) {
+        } else if happens(Event::Kill) {
             let beat = fs::read_to_string(file("pid")).unwrap();
             kill_process(pid(&beat), Signal::KILL).unwrap();
         } else {
@@ -153,7 +177,7 @@ fn pid(text: &str) -> Pid {
 #[tokio::test]
 async fn schedule_files_miss_and_repeat_runs_with_postgresql_and_redis() {
     let files = ["--scheduler=celery.beat:PersistentScheduler"];
-    let sent = sent_by_each_beat(&files, &["10:10", "11:20", "12:30", "12:40"], None).await;
+    let sent = sent_by_each_beat(&files, &["10:10", "11:20", "12:30", "12:40"], &[]).await;
     // The runs of 11 o'clock are missing, and those of 12 are sent twice.
     assert_eq!(sent, [0, 0, 2, 2]);
 }
@@ -162,9 +186,17 @@ async fn schedule_files_miss_and_repeat_runs_with_postgresql_and_redis() {
 async fn beat_sends_each_run_once_after_transfers_and_a_kill_with_postgresql_and_redis() {
     let times = ["10:10", "11:20", "12:30", "12:40", "13:40", "13:45"];
     assert_eq!(
-        sent_by_each_beat(&[], &times, Some("13:45")).await,
+        sent_by_each_beat(&[], &times, &[("13:45", Event::Kill)]).await,
         [0, 2, 2, 0, 2, 0]
     );
+}
+
+#[tokio::test]
+async fn a_task_that_is_enabled_again_waits_for_its_next_time_with_postgresql_and_redis() {
+    let events = [("10:20", Event::DisableCrontab), ("11:20", Event::EnableCrontab)];
+    let sent = sent_by_each_beat(&[], &["10:10", "10:20", "11:20", "12:30"], &events).await;
+    // The crontab task was disabled at 11 o'clock, so only the interval is due at 11:20.
+    assert_eq!(sent, [0, 0, 1, 2]);
 }
 
 #[tokio::test]
