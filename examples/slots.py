@@ -1,4 +1,4 @@
-"""Lets at most two callers work at a time. `docs/scale-out.md` shows this code."""
+"""Lets at most two callers work at a time. `docs/locks.md` shows this code."""
 
 import time
 from collections.abc import Iterator

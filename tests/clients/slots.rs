@@ -1,4 +1,4 @@
-//! "At most N at a time" in `docs/scale-out.md`, with its program.
+//! "At most N at a time" in `docs/locks.md`, with its program.
 
 use leasewarden_harness::{command, eventually};
 
@@ -77,7 +77,7 @@ async fn the_guides_program_needs_a_server_and_then_gives_each_caller_a_turn() {
     let (_comment, code) = include_str!("../../examples/slots.py")
         .split_once("\n\n")
         .unwrap();
-    assert!(include_str!("../../docs/scale-out.md").contains(code));
+    assert!(include_str!("../../docs/locks.md").contains(code));
 
     let server = Server::new().await;
     let code = code.replace("wait=0", "wait=0, ttl=3600");
