@@ -221,9 +221,9 @@ async fn replace(
 
 fn read_files(files: Files) -> Result<Credentials, String> {
     let read = |file: &str| match std::fs::read_to_string(file) {
-        Ok(text) if text.trim().is_empty() => {
-            Err(format!("the file {file} should have credentials, but is empty"))
-        }
+        Ok(text) if text.trim().is_empty() => Err(format!(
+            "the file {file} should have credentials, but is empty. Write them into it, or name another file in the kubeconfig"
+        )),
         Ok(text) => Ok(text),
         Err(error) => Err(format!("cannot read the credentials in {file}: {error}")),
     };

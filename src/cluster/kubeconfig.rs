@@ -18,7 +18,7 @@ use super::{
     error::{causes, first_line},
     oidc,
 };
-use crate::support::runtime::runtime;
+use crate::support::{runtime::runtime, telemetry::LEASE};
 
 /// How long credentials are kept without a client.
 const FIRST_CLIENT: Duration = Duration::from_secs(60);
@@ -54,15 +54,20 @@ pub async fn config() -> Result<Config, ClusterError> {
 /// # Errors
 /// As for [`config`], and if the file or the context does not exist.
 pub async fn config_from(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Config, ClusterError> {
-    log_in(find(kubeconfig.map(Path::to_owned), context.map(str::to_owned)).await?).await
+    let warn = |warning: &str| tracing::warn!(target: LEASE, "{warning}");
+    log_in(find(kubeconfig.map(Path::to_owned), context.map(str::to_owned), warn).await?).await
 }
 
 pub(super) fn is_in_a_pod() -> bool {
     env::var_os("KUBERNETES_SERVICE_HOST").is_some_and(|host| !host.is_empty())
 }
 
-/// The first half of [`config_from`]: it runs no plugin yet.
-pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Result<Config, ClusterError> {
+/// The first half of [`config_from`]: it runs no plugin yet. `warn` is for callers that may have no log.
+pub(crate) async fn find(
+    file: Option<PathBuf>,
+    context: Option<String>,
+    warn: fn(&str),
+) -> Result<Config, ClusterError> {
     let (files, from) = files(file);
     let kubeconfig = read_all(&files).map_err(|problem| unusable(&from, &problem))?;
     let config = match context.or_else(|| kubeconfig.current_context.clone()) {
@@ -83,12 +88,21 @@ pub(crate) async fn find(file: Option<PathBuf>, context: Option<String>) -> Resu
             }
             config
         }
-        None if is_in_a_pod() => Config::incluster().map_err(|error| {
-            ClusterError(format!(
-                "cannot use the Pod's service account: {}. Does the Pod set automountServiceAccountToken: false?",
-                causes(&error)
-            ))
-        })?,
+        None if is_in_a_pod() => {
+            // kubectl falls back in the same way, so programs may rely on it. But the file may be meant for another cluster.
+            if !files.is_empty() {
+                warn(&format!(
+                    "{from} is empty or has no current context, so this program uses the cluster of its Pod. To use another cluster, \
+                     correct that file"
+                ));
+            }
+            Config::incluster().map_err(|error| {
+                ClusterError(format!(
+                    "cannot use the Pod's service account: {}. Does the Pod set automountServiceAccountToken: false?",
+                    causes(&error)
+                ))
+            })?
+        }
         None if kubeconfig.contexts.is_empty() => {
             return Err(ClusterError(format!(
                 "found no cluster: {from} does not exist or is empty, and this program does not run in a Pod. Set KUBECONFIG \

@@ -9,7 +9,7 @@ use crate::{
     LeaseLockService, Ttl,
     cluster::{ClusterError, find, log_in},
     lease::Naming,
-    program::{print::without_secrets, targets, usage::usage},
+    program::{print::without_secrets, process::warn, targets, usage::usage},
 };
 
 /// The options of every subcommand that talks to a cluster.
@@ -31,7 +31,7 @@ impl Cluster {
         let file = self.kubeconfig.filter(|file| !file.as_os_str().is_empty());
         let context = self.context.filter(|name| !name.is_empty());
         let is_chosen = file.is_some() || context.is_some();
-        let found = find(file, context).await;
+        let found = find(file, context, warn).await;
         let config = found.map_err(|error| {
             if is_chosen {
                 usage(format!("{error}. Correct --kubeconfig or --context"))

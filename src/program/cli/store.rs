@@ -42,6 +42,10 @@ pub(crate) struct Store {
     #[command(flatten)]
     pub(crate) locks: Locks,
 
+    /// The value of `store`, or the text of its file. That is read only once, because it may be a pipe.
+    #[arg(skip)]
+    url: OnceLock<String>,
+
     /// The absolute path of the lock file, once it is known.
     #[arg(skip)]
     file: OnceLock<PathBuf>,
@@ -131,19 +135,27 @@ impl Store {
     /// A text without secrets that replicas share only if they share their locks. `None` if the locks are in Kubernetes.
     #[cfg(unix)]
     pub(crate) fn identity(&self) -> Result<Option<String>, Box<dyn Error>> {
-        let url = read_url(&self.store, "the store's URL")?;
+        let url = self.url()?;
         let scope = match url.split(':').next() {
             Some("" | "kubernetes") => return Ok(None),
             // On another node, the same path is another file.
             Some("local") => fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
             _ => self.locks.name_prefix().unwrap_or_default().to_owned(),
         };
-        Ok(Some(format!("{} {scope}", without_secrets(&url))))
+        Ok(Some(format!("{} {scope}", without_secrets(url))))
+    }
+
+    fn url(&self) -> Result<&str, Box<dyn Error>> {
+        if let Some(url) = self.url.get() {
+            return Ok(url);
+        }
+        let url = read_url(&self.store, "the store's URL")?;
+        Ok(self.url.get_or_init(|| url))
     }
 
     /// Returns `None` if the locks are in Kubernetes.
     pub(crate) fn outside_kubernetes(&self) -> Result<Option<Arc<dyn Admin>>, Box<dyn Error>> {
-        let store = &*read_url(&self.store, "the store's URL")?;
+        let store = self.url()?;
         let (kind, rest) = store.split_once(':').unwrap_or((store, ""));
         let is_kubernetes = matches!(kind, "" | "kubernetes");
         if !is_kubernetes && self.locks.namespace().is_some() {
@@ -162,8 +174,11 @@ impl Store {
                     warn(
                         "--store ignores the text after the colon, and uses Kubernetes. Use --namespace or --context",
                     );
-                } else if store.is_empty() && self.store.starts_with('@') {
-                    warn("the file of --store is empty, so the locks are in Kubernetes");
+                } else if store.is_empty() {
+                    // Scripts pass `--store "$STORE"`, and may rely on the default.
+                    warn(
+                        "--store is empty, so the locks are in Kubernetes. If you want that, use --store kubernetes",
+                    );
                 }
                 None
             }
@@ -214,16 +229,21 @@ impl Store {
 
 /// The value of an option, or the text in the file that `@FILE` names. `what` is for the error.
 pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>> {
-    let url = match given.strip_prefix('@') {
-        Some(file) => fs::read_to_string(file).map_err(|error| {
-            usage(format!(
-                "cannot read {what} from {file}: {error}. After the @, write the path of a file that contains the URL"
-            ))
-        })?,
-        None => given.to_owned(),
-    };
     // Editors on Windows begin a file with a byte order mark.
-    Ok(url.trim_start_matches('\u{feff}').trim().to_owned())
+    let trim = |text: &str| text.trim_start_matches('\u{feff}').trim().to_owned();
+    let Some(file) = given.strip_prefix('@') else {
+        return Ok(trim(given));
+    };
+    match fs::read_to_string(file).map(|text| trim(&text)) {
+        // A Secret may not be filled yet. With a default, this replica could lead beside those on the intended store.
+        Ok(url) if url.is_empty() => Err(usage(format!(
+            "cannot read {what} from {file}: the file is empty. Write the URL into it, or name another file after the @"
+        ))),
+        Ok(url) => Ok(url),
+        Err(error) => Err(usage(format!(
+            "cannot read {what} from {file}: {error}. After the @, write the path of a file that contains the URL"
+        ))),
+    }
 }
 
 /// Finds the file of `local`, or of `local:FILE`, and keeps its path in `found`.

@@ -2,6 +2,7 @@
 
 mod all_clear;
 mod doctor;
+mod empty_values;
 mod names;
 mod near_misses;
 mod output;

@@ -94,6 +94,7 @@ async fn a_store_that_cannot_work_is_wrong_usage_in_each_command() {
             ("redis:hunter2", "redis://HOST:PORT"),
             ("mongodb:/me:hunter2@db", "mongodb://"),
             ("@missing", "After the @"),
+            ("@/dev/null", "the file is empty. Write the URL into it"),
             ("local:missing/locks.db", "there is no folder"),
             ("local:.", "is a folder"),
         ] {
@@ -145,6 +146,9 @@ async fn options_of_single_commands_are_wrong_usage_too() {
         ("selftest --context=missing", 2, "has no context"),
         ("pause orders --reason=", 2, "must be one line"),
         ("checkpoint orders --mongodb=@missing", 2, "After the @"),
+        ("checkpoint orders --mongodb=@/dev/null", 2, "the file is empty"),
+        ("checkpoint orders --store=@/dev/null", 2, "the file is empty"),
+        ("who orders --kubeconfig=/dev/null", 2, "is empty"),
     ] {
         refuses(&mut command(line, ""), code, says).await;
     }
