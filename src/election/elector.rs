@@ -25,7 +25,7 @@ use super::{
     warnings::RetryWarnings,
 };
 use crate::{
-    lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
+    lock::{InstanceId, InvalidInput, LastError, LockError, LockService, StreamName, Ttl},
     placement::Replica,
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
@@ -58,6 +58,8 @@ pub struct LeaderElector {
     pub(super) wait: Duration,
     /// How long an acquisition is retried while the store gives no definite answer, even if `wait` is over.
     pub(super) store_timeout: Duration,
+    /// Set by [`with_last_error`](Self::with_last_error).
+    pub(super) last_error: Option<Arc<LastError>>,
     /// Set by `try_lead`. Its work counts as a job, so a release without an outcome is reported as finished.
     pub(super) tries_once: bool,
     /// Whether the work is known to end by itself, as a job or a plain lock does.
@@ -97,6 +99,7 @@ impl LeaderElector {
             grace_period: Duration::ZERO,
             wait: Duration::MAX,
             store_timeout: Duration::MAX,
+            last_error: None,
             tries_once: false,
             is_finite: false,
             is_last_in_line: false,
@@ -337,10 +340,16 @@ impl LeaderElector {
     /// Makes `lead` fail with [`LockError::Held`] if another instance still leads after `wait`.
     ///
     /// Failed requests are retried for at least `store_timeout`, however short `wait` is. A minimum hold can extend that time.
-    /// Then `lead` fails with the most useful error since the last definite answer.
+    /// Then `lead` fails with the [`LastError`].
     pub(crate) fn wait_at_most(mut self, wait: Duration, store_timeout: Duration) -> Self {
         self.wait = wait;
         self.store_timeout = store_timeout;
+        self
+    }
+
+    /// Records failed acquisitions in `last_error`, so that the caller can show it during a wait, or keep it across calls of `lead`.
+    pub(crate) fn with_last_error(mut self, last_error: &Arc<LastError>) -> Self {
+        self.last_error = Some(Arc::clone(last_error));
         self
     }
 

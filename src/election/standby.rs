@@ -161,7 +161,7 @@ impl Instance {
 
     /// Retries the acquisition with backoff, until it gets a grant or a definite error.
     ///
-    /// It gives up with the most useful error once both `retry_until` and `job_deadline` have passed.
+    /// It gives up with the [`LastError`](crate::lock::LastError) once both `retry_until` and `job_deadline` have passed.
     /// [`LockError::ActionRequired`] ends the retries sooner: after it has lasted for a TTL, or without waiting for `job_deadline`.
     async fn retry_acquire(
         &self,
@@ -174,7 +174,7 @@ impl Instance {
         let began = Instant::now();
         // `ActionRequired` has its own rate limit in the log, so that connection errors do not hide it.
         let mut logged_action = Logged::default();
-        let mut best_error = None;
+        let last_error = self.elector.last_error.clone().unwrap_or_default();
         let mut action_required_since = None;
         let mut failures = 0;
         let tries = async {
@@ -191,6 +191,7 @@ impl Instance {
                 };
                 let answer = granted(send(&*self.elector.locks, request).await);
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
+                last_error.record(answer.as_ref().err(), asked.elapsed());
                 let error = match answer {
                     Ok(grant)
                         if self.clock().now()
@@ -200,10 +201,13 @@ impl Instance {
                     }
                     // Too little of the grant is left to renew it, so retry. The work would lose the lock right after its start,
                     // and a job would not run again.
-                    Ok(_) => LockError::Unknown(format!(
-                        "the lock service answered only after {:.1?}",
-                        asked.elapsed()
-                    )),
+                    Ok(_) => {
+                        let latency = asked.elapsed();
+                        let late =
+                            LockError::Unknown(format!("the lock service answered only after {latency:.1?}"));
+                        last_error.record(Some(&late), latency);
+                        late
+                    }
                     Err(error) => error,
                 };
                 if error.is_definite() {
@@ -233,7 +237,6 @@ impl Instance {
                     &self.stream,
                     format_args!("the last try has failed. The next one is in {delay:.1?}: {error}"),
                 );
-                best_error = Some(error.after(best_error.take()));
                 sleep(delay).await;
             }
         };
@@ -242,7 +245,7 @@ impl Instance {
             answer = tries => return answer,
             () = self.clock().sleep_until(retry_until.max(job_deadline)) => {}
         }
-        Err(best_error.unwrap_or_else(|| {
+        Err(last_error.get().unwrap_or_else(|| {
             LockError::Unknown(format!(
                 "the store does not respond, or needs more than {:.0?} for the locks that this process has asked for. `leasewarden doctor` looks for the reason",
                 began.elapsed()

@@ -149,7 +149,7 @@ impl Api {
             permit: None,
             keep_for: limit.min(HEDGE_DELAY_MAX),
         };
-        let mut failure = None;
+        let mut failure: Option<LockError> = None;
         loop {
             tokio::select! {
                 // The semaphore is never closed.
@@ -160,7 +160,7 @@ impl Api {
                     }
                     next.as_mut().reset(Instant::now() + hedge_delay);
                 }
-                Some((is_first, reply)) = attempts.next() => match reply.map_err(|error| error.after(failure.take())) {
+                Some((is_first, reply)) = attempts.next() => match reply.map_err(|error| failure.take().filter(|earlier| earlier.outranks(&error)).unwrap_or(error)) {
                     // Another attempt may still succeed. The next hedge waits for its timer, because quick retries would overload a busy
                     // server.
                     Err(error) if !attempts.is_empty() => failure = Some(error),
@@ -175,7 +175,7 @@ impl Api {
                 },
                 () = &mut end => {
                     let busy = if self.admission.is_overloaded() { "has been too busy, and " } else { "" };
-                    let silence = LockError::Unknown(format!("the API server {busy}did not answer within the remaining {limit:.1?}"));
+                    let silence = LockError::Unknown(format!("the API server {busy}{} the remaining {limit:.1?}", LockError::TIMEOUT));
                     // Prefer the error of an earlier attempt, which may name the cause, such as a webhook.
                     return Err(failure.unwrap_or(silence));
                 }

@@ -79,6 +79,8 @@ impl LockError {
     /// The texts for a 401 and a 403 begin like this. A variant of their own would break programs that match `ActionRequired`.
     pub(crate) const UNAUTHORIZED: &str = "the API server rejected this program's credentials (401)";
     pub(crate) const FORBIDDEN: &str = "missing permission (403)";
+    /// The text for a request that has timed out has these words, followed by the limit. It stays `Unknown` for the same reason.
+    pub(crate) const TIMEOUT: &str = "did not answer within";
 
     /// The status, if the API server has rejected this program's credentials, or if a permission is missing.
     pub(crate) fn denial(&self) -> Option<StatusCode> {
@@ -97,11 +99,15 @@ impl LockError {
         matches!(self, Self::Held { .. } | Self::NotHeld(_))
     }
 
-    /// The error that stands if this one follows `earlier`. A request without an answer does not disprove an error that needs a
-    /// person, and may even be its effect: after a 401, the API server closes the connection.
-    pub(crate) fn after(self, earlier: Option<Self>) -> Self {
-        match (earlier, self) {
-            (Some(error @ Self::ActionRequired(_)), Self::Unknown(_)) | (_, error) => error,
+    /// Whether this error says more about the cause than a `later` one. A request without an answer does not disprove an error that
+    /// needs a person, and may even be its effect: after a 401, the API server closes the connection. A timeout names no cause at all.
+    pub(crate) fn outranks(&self, later: &Self) -> bool {
+        match (self, later) {
+            (Self::ActionRequired(_), Self::Unknown(_)) => true,
+            (Self::Unknown(text), Self::Unknown(later)) => {
+                later.contains(Self::TIMEOUT) && !text.contains(Self::TIMEOUT)
+            }
+            _ => false,
         }
     }
 }

@@ -15,6 +15,7 @@ mod clock;
 mod error;
 pub mod flamingock;
 mod holder;
+mod last_error;
 mod memory;
 mod noop;
 mod phase;
@@ -32,6 +33,7 @@ pub(crate) use error::{chain, chain_of};
 pub(crate) use holder::{
     DECLARED, explain_pause, is_declared_pause, is_endless_pause, pause_holder, pause_reason, replica_name,
 };
+pub(crate) use last_error::LastError;
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use phase::{Phase, Vacancy};

@@ -16,8 +16,8 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    Backend, FencingToken, InstanceId, LockError, LockService, LockState, Notes, StreamName, explain_pause,
-    replica_name,
+    Backend, FencingToken, InstanceId, LastError, LockError, LockService, LockState, Notes, StreamName,
+    explain_pause, replica_name,
 };
 
 /// How often to look at the lock.
@@ -43,7 +43,7 @@ pub(crate) struct Command {
     /// Whether the stream was seen paused. A command that fails must not end that pause.
     has_met_pause: bool,
     /// The last error that may pass.
-    problem: Option<LockError>,
+    problem: LastError,
     /// When the store last gave an answer.
     answered: Instant,
 }
@@ -85,7 +85,7 @@ impl Command {
             asked: None,
             has_stopped: false,
             has_met_pause: false,
-            problem: None,
+            problem: LastError::default(),
             answered: Instant::now(),
         };
         command.read_notes().await?;
@@ -323,7 +323,9 @@ impl Command {
 
     /// Returns `None` for an error that may pass.
     fn tolerate<T>(&mut self, answer: Result<T, LockError>) -> Result<Option<T>, LockError> {
-        (self.problem, self.answered) = (answer.as_ref().err().cloned(), Instant::now());
+        self.problem
+            .record(answer.as_ref().err(), self.answered.elapsed());
+        self.answered = Instant::now();
         match answer {
             Err(LockError::Unknown(_)) => Ok(None),
             answer => answer.map(Some),
@@ -335,7 +337,7 @@ impl Command {
     }
 
     fn gave_up(&self, result: &str) -> LockError {
-        let why = match (&self.problem, &self.asked) {
+        let why = match (self.problem.get(), &self.asked) {
             (Some(problem), _) => problem.to_string(),
             (None, _) if self.answered.elapsed() > CLEAN_UP => "The store does not answer".to_owned(),
             (None, Some((leader, since))) if since.elapsed() > CLAIM_CHECK + NOTICE * 2 => format!(

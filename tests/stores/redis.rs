@@ -43,7 +43,7 @@ fn locks_over_tcp(server: &Redis, scheme: &str, path: &str) -> RedisLockService 
 /// Whether a command reports that Redis has not answered in time.
 pub(crate) fn has_timed_out(output: &leasewarden_harness::Output) -> bool {
     let text = output.to_string();
-    text.contains("timed out") || text.contains("no usable answer from Redis within")
+    text.contains("did not answer within")
 }
 
 /// Starts `status --watch`, and waits for its first listing. From then on, it retries by itself.

@@ -90,3 +90,24 @@ async fn a_refusal_shows_once_it_is_repeated_after_a_ttl_and_stays_until_the_nex
     store.fail(Outage::Fails, 0.0);
     assert!(!has_problem_later().await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_wait_names_a_recent_refusal_or_else_the_outage() {
+    for (refusal, outage, wait, error) in [
+        (Outage::Fails, Outage::Vanishes, 5.0, "503"),
+        (Outage::Fails, Outage::Vanishes, 60.0, "does not respond"),
+        (Outage::Refuses, Outage::Fails, 5.0, "refused"),
+        (Outage::Refuses, Outage::Fails, 60.0, "503"),
+    ] {
+        let store = Store::new();
+        let elector = store.elector(15).wait_at_most(secs(wait), secs(5.0));
+        store.fail(refusal, 600.0);
+        let fault = async {
+            sleep(secs(1.0)).await;
+            store.fail(outage, 600.0);
+        };
+        let ((), answer) = join!(fault, elector.lead("orders"));
+        let said = answer.unwrap_err().to_string();
+        assert!(said.contains(error), "{refusal:?} {outage:?} {wait}: {said}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Waits for the lock, and decides what the exit code is if the command does not get to run.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     select,
@@ -87,9 +87,12 @@ async fn compete(
         (args.wait.unwrap_or(Duration::MAX), PATIENCE)
     };
     let (began, mut failures) = (Instant::now(), 0);
+    // The last call may have time for only one request. If that is late, the error must still name the refusal before it.
+    let last_error = Arc::default();
     loop {
         let elector = elector
             .clone()
+            .with_last_error(&last_error)
             .wait_at_most(wait.saturating_sub(began.elapsed()), patience);
         let error = match elector.lead_unless(&args.stream, stop.cancelled()).await? {
             Err(error) if args.restart && !error.is_definite() && began.elapsed() < wait => error,

@@ -1,9 +1,6 @@
 //! Waits for the lock on behalf of a client of `lead`: without a limit, for a limited time, or not at all.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     select,
@@ -12,20 +9,11 @@ use tokio::{
 };
 
 use super::{app::App, kind::Kind, lead::Line, options::Options, problem::Problem, work::ClientWork};
-use crate::{
-    Leadership, LockError, StreamName,
-    election::ElectionEvent,
-    lock::Operation,
-    program::targets,
-    support::{log::emit, mutex::lock},
-};
+use crate::{Leadership, LockError, StreamName, lock::LastError, program::targets, support::log::emit};
 
 /// A stopping server may be killed during a job, so it leaves jobs with at least this minimum hold to other servers. A shorter hold could
 /// end during their head start, and the job would run twice.
 const YIELDING_HOLD: Duration = Duration::from_secs(5);
-
-/// The most useful error of the acquisitions since the store's last definite answer. Keepalives show it to the client.
-type LastError = Arc<Mutex<Option<LockError>>>;
 
 impl App {
     pub(super) async fn compete(
@@ -40,8 +28,8 @@ impl App {
             &self.elector
         };
         let mut elector = elector.clone().ttl(options.ttl).min_hold(options.min_hold);
-        let last_error = LastError::default();
-        elector = elector.on_event_immediately(track_last_error(Arc::clone(&last_error)));
+        let last_error = Arc::<LastError>::default();
+        elector = elector.with_last_error(&last_error);
         if options.kind.is_finite() {
             elector = elector.for_finite_work();
         }
@@ -88,7 +76,7 @@ impl App {
                 () = sender.closed() => return,
                 () = self.shutdown.admission_closed(options.kind) => return,
                 () = sleep(options.keepalive_interval()) => {
-                    let detail = lock(last_error).as_ref().map(ToString::to_string);
+                    let detail = last_error.get().map(|error| error.to_string());
                     sender.send_replace(Line::Waiting { detail });
                 }
             }
@@ -141,21 +129,4 @@ fn log_skip(stream: &StreamName, answer: Option<&Result<Leadership, LockError>>)
             tracing::warn!(target: targets::SERVE, %stream, "a client skips {stream}, because {reason}");
         }
     });
-}
-
-fn track_last_error(last_error: LastError) -> impl Fn(ElectionEvent) {
-    move |event| {
-        if let ElectionEvent::Request {
-            operation: Operation::Acquire,
-            error,
-            ..
-        } = event
-        {
-            let mut last_error = lock(&last_error);
-            let earlier = last_error.take();
-            *last_error = error
-                .filter(|error| !error.is_definite())
-                .map(|error| error.after(earlier));
-        }
-    }
 }

@@ -155,7 +155,7 @@ impl Connection {
     /// The error of a call that has run out of time.
     fn silence(&self) -> LockError {
         self.without_primary()
-            .unwrap_or_else(|| LockError::Unknown(format!("MongoDB did not answer within {LIMIT:?}")))
+            .unwrap_or_else(|| LockError::Unknown(format!("MongoDB {} {LIMIT:?}", LockError::TIMEOUT)))
     }
 
     fn without_primary(&self) -> Option<LockError> {

@@ -2,7 +2,7 @@
 
 use redis::{ErrorKind, RedisError};
 
-use super::url::Address;
+use super::{pool::TIMEOUT, url::Address};
 use crate::lock::{LockError, chain};
 
 /// Parts of the errors that only a person can solve, and how. Most of them have no code but `ERR`.
@@ -59,6 +59,9 @@ pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
     };
     match advice {
         Some(advice) => LockError::ActionRequired(format!("cannot use Redis at {address}: {text}. {advice}")),
+        None if error.is_timeout() => {
+            LockError::Unknown(format!("Redis at {address} {} {TIMEOUT:?}", LockError::TIMEOUT))
+        }
         None => LockError::Unknown(format!("no usable answer from Redis at {address}: {text}")),
     }
 }

@@ -150,7 +150,7 @@ impl Link {
             }
             request.await
         });
-        let late = |_| LockError::Unknown(format!("no usable answer from Redis within {CALL_TIMEOUT:?}"));
+        let late = |_| LockError::Unknown(format!("Redis {} {CALL_TIMEOUT:?}", LockError::TIMEOUT));
         let answer = answer.await.map_err(late)??;
         doubt.0.take();
         Ok(answer)

@@ -23,7 +23,7 @@ use super::{
 use crate::{LockError, support::mutex::lock};
 
 /// How long to wait for a connection, and for a reply.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How each connection is set up.
 #[derive(Clone)]

@@ -235,7 +235,7 @@ async fn reading_the_certificates_of_the_system_does_not_block_renewals() {
             .env("LEASEWARDEN_STORE", format!("rediss://{}", address(&server)))
             .env("SSL_CERT_FILE", &pipe),
     );
-    run.logs("no usable answer from Redis within").await;
+    run.logs("Redis did not answer within").await;
     let _disk = Process::start(command("cp").args([ca, pipe]));
     assert_eq!(run.code().await, Some(0));
 }
