@@ -21,17 +21,18 @@ use crate::lock::{Clock, InstanceId, LockError, Moment, Operation, StreamName, S
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A lock whose holder has not renewed it for half of its TTL. Leaders renew after a third.
+/// A lock whose holder has not renewed it for half of its TTL. Our leaders renew after a third, but other tools may renew later.
 pub(crate) struct Abandoned {
     api: Api,
     known: Known,
     holder: String,
+    silence: Duration,
     /// The original metadata, if the Lease belongs to another tool. The release keeps it, so that the Lease gets none of our labels.
     foreign: Option<Metadata>,
 }
 
 impl Abandoned {
-    /// Watches a lock until it is certain that its holder has stopped renewing it. About every second, this calls `wait` with the
+    /// Watches a lock until its holder has not renewed it for half of its TTL. About every second, this calls `wait` with the
     /// holder and the time that is left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
     ///
     /// # Errors
@@ -72,6 +73,7 @@ impl Abandoned {
                     api,
                     known,
                     holder,
+                    silence,
                     foreign,
                 }));
             }
@@ -91,6 +93,11 @@ impl Abandoned {
         &self.holder
     }
 
+    /// For how long the holder has at least not renewed the lock, unless `wait` has ended the watch.
+    pub(crate) fn silence(&self) -> Duration {
+        self.silence
+    }
+
     /// Frees the lock, as its holder would. The Lease keeps the fencing token, so the next one is higher.
     ///
     /// # Errors
@@ -106,10 +113,7 @@ impl Abandoned {
             Step::Done(Err(error)) => return Err(error),
             _ => return Ok(()),
         };
-        fail_work(
-            &mut write.body,
-            "stopped renewing the lock, and somebody released it",
-        );
+        fail_work(&mut write.body, "somebody released the lock by hand");
         if let Some(metadata) = self.foreign {
             write.body.metadata = metadata;
         }

@@ -14,11 +14,12 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// A release that is prepared, but not written yet.
 pub(crate) enum Release {
     Lease(Box<Abandoned>),
-    Record(Arc<dyn Admin>, StreamName, LockState),
+    /// With the time for which the record was watched.
+    Record(Arc<dyn Admin>, StreamName, LockState, Duration),
 }
 
 impl Release {
-    /// Watches a lock until its holder has missed a renewal. About every second, this calls `wait` with the holder and the time that is
+    /// Watches a lock until its holder has not renewed it for half of its TTL. About every second, this calls `wait` with the holder and the time that is
     /// left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
     ///
     /// # Errors
@@ -38,7 +39,8 @@ impl Release {
             Reader::Records(store) if store.unused().is_some() => None,
             Reader::Records(store) => {
                 let record = watch_record(&**store, stream, wait).await?;
-                record.map(|record| Self::Record(Arc::clone(store), stream.clone(), record))
+                record
+                    .map(|(record, silence)| Self::Record(Arc::clone(store), stream.clone(), record, silence))
             }
         })
     }
@@ -46,7 +48,15 @@ impl Release {
     pub(crate) fn holder(&self) -> &str {
         match self {
             Self::Lease(lease) => lease.holder(),
-            Self::Record(_, _, record) => &record.holder,
+            Self::Record(_, _, record, _) => &record.holder,
+        }
+    }
+
+    /// For how long the holder has at least not renewed the lock, unless `wait` has ended the watch.
+    pub(crate) fn silence(&self) -> Duration {
+        match self {
+            Self::Lease(lease) => lease.silence(),
+            Self::Record(.., silence) => *silence,
         }
     }
 
@@ -55,7 +65,7 @@ impl Release {
     pub(crate) async fn write(self) -> Result<(), LockError> {
         match self {
             Self::Lease(lease) => lease.release().await,
-            Self::Record(store, stream, record) => {
+            Self::Record(store, stream, record, _) => {
                 // The lock may have expired while a person thought about it.
                 if store.release_unchanged(&stream, &record).await?
                     || store.locks()?.lock_state(&stream).await?.is_none()
@@ -74,7 +84,7 @@ async fn watch_record(
     store: &dyn Admin,
     stream: &StreamName,
     mut wait: impl FnMut(&str, Duration) -> ControlFlow<()>,
-) -> Result<Option<LockState>, LockError> {
+) -> Result<Option<(LockState, Duration)>, LockError> {
     let now = store.now().await?;
     let Some(first) = store.locks()?.lock_state(stream).await? else {
         return Ok(None);
@@ -89,7 +99,7 @@ async fn watch_record(
     loop {
         let left = silence.saturating_sub(begun.elapsed());
         if left.is_zero() || wait(&first.holder, left).is_break() {
-            return Ok(Some(first));
+            return Ok(Some((first, silence)));
         }
         sleep(left.min(LOOK_AGAIN)).await;
         match store.locks()?.lock_state(stream).await? {

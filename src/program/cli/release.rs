@@ -33,10 +33,12 @@ const LONGEST_CHECK: Duration = Duration::from_secs(3600);
 /// the TTL is too long to wait.
 ///
 /// This command first watches the lock for up to half of the TTL. If the leader
-/// still renews the lock, the command does not release it. To end such a
+/// renews the lock in that time, the command does not release it. To end such a
 /// leadership, stop the leader. If this check would take more than an hour, as
 /// after `run --min-hold 23h`, you must use --force. So must you for a running job
 /// that never renews its lock.
+///
+/// The check can miss a healthy leader of another tool, which may renew less often.
 ///
 /// On Kubernetes, you need the permissions get and update on Leases.
 ///
@@ -114,9 +116,17 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         ).into());
     }
     let doubt = if args.force {
-        "was not checked, so"
+        "was not checked, so".to_owned()
     } else {
-        "no longer renews the lock, but"
+        let consequence = if stream.is_foreign() {
+            "but another tool may renew only just before the expiry, so"
+        } else {
+            "but"
+        };
+        format!(
+            "has not renewed the lock for {}, {consequence}",
+            short(release.silence())
+        )
     };
     let question = if stream.phase.is_flagged_hold() && stream.holder() == Some(release.holder()) {
         note(format!(

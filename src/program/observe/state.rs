@@ -225,6 +225,11 @@ fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason
             Reason::LeaseHeld,
             "An instance holds the lock. Its TTL is so long that the Lease does not tell whether the instance still runs.",
         ),
+        // Other tools renew on a schedule of their own, and some jobs never do.
+        Phase::Working { .. } if lock.overdue_at().is_none() => (
+            Reason::LeaseHeld,
+            "An instance holds the lock, which has not expired.",
+        ),
         Phase::Working { .. } => (
             Reason::LeaseHeld,
             "An instance leads, and renews the lock in time.",

@@ -19,7 +19,12 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
         (Some(0), "released the lock of gone\n"),
         "{printed:?}"
     );
-    assert!(printed.stderr.contains("it may still be running"), "{printed:?}");
+    assert!(
+        printed
+            .stderr
+            .contains("gone has not renewed the lock for 3s, but it may still be running"),
+        "{printed:?}"
+    );
     assert!(place.ns.is_free("orders").await);
     // The former leader learns that it has lost the lock.
     let lost = renew(&locks, "orders", "gone", secs(3600)).await.unwrap_err();
@@ -32,6 +37,20 @@ async fn the_lock_of_a_silent_leader_is_freed_and_the_next_token_is_higher() {
     assert_eq!(
         (printed.code(), printed.stdout.as_str()),
         (Some(0), "nothing to release: nobody holds the lock\n")
+    );
+}
+
+/// kubert renews a Lease of 30 s after 29 s, so its healthy leader passes the check.
+#[tokio::test]
+async fn only_the_silence_that_was_seen_is_claimed_of_another_tool() {
+    let place = Place::new("release-foreign").await;
+    let now = format!("{:.6}", jiff::Timestamp::now());
+    let spec =
+        json!({"holderIdentity": "kubert", "leaseDurationSeconds": 30, "acquireTime": now, "renewTime": now});
+    place.ns.create("orders", json!({}), spec).await;
+    place.run(&RELEASE).await.assert(
+        0,
+        "kubert has not renewed the lock for 15s, but another tool may renew only just before the expiry",
     );
 }
 

@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::events::v1::Event;
 use kube::{ResourceExt, api::ListParams};
-use leasewarden::crd::{Ended, WORKING};
+use leasewarden::crd::{Ended, HELD, WORKING};
 use leasewarden_faultproxy::{Canned, Fault, Match, Method, StatusCode};
 
 use super::{serving::SERVES, *};
@@ -59,6 +59,8 @@ async fn elections_are_shown_with_their_history_and_alert_only_once_declared() {
     let status = stage.holder_is(DOTTED, Some("a_1")).await;
     assert_eq!(condition(&status, READY), is("True", "ForeignLease"));
     assert!(status.expiration_time.is_some());
+    let held = &status.condition(HELD).unwrap().message;
+    assert_eq!(held, "An instance holds the lock, which has not expired.");
     stage.says("abandoned", WORKING, "NoLeader").await;
 
     // The watch keeps the order. So once the operator shows our stream, it has seen these renewals.
