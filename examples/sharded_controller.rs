@@ -1,5 +1,5 @@
 //! A kube-rs controller whose replicas share the work. Each object belongs to a shard, and each shard has its own leader. It reconciles
-//! each `ConfigMap` of its namespace that has the label `example`, and changes nothing. `docs/scale-out.md` shows this code.
+//! each `ConfigMap` of its namespace that has the label `example`, and changes nothing. `docs/controller.md` shows this code.
 
 use std::{sync::Arc, time::Duration};
 
@@ -68,7 +68,8 @@ async fn run_shard(shard: u8, leadership: Leadership, api: Api<ConfigMap>) {
 }
 // [shards]
 
-/// Your reconciler. This one pretends to poll a slow external system.
+/// Your reconciler. This one pretends to poll a slow external system. Polling is safe to repeat, so the cached object is enough.
+/// Before an effect or a write, read the object from the API server and send its `resourceVersion`, as `controller.rs` does.
 async fn reconcile(object: Arc<ConfigMap>, leadership: Arc<Leadership>) -> Result<Action, kube::Error> {
     let name = object.name_any();
     let version = object.resource_version().unwrap_or_default();

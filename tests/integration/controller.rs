@@ -2,12 +2,14 @@
 
 #[path = "../../examples/controller.rs"]
 mod example;
+mod takeover;
 
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use kube::ResourceExt;
 use leasewarden::{LeaderElector, election::ControllerError, lock::InMemoryLockService};
-use leasewarden_faultproxy::{Fault, Match};
+use leasewarden_faultproxy::{Fault, FaultProxy, Match};
 use leasewarden_harness::{blocking, command, is_stopped, log};
 use serde_json::json;
 
@@ -16,12 +18,21 @@ use crate::support::{LIMIT, Namespace, Process, Signal, eventually, granted, rel
 /// The environment variable that makes this process a replica.
 const REPLICA: &str = "LEASEWARDEN_TEST_CONTROLLER";
 const OBJECTS: usize = 8;
+/// The example prints this for each effect.
+const OPENED: &str = ": opened ticket ";
 
 fn replica(ns: &Namespace) -> Process {
     let test = "controller::reconcilers_drain_on_sigterm_and_take_no_step_after_a_takeover";
     let mut replica = command(std::env::current_exe().unwrap());
     replica.args([test, "--exact", "--nocapture"]).env(REPLICA, "1");
     Process::start(replica.env("KUBECONFIG", &ns.kubeconfig))
+}
+
+/// Gives the next replica a proxy of its own. A replica reads its kubeconfig only when it starts.
+fn next_proxy(ns: &mut Namespace) -> FaultProxy {
+    let proxy = ns.behind_proxy();
+    ns.put_into_kubeconfig();
+    proxy
 }
 
 fn count(replica: &Process, text: &str) -> usize {
@@ -36,6 +47,30 @@ async fn create(ns: &Namespace, name: &str) {
     let object = serde_json::from_value(json!({"metadata": {"name": name, "labels": {"example": ""}}}));
     let api = ns.api::<ConfigMap>();
     api.create(&Default::default(), &object.unwrap()).await.unwrap();
+}
+
+async fn create_objects(ns: &Namespace) -> Vec<String> {
+    let names: Vec<_> = (0..OBJECTS).map(|n| format!("object-{n}")).collect();
+    for name in &names {
+        create(ns, name).await;
+    }
+    names
+}
+
+async fn mark(ns: &Namespace, name: &str) -> Option<String> {
+    let object = ns.api::<ConfigMap>().get(name).await.unwrap();
+    object.annotations().get("example.com/ticket").cloned()
+}
+
+/// Whether the object's mark is a ticket that this replica has opened.
+async fn is_marked_by(ns: &Namespace, name: &str, replica: &Process) -> bool {
+    let ticket = mark(ns, name).await;
+    ticket.is_some_and(|ticket| count(replica, &format!("{name}{OPENED}{ticket}")) == 1)
+}
+
+async fn freeze(replica: &Process) {
+    replica.signal(Signal::STOP);
+    eventually("it stands still", async || is_stopped(replica.id())).await;
 }
 
 #[test]
@@ -53,40 +88,38 @@ fn reconcilers_drain_on_sigterm_and_take_no_step_after_a_takeover() {
 #[tokio::main(flavor = "current_thread")]
 async fn two_replicas() {
     let mut ns = Namespace::new("controller").await;
-    ns.put_into_kubeconfig();
-    for n in 0..OBJECTS {
-        create(&ns, &format!("object-{n}")).await;
-    }
+    create_objects(&ns).await;
+    let proxy = next_proxy(&mut ns);
+    let reads = proxy.rule(Match::get("/configmaps/"), Fault::HoldReply);
     let first = replica(&ns);
-    prints(&first, ": step 1", OBJECTS).await;
-    first.signal(Signal::STOP);
-    eventually("it stands still", async || is_stopped(first.id())).await;
-    let steps = count(&first, ": step");
+    reads.wait_fired(OBJECTS as u64, LIMIT).await.unwrap();
+    freeze(&first).await;
+    // When the former leader wakes, these replies tell it that each object needs a ticket.
+    reads.release();
 
     let mut second = replica(&ns);
-    prints(&second, ": step", 1).await;
+    prints(&second, OPENED, OBJECTS).await;
     first.signal(Signal::CONT);
     prints(&first, "standing by", 1).await;
     create(&ns, "last").await;
-    prints(&second, "last: step 1", 1).await;
-    assert_eq!(count(&first, ": step"), steps, "the former leader took a step");
+    prints(&second, "last: opened", 1).await;
 
     second.signal(Signal::TERM);
     prints(&first, "this process leads", 2).await;
-    assert_eq!(
-        count(&second, "last: step 3"),
-        1,
+    assert!(
+        is_marked_by(&ns, "last", &second).await,
         "it drains before it hands over"
     );
     assert!(second.ends().await.success());
-    prints(&first, "last: step 1", 1).await;
+    create(&ns, "new").await;
+    prints(&first, "new: opened", 1).await;
+    assert_eq!(count(&first, OPENED), 1, "the former leader took a step");
 }
 
 #[tokio::test]
 async fn a_standby_lists_its_objects_and_a_leader_without_them_releases_at_once() {
     let mut ns = Namespace::new("warm").await;
-    let (proxy, locks) = (ns.behind_proxy(), ns.locks());
-    ns.put_into_kubeconfig();
+    let (proxy, locks) = (next_proxy(&mut ns), ns.locks());
     let list = proxy.rule(Match::get("configmaps"), Fault::Hold);
     granted(&locks, "controller", "other", secs(3600)).await;
     let mut replica = replica(&ns);
@@ -103,8 +136,7 @@ async fn a_standby_lists_its_objects_and_a_leader_without_them_releases_at_once(
 #[tokio::test]
 async fn a_standby_that_was_cut_off_gets_a_new_controller_and_resigns_on_ctrl_c() {
     let mut ns = Namespace::new("outage").await;
-    let (proxy, locks) = (ns.behind_proxy(), ns.locks());
-    ns.put_into_kubeconfig();
+    let (proxy, locks) = (next_proxy(&mut ns), ns.locks());
     // The lock outlasts the outage, so the standby has no reason to ask for it.
     granted(&locks, "controller", "other", secs(3600)).await;
     let mut replica = replica(&ns);
@@ -118,9 +150,9 @@ async fn a_standby_that_was_cut_off_gets_a_new_controller_and_resigns_on_ctrl_c(
 
     create(&ns, "new").await;
     release(&locks, "controller", "other").await;
-    prints(&replica, "new: step 1", 1).await;
+    prints(&replica, "new: opened", 1).await;
     assert!(replica.ends_after(Signal::INT).await.success() && ns.is_free("controller").await);
-    prints(&replica, "new: step 3", 1).await;
+    assert!(is_marked_by(&ns, "new", &replica).await);
     let place = format!(
         "is the Lease controller in the namespace {} at 127.0.0.1",
         ns.name()
@@ -172,15 +204,18 @@ async fn work_that_a_shutdown_cancels_is_logged() {
 
 #[test]
 fn the_pages_show_the_examples() {
-    for (name, source) in [
-        ("controller", include_str!("../../examples/controller.rs")),
-        ("flag", include_str!("../../examples/leader_flag.rs")),
-        ("job", include_str!("../../examples/job.rs")),
-        ("lock", include_str!("../../examples/watchdog.rs")),
-        ("tasks", include_str!("../../examples/tasks.rs")),
+    let rust = include_str!("../../docs/rust.md");
+    let guide = include_str!("../../docs/controller.md");
+    let controller = include_str!("../../examples/controller.rs");
+    for (page, name, source) in [
+        (guide, "controller", controller),
+        (guide, "reconcile", controller),
+        (rust, "flag", include_str!("../../examples/leader_flag.rs")),
+        (rust, "job", include_str!("../../examples/job.rs")),
+        (rust, "lock", include_str!("../../examples/watchdog.rs")),
+        (rust, "tasks", include_str!("../../examples/tasks.rs")),
     ] {
         let code = source.split(&format!("// [{name}]\n")).nth(1).unwrap();
-        let page = include_str!("../../docs/rust.md");
         assert!(page.contains(&format!("```rust\n{code}```")), "[{name}] differs");
     }
     let shipping = include_str!("../../examples/shipping/src/main.rs");

@@ -71,7 +71,7 @@ async fn the_concurrency_limit_of_kube_starves_objects_before_5_3_and_a_semaphor
     let lock_file = include_str!("../../Cargo.lock");
     let is_before_5_3 =
         (0..3).any(|minor| lock_file.contains(&format!("\"kube-runtime\"\nversion = \"5.{minor}.")));
-    assert_eq!(with_limit < OBJECTS, is_before_5_3, "correct docs/scale-out.md");
+    assert_eq!(with_limit < OBJECTS, is_before_5_3, "correct docs/controller.md");
     assert_eq!(with_semaphore, OBJECTS);
 }
 
@@ -79,7 +79,7 @@ async fn the_concurrency_limit_of_kube_starves_objects_before_5_3_and_a_semaphor
 fn the_guide_shows_the_example() {
     let source = include_str!("../../examples/sharded_controller.rs");
     let code = source.split("// [shards]\n").nth(1).unwrap();
-    assert!(include_str!("../../docs/scale-out.md").contains(&format!("```rust\n{code}```")));
+    assert!(include_str!("../../docs/controller.md").contains(&format!("```rust\n{code}```")));
 }
 
 mod long {
