@@ -149,7 +149,7 @@ impl Api {
             permit: None,
             keep_for: limit.min(HEDGE_DELAY_MAX),
         };
-        let mut failure: Option<LockError> = None;
+        let mut failure = None;
         loop {
             tokio::select! {
                 // The semaphore is never closed.
@@ -160,7 +160,7 @@ impl Api {
                     }
                     next.as_mut().reset(Instant::now() + hedge_delay);
                 }
-                Some((is_first, reply)) = attempts.next() => match reply.map_err(|error| failure.take().filter(|earlier| earlier.outranks(&error)).unwrap_or(error)) {
+                Some((is_first, reply)) = attempts.next() => match reply.map_err(|error| error.after(failure.take())) {
                     // Another attempt may still succeed. The next hedge waits for its timer, because quick retries would overload a busy
                     // server.
                     Err(error) if !attempts.is_empty() => failure = Some(error),

@@ -99,6 +99,11 @@ impl LockError {
         matches!(self, Self::Held { .. } | Self::NotHeld(_))
     }
 
+    /// Returns this error, or an `earlier` one that [outranks](Self::outranks) it.
+    pub(crate) fn after(self, earlier: Option<Self>) -> Self {
+        earlier.filter(|earlier| earlier.outranks(&self)).unwrap_or(self)
+    }
+
     /// Whether this error says more about the cause than a `later` one. A request without an answer does not disprove an error that
     /// needs a person, and may even be its effect: after a 401, the API server closes the connection. A timeout names no cause at all.
     pub(crate) fn outranks(&self, later: &Self) -> bool {

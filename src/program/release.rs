@@ -19,8 +19,8 @@ pub(crate) enum Release {
 }
 
 impl Release {
-    /// Watches a lock until its holder has not renewed it for half of its TTL. About every second, this calls `wait` with the holder and the time that is
-    /// left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
+    /// Watches a lock until its holder has not renewed it for half of its TTL. About every second, this calls `wait` with the holder and
+    /// the time that is left. `wait` can end the watch early. Returns `None` if nobody holds the lock.
     ///
     /// # Errors
     /// If the holder renews the lock, or if there is no usable answer.
