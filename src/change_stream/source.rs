@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use mongodb::{
     Collection, Database,
-    action::Action,
+    action::{Action, RunCommand},
     bson::{Bson, Document, RawBsonRef, RawDocument, Timestamp, doc, serialize_to_document},
     error::{Error, ErrorKind},
     options::{AggregateOptions, ChangeStreamOptions, ReadConcern},
@@ -129,7 +129,7 @@ impl Source {
         let list = self
             .database
             .run_command(list)
-            .optional(server, |list, server| list.selection_criteria(server));
+            .optional(server, RunCommand::selection_criteria);
         let reply = match within(deadline, list).await {
             Err(FollowError::Mongo(error)) if code(&error).is_some() => return Ok(false),
             reply => reply?,

@@ -11,7 +11,7 @@ pub(super) async fn a_missing_source_is_a_warning(scene: Scene<'_>) {
             (false, format!("{name}.orders")),
             (true, format!("the database {name}")),
         ] {
-            let mut consumer = scene.spawn(&json!({"database": is_database})).await;
+            let consumer = scene.spawn(&json!({"database": is_database})).await;
             consumer.0.logs(&format!("audit follows {source}")).await;
             let log = consumer.stop().await;
             assert_eq!(log.contains("which does not exist"), !exists, "{log}");
