@@ -16,7 +16,7 @@ use super::{
     work::Work,
 };
 use crate::{
-    lock::{Grant, LastError, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted, send},
+    lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted, send},
     support::{log::emit, telemetry::ELECTION},
 };
 
@@ -31,7 +31,6 @@ impl Instance {
     ) -> Option<Moment> {
         let now = || self.clock().now();
         let mut failures = 0;
-        let last_error = LastError::default();
         let mut in_final_window = false;
         let mut has_warned = false;
         let lost = loop {
@@ -55,7 +54,6 @@ impl Instance {
             };
             let Some(answer) = answer else { break true };
             failures = if answer.is_ok() { 0 } else { failures + 1 };
-            last_error.record(answer.as_ref().err(), Duration::ZERO);
             match answer {
                 // With a new token, `renew` has acquired the lock again, for example because another program released it. Somebody else may
                 // have led in between, so this leadership is over.
@@ -74,7 +72,7 @@ impl Instance {
                     });
                 }
                 Err(error) => {
-                    state.send_modify(|state| state.error = last_error.get().or_else(|| Some(error.clone())));
+                    state.send_modify(|state| state.error = Some(error.clone().after(state.error.take())));
                     if error.is_definite() {
                         break true;
                     }
