@@ -137,7 +137,7 @@ impl DeadLetters {
         }
         if position.is_empty() && !self.has_checkpoint(stream).await {
             let (stream, database) = (printable(stream), self.collection.namespace().db);
-            tracing::warn!(target: CHANGE_STREAM, %stream, "found neither dead letters nor a checkpoint of {stream} in the database {database}. Check both names");
+            tracing::warn!(target: CHANGE_STREAM, %stream, "found neither dead letters nor a checkpoint of {stream} in the database {database}. If you expected letters, check both names");
         }
         Ok(left)
     }

@@ -26,18 +26,13 @@ use super::{
     handler::Handler,
     position::Position,
     reader::Reader,
-    start::{request_rebuild, start},
+    start::{log_source, request_rebuild, start},
+    streak::Streak,
 };
-use crate::{
-    Leadership,
-    lock::WorkProblem,
-    support::{backoff::backoff, telemetry::CHANGE_STREAM},
-};
+use crate::{Leadership, lock::WorkProblem, support::telemetry::CHANGE_STREAM};
 
 /// Keeps the position of a quiet stream inside the oplog.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
-/// It doubles after each timeout in a row, because the server does not answer while it searches a long oplog for a rare event.
-const READ_DEADLINE: Duration = Duration::from_secs(15);
 /// Larger batches gain little, and a transaction must end within a minute.
 const LARGEST_BATCH: usize = 1000;
 /// A hook that skips every event keeps the stream moving, although no work gets done.
@@ -53,25 +48,7 @@ pub(super) struct Delivery<'a, T, H> {
     /// Skipped events since the handler last succeeded.
     skips: u32,
     streak: Streak,
-}
-
-/// The faults since the stream last got on.
-#[derive(Default)]
-struct Streak {
-    retries: u32,
-    timeouts: u32,
-    has_requested_rebuild: bool,
-}
-
-impl Streak {
-    fn next_backoff(&mut self) -> Duration {
-        self.retries = self.retries.saturating_add(1);
-        backoff(Duration::from_millis(10), Duration::from_secs(2), self.retries)
-    }
-
-    fn deadline(&self) -> Duration {
-        READ_DEADLINE * (1 << self.timeouts.min(10))
-    }
+    has_logged_source: bool,
 }
 
 /// How following ends before a stop is requested.
@@ -101,6 +78,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             failing: None,
             skips: 0,
             streak: Streak::default(),
+            has_logged_source: false,
         };
         let stream = leadership.stream();
         note_stream(stream);
@@ -173,6 +151,10 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
     async fn follow(&mut self, checkpoint: &mut Checkpoint, stored: &Document) -> Result<(), End> {
         let (settings, leadership) = (self.settings, self.leadership);
         let deadline = self.streak.deadline();
+        if !self.has_logged_source {
+            log_source(&settings.source, leadership.stream(), deadline).await?;
+            self.has_logged_source = true;
+        }
         let Some(position) = start(settings, leadership, checkpoint, stored, deadline).await? else {
             return Ok(());
         };
@@ -213,13 +195,20 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         reader: &mut Reader<'_>,
     ) -> Result<(), End> {
         let (leadership, stream) = (self.leadership, self.leadership.stream());
-        if batch.len() > 1 && !leadership.is_stop_requested() {
+        while batch.len() > 1 && !leadership.is_stop_requested() {
             let Err(fault) = self.attempt(batch, checkpoint).await? else {
                 return Ok(());
             };
             leadership.progress();
             let (count, error) = (batch.len(), summarize(&*fault.error));
-            tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} failed on a batch of {count} events, and tries them one by one");
+            if !has_label(&*fault.error, OVERLOADED) {
+                tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} failed on a batch of {count} events, and tries them one by one");
+                break;
+            }
+            // Single events would only add to the load.
+            tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} failed on a batch of {count} events, and tries again");
+            leadership.set_problem(Some(WorkProblem::FailingEvents));
+            pause(leadership, self.streak.next_backoff()).await;
         }
         for event in batch {
             while !leadership.is_stop_requested() {

@@ -252,8 +252,8 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// Like [`run_each`](Self::run_each), but passes the events that have already arrived together, and then saves the checkpoint. A
     /// batch has at most 1,000 events, or the `batch_size` of the options, from one reply of at most 16 MiB. It is never empty.
     ///
-    /// If a batch fails, its events come again one by one. Only a single event goes to the failure hook. Your handler keeps its
-    /// state, so discard whatever it has buffered from the failed batch.
+    /// If a batch fails, its events come again one by one, unless MongoDB is overloaded. Only a single event goes to the failure hook.
+    /// Your handler keeps its state, so discard whatever it has buffered from the failed batch.
     ///
     /// # Errors
     /// As for [`run_each`](Self::run_each).

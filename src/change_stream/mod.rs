@@ -26,6 +26,7 @@ mod position;
 mod reader;
 mod source;
 mod start;
+mod streak;
 
 #[allow(unused_imports, reason = "only the program uses them")]
 pub(crate) use self::{

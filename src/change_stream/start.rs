@@ -11,11 +11,26 @@ use super::{
     event::age,
     follower::Settings,
     position::Position,
+    source::Source,
 };
 use crate::{
-    Leadership,
+    Leadership, StreamName,
     support::{telemetry::CHANGE_STREAM, text::printable},
 };
+
+pub(super) async fn log_source(
+    source: &Source,
+    stream: &StreamName,
+    deadline: Duration,
+) -> Result<(), FollowError> {
+    let name = source.name();
+    if source.is_missing(deadline).await? {
+        tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} follows {name}, which does not exist yet. Check the name and the URL");
+    } else {
+        tracing::info!(target: CHANGE_STREAM, %stream, "{stream} follows {name}");
+    }
+    Ok(())
+}
 
 /// Returns the position after which events are due, or `None` if the work should stop. `stored` is the checkpoint's document.
 pub(super) async fn start(
@@ -26,13 +41,6 @@ pub(super) async fn start(
     deadline: Duration,
 ) -> Result<Option<Position>, FollowError> {
     let stream = leadership.stream();
-    let source = settings.source.name();
-    if settings.source.is_missing(deadline).await? {
-        tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} follows {source}, which does not exist yet. Check the name and the URL");
-    } else {
-        tracing::info!(target: CHANGE_STREAM, %stream, "{stream} follows {source}");
-    }
-
     let rebuild = stored.get_document("rebuild").ok();
     let planned = rebuild.map(position_in).transpose()?.flatten();
     // A rebuild also replaces a position that is not valid.

@@ -12,7 +12,7 @@ use mongodb::{
     change_stream::event::ChangeStreamEvent,
 };
 
-use crate::shop::{STREAM, Shop};
+use crate::shop::{STREAM, Shop, replica_set};
 
 fn ids(events: &[ChangeStreamEvent<Document>]) -> Vec<i32> {
     let id = |event: &ChangeStreamEvent<Document>| event.document_key.as_ref().unwrap().get_i32("_id");
@@ -135,4 +135,25 @@ pub(crate) async fn a_replay_goes_on_after_a_panic(shop: Shop) {
         letter.get_str("error").unwrap(),
         "the handler panicked: not this one"
     );
+}
+
+#[tokio::test]
+async fn a_batch_that_mongodb_sheds_comes_again_as_a_batch() {
+    let mongo = replica_set(&[]).await;
+    let shop = Shop::new(&mongo, "shop").await;
+    shop.backlog(0..6).await;
+    let labels = ["SystemOverloadedError"];
+    let data = doc! { "failCommands": ["insert"], "errorCode": 463, "errorLabels": labels.as_slice() };
+    let fault = doc! { "configureFailPoint": "failCommand", "mode": { "times": 6 }, "data": data };
+    mongo.members[0].run_command(fault).await.unwrap();
+
+    let (follower, leadership, mut calls) = (shop.orders(), shop.lead().await, Vec::new());
+    let following = follower.run_batches(&leadership, async |events| {
+        calls.push(ids(&events));
+        shop.collection("audit").insert_one(doc! {}).await?;
+        leadership.clone().release().await;
+        Ok(())
+    });
+    following.await.unwrap();
+    assert_eq!(calls, vec![Vec::from_iter(0..6); 7]);
 }

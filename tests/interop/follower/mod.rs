@@ -13,7 +13,7 @@ mod scenarios;
 #[allow(dead_code, reason = "`tests/change_streams` uses the rest")]
 mod shop;
 
-use leasewarden_harness::eventually_within;
+use leasewarden_harness::{eventually_within, output};
 use mongodb::bson::doc;
 
 use self::{
@@ -41,6 +41,28 @@ async fn python_never_skips_events_of_mongodb_in_silence() {
     python_loses_no_event_and_handles_none_late(shop("python").await).await;
     expanded_events_can_be_turned_off(shop("expanded").await).await;
     guide::its_programs_work_as_printed(&mongo).await;
+}
+
+#[tokio::test]
+async fn the_python_follower_refuses_wrong_arguments() {
+    let code = r#"
+from unittest import TestCase
+from leasewarden.change_stream import DeadLetters, Follower
+from pymongo import MongoClient
+
+def lazy(argument):
+    yield
+
+shop, refuses = MongoClient("127.0.0.1", 1, connect=False).shop, TestCase().assertRaisesRegex
+for names in "orders", [1]:
+    refuses(TypeError, "list of streams", Follower, shop, continues=names)
+refuses(TypeError, "no yield", Follower, shop, rebuild=lazy)
+refuses(TypeError, "no yield", Follower(shop).run, None, lazy)
+refuses(TypeError, "must be a string", DeadLetters(shop).replay, None, print)
+"#;
+    output(replicas::python("-c", "127.0.0.1:1").arg(code))
+        .await
+        .success();
 }
 
 async fn audits(shop: &Shop, count: i32) {

@@ -75,8 +75,8 @@ class DeadLetters:
             if not (letter["complete"] and self._replay(letter, stream, position, handler)):
                 left += 1
         if not position and not self._has_checkpoint(stream):
-            text = "found neither dead letters nor a checkpoint of %s in the database %s. Check both names"
-            _log.warning(text, stream, self._letters.database.name)
+            text = "found neither dead letters nor a checkpoint of %s in the database %s. %s"
+            _log.warning(text, stream, self._letters.database.name, "If you expected letters, check both names")
         return left
 
     def _has_checkpoint(self, stream: str) -> bool:

@@ -119,27 +119,30 @@ def is_passing(error: PyMongoError) -> bool:
 
 
 def is_transient(error: BaseException) -> bool:
-    """Whether the event is not at fault: MongoDB is overloaded, or `with_transaction` of pymongo would retry."""
-    return is_overload(error) or _has_label(error, "TransientTransactionError")
+    """Whether the event is not at fault: MongoDB is overloaded, or `with_transaction` of pymongo would retry.
+
+    Two errors of a transaction do not count, because they can come at each attempt: `NoSuchTransaction` if the handler
+    swallows an error, and the handler's own timeout.
+    """
+    causes = _causes(error)
+    can_repeat = any(code(one) == _NO_SUCH_TRANSACTION or isinstance(one, NetworkTimeout) for one in causes)
+    return is_overload(error) or (not can_repeat and _has_label(causes, "TransientTransactionError"))
 
 
 def is_overload(error: BaseException) -> bool:
-    return _has_label(error, _OVERLOADED)
+    return _has_label(_causes(error), _OVERLOADED)
 
 
-def _has_label(error: BaseException | None, label: str) -> bool:
-    """Whether an error of the user's code was caused by one of pymongo that has `label`.
-
-    Two errors do not count, because they can come at each attempt: `NoSuchTransaction` if the handler swallows an
-    error, and the handler's own timeout.
-    """
+def _causes(error: BaseException | None) -> list[BaseException]:
     causes: list[BaseException] = []
     while error is not None and error not in causes:
-        if code(error) == _NO_SUCH_TRANSACTION or isinstance(error, NetworkTimeout):
-            return False
         causes.append(error)
         error = error.__cause__ if error.__suppress_context__ else error.__context__
-    return any(isinstance(one, PyMongoError) and one.has_error_label(label) for one in causes)
+    return causes
+
+
+def _has_label(errors: list[BaseException], label: str) -> bool:
+    return any(isinstance(one, PyMongoError) and one.has_error_label(label) for one in errors)
 
 
 def explained(error: OperationFailure) -> OperationFailure:

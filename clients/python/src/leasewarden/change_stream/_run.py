@@ -20,7 +20,7 @@ from ._failures import Decision, Failure, Retry, Skip, Stop, backoff
 from ._reader import Reader
 from ._requests import Requests
 from ._settings import Settings
-from ._start import start
+from ._start import log_source, start
 
 # A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
 _SAVE_INTERVAL = 1
@@ -60,6 +60,7 @@ class Run:
         # The attempts at an event count on after a new start, or they would have no bound.
         self._failed: Document | None = None
         self._attempts = 0
+        self._has_logged_source = False
 
     def follow(self) -> None:
         with suppress(Stopped):
@@ -94,6 +95,9 @@ class Run:
         self._has_requested_rebuild = True
 
     def _follow(self) -> None:
+        if not self._has_logged_source:
+            log_source(self._settings.source, self._stream, self._requests)
+            self._has_logged_source = True
         position = start(self._settings, self._leadership, self._requests, self._checkpoint)
         reader = Reader(self._settings.source, self._requests, position, self._reports.progress)
         self._saved_at, has_stopped = time.monotonic(), False

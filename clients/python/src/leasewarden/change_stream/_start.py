@@ -8,19 +8,22 @@ from ._errors import CANNOT_CONTINUE, FOREIGN, REBUILD, Fatal, check_result, fai
 from ._events import Document, age, cluster_time, is_position, order
 from ._requests import Requests
 from ._settings import Settings
+from ._source import Source
 
 _log = logging.getLogger("leasewarden")
+
+
+def log_source(source: Source, stream: str, requests: Requests) -> None:
+    if source.is_missing(requests):
+        _log.warning("%s follows %s, which does not exist yet. Check the name and the URL", stream, source)
+    else:
+        _log.info("%s follows %s", stream, source)
 
 
 def start(settings: Settings, leadership: Leadership, requests: Requests, checkpoint: Checkpoint) -> Document:
     """Claims the checkpoint, and returns the position after which to read."""
     source, rebuild = settings.source, settings.rebuild
     stream, stored, origin = leadership.stream, checkpoint.claim(), checkpoint.origin()
-    if source.is_missing(requests):
-        _log.warning("%s follows %s, which does not exist yet. Check the name and the URL", stream, source)
-    else:
-        _log.info("%s follows %s", stream, source)
-
     pending: Document | None = stored.get("rebuild")
     saved: Document | None = stored.get("resumeToken")
     planned: Document | None = (pending or {}).get("resumeToken")
