@@ -11,18 +11,14 @@ from leasewarden import lead_until_shutdown
 from leasewarden.change_stream import Follower
 from pymongo import MongoClient
 
-
-def streams(parts: int) -> list[str]:
-    return [f"orders-{part}-of-{parts}" for part in range(parts)]
-
-
 logging.basicConfig(level=logging.INFO, format="%(message)s")
 shop = MongoClient[Any](os.environ["MONGODB_URL"]).get_default_database()
 parts = int(os.environ["PARTS"])
-old_streams = streams(int(os.environ["OLD_PARTS"])) if "OLD_PARTS" in os.environ else ["changes"]
+prefix = os.environ.get("STREAM_PREFIX", "orders")
+old_streams = os.environ.get("OLD_STREAMS", "changes").split()
 
 
-def follow(part: int, stream: str) -> None:
+def follow(part: int) -> None:
     def show(event: dict[str, Any]) -> None:
         order = event.get("fullDocument") or event.get("documentKey")
         logging.info("part %d: %s %s", part, event["operationType"], order)
@@ -30,6 +26,7 @@ def follow(part: int, stream: str) -> None:
     # Only `_id` is hashed, because a shard key can change. Without `$abs`, no part would match a negative remainder.
     remainder = {"$abs": {"$mod": [{"$toHashedIndexKey": "$documentKey._id"}, parts]}}
     only = {"$match": {"$expr": {"$eq": [remainder, part]}}}
+    stream = f"{prefix}-{part}-of-{parts}"
     try:
         follower = Follower(shop.orders, [only], continues=old_streams, full_document="updateLookup")
         lead_until_shutdown(stream, lambda leadership: follower.run(leadership, show), restart=True, shutdown=shutdown)
@@ -41,4 +38,4 @@ shutdown = Event()
 signal.signal(signal.SIGTERM, lambda *_: shutdown.set())
 signal.signal(signal.SIGINT, lambda *_: shutdown.set())
 with ThreadPoolExecutor(parts) as threads:
-    list(threads.map(follow, range(parts), streams(parts)))
+    list(threads.map(follow, range(parts)))

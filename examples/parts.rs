@@ -20,29 +20,22 @@ async fn main() -> anyhow::Result<()> {
     let url = env::var("MONGODB_URL").context("set MONGODB_URL")?;
     let shop = Client::with_uri_str(&url).await?.database("shop");
     let parts = env::var("PARTS").context("set PARTS")?.parse()?;
-    let old_streams = match env::var("OLD_PARTS") {
-        Ok(old_parts) => streams(old_parts.parse()?),
-        Err(_) => vec!["changes".to_owned()],
-    };
+    let prefix = env::var("STREAM_PREFIX").unwrap_or("orders".to_owned());
+    let old_streams = env::var("OLD_STREAMS").unwrap_or("changes".to_owned());
     let options = ChangeStreamOptions::builder().full_document(Some(FullDocumentType::UpdateLookup));
     let follower = Follower::collection(&shop.collection::<Document>("orders"))
         .options(options.build())
-        .continues(old_streams);
+        .continues(old_streams.split_whitespace());
 
     let elector = LeaderElector::new(MongoLockService::new(&url)?);
     let coordinator = LeaderElectionCoordinator::new(elector).spread();
-    for (part, stream) in (0..).zip(streams(parts)) {
+    for part in 0..parts {
+        let stream = format!("{prefix}-{part}-of-{parts}");
         let follower = follower.clone().pipeline([only(part, parts)]);
         let work = move |leadership| follow(follower.clone(), part, leadership);
         coordinator.register_fallible(stream, DeploymentMode::SingleLeader, work)?;
     }
     Ok(coordinator.run_until_shutdown().await?)
-}
-
-fn streams(parts: u32) -> Vec<String> {
-    (0..parts)
-        .map(|part| format!("orders-{part}-of-{parts}"))
-        .collect()
 }
 
 fn only(part: u32, parts: u32) -> Document {

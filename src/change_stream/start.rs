@@ -72,7 +72,7 @@ pub(super) async fn start(
             return Ok(Some(oldest));
         }
         let database = settings.checkpoints.name();
-        tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} should continue {names}, but the database {database} has no such checkpoint");
+        tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} should continue {names}, but the database {database} has no such checkpoint. If a name is wrong, correct it, and rename this stream");
     }
 
     let Some(hook) = hook else {

@@ -72,10 +72,14 @@ impl Scene {
             Rust => command(built(&format!("examples/{name}"))),
             Python => python(&format!("examples/{name}.py"), &self.serve.address().await),
         };
-        let numbers = [("PARTS", layout.0), ("OLD_PARTS", layout.1)].into_iter();
         let log = || self.log.as_file().try_clone().unwrap();
         program
-            .envs(numbers.filter_map(|(name, number)| Some((name, number?.to_string()))))
+            .envs(layout.0.map(|parts| ("PARTS", parts.to_string())))
+            .envs(
+                layout
+                    .1
+                    .map(|old| ("OLD_STREAMS", streams((Some(old), None)).join(" "))),
+            )
             .env("MONGODB_URL", &self.shop.url);
         let replica = Process::start_uncaptured(program.stdout(log()).stderr(log()));
         let (checkpoints, streams) = (self.shop.collection("_leasewarden_checkpoints"), streams(layout));

@@ -49,7 +49,8 @@ def start(settings: Settings, leadership: Leadership, requests: Requests, checkp
             checkpoint.update({"resumeToken": oldest})
             _log.info("%s continues %s from %s", stream, names, _time_of(oldest))
             return oldest
-        _log.warning("%s should continue %s, but the database %s has no such checkpoint", stream, names, database)
+        text = "%s should continue %s, but the database %s has no such checkpoint. %s"
+        _log.warning(text, stream, names, database, "If a name is wrong, correct it, and rename this stream")
 
     if rebuild:
         # A later position would miss the deletion of a document that an interrupted rebuild has copied.
