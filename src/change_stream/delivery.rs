@@ -18,10 +18,10 @@ use super::{
     advice::{naming, note_stream},
     checkpoint::{Checkpoint, SAVE_INTERVAL},
     decode::decode,
-    error::{FollowError, HandlerError, OVERLOADED, describe, summarize},
+    error::{FollowError, HandlerError, describe, summarize},
     event::{Event, age},
     failure::{Decision, Failure, pause},
-    fault::{Fault, Stage, has_label},
+    fault::{Fault, Stage, is_overload},
     follower::Settings,
     handler::Handler,
     position::Position,
@@ -201,7 +201,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             };
             leadership.progress();
             let (count, error) = (batch.len(), summarize(&*fault.error));
-            if !has_label(&*fault.error, OVERLOADED) {
+            if !is_overload(&*fault.error) {
                 tracing::warn!(target: CHANGE_STREAM, %stream, %error, "{stream} failed on a batch of {count} events, and tries them one by one");
                 break;
             }
@@ -313,9 +313,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             _ if leadership.is_stop_requested() => Ok(Decision::Retry(Duration::ZERO)),
             _ if is_transient => Ok(Decision::Retry(self.streak.next_backoff())),
             Some(hook) => match hook.call(failure).await {
-                Err(error) if has_label(&*error, OVERLOADED) => {
-                    Ok(Decision::Retry(self.streak.next_backoff()))
-                }
+                Err(error) if is_overload(&*error) => Ok(Decision::Retry(self.streak.next_backoff())),
                 decision => decision,
             },
             None => Ok({ failure }.retry_or_stop()),

@@ -7,7 +7,7 @@ use mongodb::{
     error::{self as driver, Error, ErrorKind},
 };
 
-use super::{advice::command, fault::has_label};
+use super::{advice::command, fault::is_overload};
 use crate::{
     election::LeadershipLost,
     lock::WorkProblem,
@@ -25,9 +25,6 @@ const CHANGE_STREAM_HISTORY_LOST: i32 = 286;
 const INTERRUPTIONS: [i32; 12] = [
     43, 50, 91, 175, 189, 237, 10107, 11600, 11601, 11602, 13435, 13436,
 ];
-
-/// The label of an error with which the server sheds load. Older drivers have no constant for it.
-pub(super) const OVERLOADED: &str = "SystemOverloadedError";
 
 /// Any error of your handler.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
@@ -184,11 +181,10 @@ impl FollowError {
     pub(super) fn is_transient(&self) -> bool {
         let error = match self {
             Self::Mongo(error) => error,
-            Self::Rebuild(error) => return has_label(&**error, OVERLOADED),
+            Self::Rebuild(error) => return is_overload(&**error),
             _ => return matches!(self, Self::Timeout),
         };
         let labels = [
-            OVERLOADED,
             // Older drivers have no constant for it.
             "ResumableChangeStreamError",
             driver::RETRYABLE_WRITE_ERROR,
@@ -196,6 +192,7 @@ impl FollowError {
             driver::UNKNOWN_TRANSACTION_COMMIT_RESULT,
         ];
         match *error.kind {
+            _ if is_overload(error) => true,
             ErrorKind::ServerSelection { .. } => false,
             ErrorKind::Io(_) | ErrorKind::ConnectionPoolCleared { .. } => true,
             ErrorKind::Command(ref refusal) if INTERRUPTIONS.contains(&refusal.code) => true,

@@ -10,7 +10,7 @@ use serde::de::Error as _;
 
 use super::{
     advice::command,
-    error::{FollowError, HandlerError, OVERLOADED, summarize},
+    error::{FollowError, HandlerError, summarize},
 };
 use crate::stores::mongodb::error::code;
 
@@ -45,10 +45,20 @@ fn explain(source: Error, if_code: i32, hint: &'static str) -> HandlerError {
     }
 }
 
+/// Whether an error was caused by a MongoDB that sheds load.
+pub(super) fn is_overload(error: &(dyn StdError + 'static)) -> bool {
+    // The rate limiter also refuses the driver's health checks. The driver then finds no server, and only its text says why.
+    let hides_server = |text: String| {
+        text.contains("Server selection timeout") && text.contains("IngressRequestRateLimitExceeded")
+    };
+    has_label(error, "SystemOverloadedError")
+        || successors(Some(error), |&error| error.source()).any(|error| hides_server(error.to_string()))
+}
+
 /// Whether an error of the user's code was caused by one of the driver that has `label`, and not by `NoSuchTransaction`.
 ///
 /// `NoSuchTransaction` has the label of a transient error. But it comes at each attempt if the handler swallows an error, or takes too long.
-pub(super) fn has_label(error: &(dyn StdError + 'static), label: &str) -> bool {
+fn has_label(error: &(dyn StdError + 'static), label: &str) -> bool {
     let chain = || successors(Some(error), |&error| error.source());
     let causes = || {
         chain().filter_map(|error| {
@@ -112,7 +122,7 @@ impl Fault {
 
     /// Whether the event is not at fault: MongoDB is overloaded, or the drivers' "Convenient API for Transactions" would retry.
     pub(super) fn is_transient(&self) -> bool {
-        has_label(&*self.error, OVERLOADED) || has_label(&*self.error, TRANSIENT_TRANSACTION_ERROR)
+        is_overload(&*self.error) || has_label(&*self.error, TRANSIENT_TRANSACTION_ERROR)
     }
 
     /// A panic goes on instead, as it would without a failure hook.

@@ -56,6 +56,7 @@ macro_rules! table {
 /// The slowest rows come first.
 const TABLE: &[Row] = table! {
     a_member_that_stops_replicating_is_left: Plain;
+    an_overload_that_hides_the_server_is_retried: Plain;
     a_frozen_connection_is_given_up: Plain;
     the_watchdog_spares_a_slow_hook_and_its_pause: Plain;
     the_watchdog_spares_slow_attempts_but_not_a_hang: Transactions;

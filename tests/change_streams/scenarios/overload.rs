@@ -95,3 +95,21 @@ pub(super) async fn an_overload_in_a_hook_is_retried(scene: Scene<'_>) {
     consumer.stop().await;
     assert_eq!(scene.recorded("hook", 1).await.len(), 1);
 }
+
+pub(super) async fn an_overload_that_hides_the_server_is_retried(scene: Scene<'_>) {
+    let mongo = replica_set(&[]).await;
+    let scene = scene.on(&mongo).await;
+    scene.save_now().await;
+    scene.shop.insert([1]).await;
+    shed(&mongo, &["hello", "isMaster"], "alwaysOn").await;
+    let url = format!("{}?appName=shed&serverSelectionTimeoutMS=6000", scene.shop.url);
+    let mut consumer = scene.spawn(&json!({"url": url})).await;
+    eventually_within(LIMIT, "it outlasts the search for a server", async || {
+        let log = consumer.0.stderr();
+        assert!(consumer.0.is_running(), "{log}");
+        log.matches("starts again").count() >= 5
+    })
+    .await;
+    shed(&mongo, &["hello"], "off").await;
+    scene.handled([1]).await;
+}

@@ -5,7 +5,13 @@ import shlex
 from contextlib import suppress
 from dataclasses import dataclass
 
-from pymongo.errors import ConnectionFailure, NetworkTimeout, OperationFailure, PyMongoError
+from pymongo.errors import (
+    ConnectionFailure,
+    NetworkTimeout,
+    OperationFailure,
+    PyMongoError,
+    ServerSelectionTimeoutError,
+)
 
 from .._endings import must_pass
 from ._events import Document, Event
@@ -130,7 +136,10 @@ def is_transient(error: BaseException) -> bool:
 
 
 def is_overload(error: BaseException) -> bool:
-    return _has_label(_causes(error), _OVERLOADED)
+    causes = _causes(error)
+    # The rate limiter also refuses pymongo's health checks. pymongo then finds no server, and only its text says why.
+    searches = [str(one) for one in causes if isinstance(one, ServerSelectionTimeoutError)]
+    return _has_label(causes, _OVERLOADED) or any("IngressRequestRateLimitExceeded" in text for text in searches)
 
 
 def _causes(error: BaseException | None) -> list[BaseException]:

@@ -241,7 +241,7 @@ class Run:
         # A leader that finds no server makes way for a replica that may reach one.
         patience = self._settings.checkpoint_in.client.options.server_selection_timeout
         has_lasted = self._faults and time.monotonic() - self._first_fault_at >= patience
-        if isinstance(error, ServerSelectionTimeoutError) and has_lasted:
+        if isinstance(error, ServerSelectionTimeoutError) and has_lasted and not errors.is_overload(error):
             self._fail(Fatal(errors.MONGO, error), can_record=False)
         self._back_off(error)
 
