@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{
     facts::{self, assert_kept},
     leases::HOUR,
-    reading::{answer_alike, show_alike},
+    reading::{answer_alike, answer_alike_with, show_alike},
     support::{Stage, compare},
 };
 
@@ -74,9 +74,16 @@ async fn elect_with_client_go(stage: &Stage) {
 async fn the_election_of_another_tool_looks_the_same(release: &Release) {
     let stages = Stage::both(release, Store::kubernetes().await);
     elect_with_client_go(&stages[0]).await;
+    // Up to 0.1.5, this message claimed renewals that nobody had seen.
+    let correct = |text: &str| {
+        text.replace(
+            "An instance leads, and renews the lock in time.",
+            "An instance holds the lock, which has not expired.",
+        )
+    };
     for line in ["status --all-leases", "status --all-leases -o json"] {
         stages[0].output(line).await.assert(0, "manager");
-        answer_alike(&stages, line).await;
+        answer_alike_with(&stages, line, correct).await;
     }
     let dashboards = [
         stages[0].dashboard_with(&["--all-leases"]).await,

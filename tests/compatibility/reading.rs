@@ -23,9 +23,15 @@ with_each_release!(since "0.1.3": a_minimum_hold_looks_the_same);
 
 /// Both versions give the same exit code and output, apart from additions and the time that has passed.
 pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
+    answer_alike_with(stages, line, str::to_owned).await;
+}
+
+/// Like [`answer_alike`], for an answer in which the release is wrong. `correct` returns what it should have printed.
+pub(crate) async fn answer_alike_with(stages: &[Stage; 2], line: &str, correct: impl Fn(&str) -> String) {
     // Each process knows the API server's time only to a second. So they may disagree about a lock that has just expired.
     eventually(line, async || {
-        let (released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
+        let (mut released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
+        released.stdout = correct(&released.stdout);
         if released.code() == today.code() && extends_table(&released.stdout, &today.stdout) {
             return Ok(());
         }
