@@ -10,11 +10,13 @@ use kube::Client;
 
 use super::{
     api::Api,
-    evidence,
-    instance::InstanceState,
-    known::{Known, Step},
-    wire::Metadata,
-    write::{fail_work, release_after_crash},
+    protocol::{
+        evidence,
+        instance::InstanceState,
+        known::{Known, Step},
+        wire::Metadata,
+        write::{fail_work, release_after_crash},
+    },
 };
 use crate::lock::{Clock, InstanceId, LockError, Moment, Operation, StreamName, SystemClock};
 

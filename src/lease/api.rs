@@ -29,7 +29,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{admission::Admission, slow::SlowWrites, wire::Lease};
+use super::{admission::Admission, protocol::wire::Lease, slow::SlowWrites};
 use crate::{
     cluster::{ReplyTimeout, advice_for},
     lock::{LockError, chain},

@@ -3,7 +3,11 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::{
-    known::Known, service::LeaseLockService, stream::StreamState, twin::Twin, watch::Update, wire::Lease,
+    protocol::{known::Known, wire::Lease},
+    service::LeaseLockService,
+    stream::StreamState,
+    twin::Twin,
+    watch::Update,
 };
 use crate::{
     lock::{InstanceId, LockError, Moment, StreamName},

@@ -15,6 +15,7 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 use tokio::{sync::Mutex, task::spawn_blocking, time::timeout};
 
+use super::protocol::wire::MarkHash;
 use crate::support::{log::emit, telemetry::LEASE};
 
 const TERMINATION_LOG: &str = "/dev/termination-log";
@@ -24,9 +25,6 @@ const DIGITS: usize = 32;
 const LOG_MAX: u64 = 4096;
 /// A disk that hangs delays an acquisition by no more than this.
 const DISK_LIMIT: Duration = Duration::from_secs(10);
-
-/// The SHA-256 of a mark, in hexadecimal.
-pub(crate) type MarkHash = Box<str>;
 
 /// The hash of the first mark in a termination message. The kubelet may put the runtime's own message in front of it.
 pub(crate) fn hash_in(message: &str) -> Option<MarkHash> {

@@ -13,11 +13,8 @@
 // | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
 // | `learn` | applies replies and watch events to the cache, and evicts unused streams |
 // | `race` | how long a standby backs off before it races for a free lock |
-// | `known` | caches one Lease, and decides the next step of a call |
-// | `instance` | tracks the grant and the unconfirmed write of one instance id |
-// | `wire`, `read`, `write` | `Lease`: its fields, what they say about the lock, and the bodies of our writes |
-// | `evidence` | decides whether clocks prove an expiry |
-// | `name`, `time` | names and times as Kubernetes stores them |
+// | `protocol` | decides the next step of a call, without I/O |
+// | `name` | turns a stream into the name of its Lease |
 // | `twin` | prevents two leaders if only some replicas give the Lease an exact name |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
 // | `by_name` | watches single Leases, if the Role has `resourceNames` |
@@ -26,7 +23,7 @@
 // | `notes` | keeps the notes of replicas in Leases of their own |
 // | `permissions` | asks which permissions are missing |
 // | `mark` | marks the container, so that its Pod's status can prove a crash |
-// | `model`, `tests` | try every schedule of `known`, and run the whole service on paused time |
+// | `tests` | run the whole service on paused time |
 
 mod abandoned;
 mod admission;
@@ -34,30 +31,22 @@ mod api;
 mod builder;
 mod by_name;
 mod error;
-mod evidence;
-mod instance;
-mod known;
 mod learn;
 pub(crate) mod mark;
-#[cfg(test)]
-mod model;
 mod name;
 mod notes;
 mod overload;
 mod permissions;
+pub(crate) mod protocol;
 mod race;
-mod read;
 mod service;
 mod slow;
 mod stream;
 #[cfg(test)]
 mod tests;
-pub(crate) mod time;
 mod twin;
 mod watch;
 mod window;
-pub(crate) mod wire;
-mod write;
 
 pub(crate) use abandoned::{Abandoned, release_crashed};
 pub(crate) use api::{is_admission_error, is_terminating, server_time};

@@ -15,9 +15,11 @@ use tokio::{sync::watch, time::timeout};
 use super::{
     api::Api,
     name::{Naming, note_lease_name, note_slot},
+    protocol::{
+        time,
+        wire::{Lease, NOTE},
+    },
     service::LeaseLockService,
-    time,
-    wire::{Lease, NOTE},
 };
 use crate::lock::{
     Backend, Clock, InstanceId, LockError, LockService, LockState, Moment, NOTE_LIFE, Phase, StoredNote,

@@ -1,4 +1,4 @@
-//! [`LeaseLockService`]: carries out what [`Known::decide`](super::known::Known::decide) says, one call at a time for each instance id.
+//! [`LeaseLockService`]: carries out what [`Known::decide`](super::protocol::known::Known::decide) says, one call at a time for each instance id.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -18,15 +18,12 @@ use super::{
     admission::{Call, Permit, wait_for_retry_after},
     api::Api,
     by_name::NamedWatches,
-    instance::InstanceState,
-    known::Step,
     mark,
     name::Naming,
     notes::NoteLeases,
+    protocol::{instance::InstanceState, known::Step, wire::Lease, write},
     slow::warn_if_slow,
     stream::StreamState,
-    wire::Lease,
-    write,
 };
 use crate::{
     lock::{

@@ -9,7 +9,11 @@ use std::{
 use tokio::sync::{Mutex as AsyncMutex, Notify};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{instance::InstanceState, known::Known, race::Races, twin::Twin, wire::Lease};
+use super::{
+    protocol::{instance::InstanceState, known::Known, wire::Lease},
+    race::Races,
+    twin::Twin,
+};
 use crate::{
     lock::{InstanceId, Moment},
     support::mutex::lock,

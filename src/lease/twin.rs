@@ -10,9 +10,11 @@ use http::StatusCode;
 
 use super::{
     admission::wait_for_retry_after,
-    instance::InstanceState,
-    known::{Known, Step},
     name::{EXACT_NAME, Naming},
+    protocol::{
+        instance::InstanceState,
+        known::{Known, Step},
+    },
     service::{LeaseLockService, POLL},
 };
 use crate::{

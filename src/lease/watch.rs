@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     api,
-    wire::{LOCK_AND_NOTE_SELECTOR, Lease},
+    protocol::wire::{LOCK_AND_NOTE_SELECTOR, Lease},
 };
 use crate::{
     lock::chain,

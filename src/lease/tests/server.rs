@@ -17,7 +17,7 @@ use tokio::{
 };
 
 use crate::{
-    lease::time::whole_seconds,
+    lease::protocol::time::whole_seconds,
     lock::{Clock, TokioClock},
     support::mutex::lock,
 };

@@ -3,7 +3,7 @@
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client, api::PostParams};
 
-use crate::lease::wire::LABELS;
+use crate::lease::protocol::wire::LABELS;
 
 /// A Lease with this label gets no `ChangeStreamLeader`, and is not listed.
 pub(crate) const HIDDEN: (&str, &str) = ("leasewarden.dev/discovery", "disabled");

@@ -9,7 +9,7 @@ use kube::{ResourceExt, api::ListParams};
 use super::{crash_takeover, pauses, timing::long_hold, unknown, work};
 use crate::{
     StreamName,
-    lease::wire::LABEL_SELECTOR,
+    lease::protocol::wire::LABEL_SELECTOR,
     lock::{Phase, explain_pause},
     program::{
         admin::Finding::{self, Hint},

@@ -1,6 +1,6 @@
 //! Tells the elections of other tools from our Leases, and from heartbeats. We only read such Leases.
 
-use crate::lease::wire;
+use crate::lease::protocol::wire;
 
 /// With [`ELECTION_LABELS`], this selects the Leases for `--all-leases`. It leaves out the heartbeats of nodes, which may be hundreds a second.
 pub(crate) const ELECTION_FIELDS: &str = "metadata.namespace!=kube-node-lease";

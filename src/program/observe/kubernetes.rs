@@ -31,7 +31,7 @@ use crate::{
     crd::ChangeStreamLeader,
     lease::{
         ConnectError, Naming, is_namespace,
-        wire::{LABEL_SELECTOR, NOTE_SELECTOR},
+        protocol::wire::{LABEL_SELECTOR, NOTE_SELECTOR},
     },
     lock::Phase,
 };

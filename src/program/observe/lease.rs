@@ -13,7 +13,7 @@ use super::{
     observation::{HOLDER_MAX, Holding, Observation, Term, timestamp, whole_seconds},
 };
 use crate::{
-    lease::{mark::MarkHash, wire},
+    lease::protocol::wire::{self, MarkHash},
     lock::{FencingToken, LockError, Skips, WorkRecord, pause_reason},
     program::{
         admin::HIDDEN,

@@ -40,7 +40,7 @@ use super::{
     work_queue::{Key, WorkQueue},
 };
 use crate::{
-    lease::wire::LOCK_AND_NOTE_SELECTOR,
+    lease::protocol::wire::LOCK_AND_NOTE_SELECTOR,
     program::{
         observe::{
             foreign::{ELECTION_FIELDS, ELECTION_LABELS},

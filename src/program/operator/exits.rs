@@ -15,7 +15,7 @@ use k8s_openapi::{
 use kube::{Resource, ResourceExt, runtime::watcher::Event};
 use serde::Deserialize;
 
-use crate::lease::mark::{MarkHash, hash_in};
+use crate::lease::{mark::hash_in, protocol::wire::MarkHash};
 
 /// How long an exit is remembered after its Pod last showed it. The kubelet deletes a Pod right after its last status, which may be
 /// before the release has succeeded.

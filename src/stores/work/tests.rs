@@ -12,7 +12,7 @@ use mongodb::bson::{DateTime, doc};
 
 use crate::{
     LeaseLockService,
-    lease::wire::Lease,
+    lease::protocol::wire::Lease,
     lock::{
         FencingToken, InstanceId, LockError, LockRequest, LockService, ManualClock, Message, Operation,
         Outcome, StreamName, Ttl, WorkRecord, WorkReport, pause_reason,

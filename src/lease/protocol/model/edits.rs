@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{contender::Contender, server::wall, world::World};
 use crate::{
-    lease::{time::micro_time, wire::Lease},
+    lease::protocol::{time::micro_time, wire::Lease},
     lock::InstanceId,
 };
 

@@ -29,7 +29,7 @@ impl Lease {
         Ok(())
     }
 
-    pub(super) fn unusable(&self, problem: &str) -> LockError {
+    pub(crate) fn unusable(&self, problem: &str) -> LockError {
         let name = &self.metadata.name;
         let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
         LockError::ActionRequired(format!("Lease {namespace}/{name} cannot be used: {problem}"))
@@ -65,7 +65,7 @@ impl Lease {
     }
 
     /// The process that wrote the Lease, whether the `term` annotation matches the spec or not.
-    pub(super) fn writer(&self) -> Option<&str> {
+    pub(crate) fn writer(&self) -> Option<&str> {
         Some(&self.metadata.annotations.term.as_ref()?.writer)
     }
 

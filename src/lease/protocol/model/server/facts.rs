@@ -9,7 +9,7 @@ use super::{
     Server,
     compared::{NAME, Real, free},
 };
-use crate::lease::wire::Lease;
+use crate::lease::protocol::wire::Lease;
 
 /// When the spec was last written, as `managedFields` says.
 fn spec_managed_at(lease: &Value) -> Option<String> {

@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::search::Part;
-use crate::lease::wire::Lease;
+use crate::lease::protocol::wire::Lease;
 
 #[derive(Debug, Clone)]
 pub(super) enum Request {

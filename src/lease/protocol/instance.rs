@@ -3,7 +3,10 @@
 //! [`Known::decide`](super::known::Known::decide) reads this state to choose the next step. The model runs this code too, so it does no
 //! I/O and reads no clock.
 
-use super::{mark::MarkHash, wire::Lease, write::Write};
+use super::{
+    wire::{Lease, MarkHash},
+    write::Write,
+};
 use crate::lock::{FencingToken, Grant, InstanceId, LockError, Moment, Operation, Ttl, WorkReport};
 
 /// The grant of one instance id of this process, and its last write.
@@ -43,7 +46,7 @@ impl InstanceState {
     }
 
     /// The end of the grant, if that is still valid.
-    pub(super) fn held_until(&self, now: Moment) -> Option<Moment> {
+    pub(crate) fn held_until(&self, now: Moment) -> Option<Moment> {
         let end = self.grant.as_ref()?.valid_until;
         (now < end).then_some(end)
     }
@@ -80,7 +83,7 @@ impl InstanceState {
     }
 
     /// Drops the grant, and the one that an unconfirmed write would bring, so that the next grant has a new token.
-    pub(super) fn forget_grant(&mut self) {
+    pub(crate) fn forget_grant(&mut self) {
         self.grant = None;
         if let Some(write) = &mut self.unconfirmed {
             write.grant = None;
@@ -98,7 +101,7 @@ impl InstanceState {
 
     /// False if another process with the same instance id wrote the Lease. True if nobody can tell, because our annotations were
     /// removed.
-    pub(super) fn has_written(&self, lease: &Lease) -> bool {
+    pub(crate) fn has_written(&self, lease: &Lease) -> bool {
         lease.writer().is_none_or(|writer| writer == self.writer)
     }
 }

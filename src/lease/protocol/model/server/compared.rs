@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{super::search::Part, Reply, Request, Server, wall};
 use crate::{
-    lease::{
+    lease::protocol::{
         wire::{Labels, Lease},
         write,
     },

@@ -8,8 +8,11 @@ use std::time::SystemTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::{Map, Value};
 
-use super::{mark::MarkHash, time};
+use super::time;
 use crate::lock::WorkRecord;
+
+/// The SHA-256 of a container's [mark](crate::lease::mark), in hexadecimal.
+pub(crate) type MarkHash = Box<str>;
 
 /// The labels of all our Leases. Watches select by them. Otherwise they would also receive the Leases of other programs, and the
 /// operator even the heartbeat of every node.
@@ -165,7 +168,7 @@ impl Lease {
         [labels.managed_by, labels.component] = LABELS.map(|(_, value)| Some(value.to_owned()));
     }
 
-    pub(super) fn label_as_note(&mut self) {
+    pub(crate) fn label_as_note(&mut self) {
         self.label();
         self.metadata.labels.component = Some(NOTE_COMPONENT.to_owned());
     }

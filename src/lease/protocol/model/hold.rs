@@ -3,7 +3,7 @@
 //! The pause counts as a leadership, because nobody may lead while it has the lock.
 
 use super::{contender::Intent, rules::Rule, world::World};
-use crate::{lease::wire::Lease, lock::WorkReport};
+use crate::{lease::protocol::wire::Lease, lock::WorkReport};
 
 impl World {
     /// Sets the work report and the token to replace, as `Instance::extend` and `Command::hold` do.

@@ -351,7 +351,7 @@ impl Known {
     }
 
     /// The error for `id` while the holder of a deleted Lease may still act.
-    pub(super) fn held_by_deleted(
+    pub(crate) fn held_by_deleted(
         &self,
         now: Moment,
         wall: SystemTime,
@@ -400,7 +400,7 @@ impl Known {
     }
 
     /// When a contender may take the lock.
-    pub(super) fn expires(&self) -> Moment {
+    pub(crate) fn expires(&self) -> Moment {
         if let (Some((id, token, valid_until)), Some(lease)) = (&self.released, &self.lease)
             && lease.holder() == id.as_str()
             && lease.shown_token() == Some(*token)

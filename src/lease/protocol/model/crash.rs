@@ -8,7 +8,7 @@ use super::{
     server::{Reply, Request, wall},
     world::{World, new_known},
 };
-use crate::lease::{instance::InstanceState, wire::Lease, write::release_after_crash};
+use crate::lease::protocol::{instance::InstanceState, wire::Lease, write::release_after_crash};
 
 /// The hash of the container that crashes.
 pub(super) const CONTAINER: &str = "first";

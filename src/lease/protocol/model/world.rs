@@ -17,7 +17,7 @@ use super::{
     server::{Reply, Request, Server, wall},
 };
 use crate::{
-    lease::{known::Known, wire::Lease},
+    lease::protocol::{known::Known, wire::Lease},
     lock::{Moment, StreamName, Ttl},
 };
 

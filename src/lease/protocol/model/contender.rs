@@ -11,7 +11,7 @@ use super::{
     world::{NO_REVIVAL, PROOF, Stop, World, new_known, ttl},
 };
 use crate::{
-    lease::{instance::InstanceState, known::Step, time::micro_time, wire::Lease, write},
+    lease::protocol::{instance::InstanceState, known::Step, time::micro_time, wire::Lease, write},
     lock::{FencingToken, Grant, InstanceId, LockError, Moment, NotHeld, Operation},
 };
 

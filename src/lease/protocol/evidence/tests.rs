@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::lease::{
+use crate::lease::protocol::{
     known::tests::{now, wall as at},
     read::tests::lease,
     time,

@@ -1,11 +1,11 @@
-//! Single decisions of [`Known`]. Whole schedules are in [`model`](crate::lease::model).
+//! Single decisions of [`Known`]. Whole schedules are in [`model`](crate::lease::protocol::model).
 
 use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::lease::{
+use crate::lease::protocol::{
     read::tests::lease,
     time,
     wire::{Annotations, Spec},
