@@ -29,7 +29,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{admission::Admission, protocol::wire::Lease, slow::SlowWrites};
+use super::{protocol::wire::Lease, slow::SlowWrites, throttle::admission::Admission};
 use crate::{
     cluster::{ReplyTimeout, advice_for},
     lock::{LockError, chain},

@@ -12,13 +12,12 @@
 // |---|---|
 // | `service`, `stream` | `LeaseLockService`: carries out a call step by step; `builder` sets it up, or returns an `error` |
 // | `learn` | applies replies and watch events to the cache, and evicts unused streams |
-// | `race` | how long a standby backs off before it races for a free lock |
 // | `protocol` | decides the next step of a call, without I/O |
 // | `name` | turns a stream into the name of its Lease |
 // | `twin` | prevents two leaders if only some replicas give the Lease an exact name |
 // | `api`, `watch`, `slow` | send requests, watch for changes, and warn about slow writes |
 // | `by_name` | watches single Leases, if the Role has `resourceNames` |
-// | `admission` | decides when a call may begin: with `window` for renewals, and with `overload` for acquisitions |
+// | `throttle` | delays a call, so that the API server is not overloaded |
 // | `abandoned` | frees a lock for `leasewarden release`, or for the operator after a crash |
 // | `notes` | keeps the notes of replicas in Leases of their own |
 // | `permissions` | asks which permissions are missing |
@@ -26,7 +25,6 @@
 // | `tests` | run the whole service on paused time |
 
 mod abandoned;
-mod admission;
 mod api;
 mod builder;
 mod by_name;
@@ -35,18 +33,16 @@ mod learn;
 pub(crate) mod mark;
 mod name;
 mod notes;
-mod overload;
 mod permissions;
 pub(crate) mod protocol;
-mod race;
 mod service;
 mod slow;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod twin;
 mod watch;
-mod window;
 
 pub(crate) use abandoned::{Abandoned, release_crashed};
 pub(crate) use api::{is_admission_error, is_terminating, server_time};

@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    admission::{Call, Permit, wait_for_retry_after},
     api::Api,
     by_name::NamedWatches,
     mark,
@@ -24,6 +23,7 @@ use super::{
     protocol::{instance::InstanceState, known::Step, wire::Lease, write},
     slow::warn_if_slow,
     stream::StreamState,
+    throttle::admission::{Call, Permit, wait_for_retry_after},
 };
 use crate::{
     lock::{

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     protocol::{instance::InstanceState, known::Known, wire::Lease},
-    race::Races,
+    throttle::race::Races,
     twin::Twin,
 };
 use crate::{

@@ -9,13 +9,13 @@ use std::{sync::Mutex, time::Duration};
 use http::StatusCode;
 
 use super::{
-    admission::wait_for_retry_after,
     name::{EXACT_NAME, Naming},
     protocol::{
         instance::InstanceState,
         known::{Known, Step},
     },
     service::{LeaseLockService, POLL},
+    throttle::admission::wait_for_retry_after,
 };
 use crate::{
     lock::{FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},

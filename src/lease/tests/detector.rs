@@ -3,7 +3,7 @@
 use tokio::time::{Instant, sleep};
 
 use super::process::SECOND;
-use crate::lease::overload::Detector;
+use crate::lease::throttle::overload::Detector;
 
 /// Each second brings a reply with the next of the `latencies`, in seconds.
 async fn reply(detector: &mut Detector, latencies: &[u32], has_written: bool) {

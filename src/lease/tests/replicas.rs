@@ -21,7 +21,7 @@ use super::{
     story::Story,
 };
 use crate::{
-    LeaderElector, Leadership, LeaseLockService, LockError, Ttl, lease::overload::Detector,
+    LeaderElector, Leadership, LeaseLockService, LockError, Ttl, lease::throttle::overload::Detector,
     support::mutex::lock,
 };
 

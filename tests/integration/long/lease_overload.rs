@@ -1,4 +1,4 @@
-//! A busy API server gets no more load from us. The benchmark has the figures. `src/lease/window/tests.rs` has many streams, and
+//! A busy API server gets no more load from us. The benchmark has the figures. `src/lease/throttle/window/tests.rs` has many streams, and
 //! `src/lease/tests/requests.rs` has copies and `Retry-After`.
 
 use futures_util::{StreamExt, future::join_all, stream};

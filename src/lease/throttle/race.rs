@@ -17,7 +17,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const LEADERS_MAX: usize = 128;
 
 #[derive(Default)]
-pub(super) struct Races {
+pub(crate) struct Races {
     backoff: Duration,
     /// The hash of the latest holder's instance id.
     holder: u64,
@@ -31,7 +31,7 @@ pub(super) struct Races {
 
 impl Races {
     /// Records `holder`, and returns the upper bound of the random backoff of `standby` after that holder's release.
-    pub(super) fn backoff_after(&mut self, holder: &str, standby: &str) -> Duration {
+    pub(crate) fn backoff_after(&mut self, holder: &str, standby: &str) -> Duration {
         let is_rival = self.holder != hash(holder) && !self.backoff.is_zero();
         self.shares_name |= is_rival && replica_name(holder) == replica_name(standby);
         self.record(holder);
@@ -67,11 +67,11 @@ impl Races {
         self.leaders.iter().position(|&other| other == replica)
     }
 
-    pub(super) fn lost(&mut self) {
+    pub(crate) fn lost(&mut self) {
         self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
     }
 
-    pub(super) fn won(&mut self, winner: &str) {
+    pub(crate) fn won(&mut self, winner: &str) {
         self.record(winner);
         self.shares_name = false;
         self.backoff /= 4;

@@ -9,7 +9,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    lease::admission::{Admission, Call},
+    lease::throttle::admission::{Admission, Call},
     lock::{LockError, StreamName, Ttl, random_below},
 };
 

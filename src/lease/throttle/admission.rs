@@ -35,7 +35,7 @@ const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The priority class of a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Call {
+pub(crate) enum Call {
     /// A holder renews its lock.
     Renewal,
     /// A holder releases its lock. This needs no slot, because the stream has no leader until the release is done.
@@ -46,9 +46,9 @@ pub(super) enum Call {
     Acquisition,
 }
 
-pub(super) struct Admission {
+pub(crate) struct Admission {
     window: Window,
-    pub(super) detector: Mutex<Detector>,
+    pub(crate) detector: Mutex<Detector>,
     jobs: Arc<Semaphore>,
     acquisitions: Arc<Semaphore>,
     /// Held by the acquisition at the head of the queue, which alone polls the detector. Tokio's mutex is fair, so the queue is FIFO.
@@ -57,7 +57,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub(super) fn new() -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             window: Window::new(),
             detector: Mutex::default(),
@@ -70,7 +70,7 @@ impl Admission {
 
     /// Waits until a call with the timeout `limit` may begin. `retry_at` is the end of a `Retry-After` for its Lease, and `streams` is the
     /// number of streams in this process.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         self: &Arc<Self>,
         call: Call,
         stream: &StreamName,
@@ -148,18 +148,18 @@ impl Admission {
         }
     }
 
-    pub(super) fn is_overloaded(&self) -> bool {
+    pub(crate) fn is_overloaded(&self) -> bool {
         lock(&self.detector).is_overloaded()
     }
 
     /// The least latency to expect of a write while the API server seems to queue requests. `None` if there is no sign of a queue.
-    pub(super) fn queue_time(&self) -> Option<Duration> {
+    pub(crate) fn queue_time(&self) -> Option<Duration> {
         self.window.queue_time(self.is_overloaded())
     }
 }
 
 /// A call's permission to send. If it is dropped without [`end`](Self::end), the call got no answer.
-pub(super) struct Permit {
+pub(crate) struct Permit {
     admission: Arc<Admission>,
     call: Call,
     ttl: Duration,
@@ -173,7 +173,7 @@ pub(super) struct Permit {
 
 impl Permit {
     /// Reports the latency of one answered request to the window and the detector.
-    pub(super) fn answered(&mut self, sent: Instant, has_written: bool) {
+    pub(crate) fn answered(&mut self, sent: Instant, has_written: bool) {
         let admission = &self.admission;
         let latency = sent.elapsed();
         if has_written && self.call == Call::Renewal {
@@ -186,7 +186,7 @@ impl Permit {
     }
 
     /// Records the result of the call. `has_retry_after` says whether a `Retry-After` is in force for its Lease.
-    pub(super) fn end<T>(mut self, result: &Result<T, LockError>, has_retry_after: bool) {
+    pub(crate) fn end<T>(mut self, result: &Result<T, LockError>, has_retry_after: bool) {
         if !matches!(result, Err(LockError::Unknown(_))) {
             self.times_out = None;
         } else if has_retry_after {
@@ -204,7 +204,7 @@ impl Drop for Permit {
 }
 
 /// Sleeps until `retry_at`. Fails at once if that would take more than half of the call's timeout `limit`.
-pub(super) async fn wait_for_retry_after(
+pub(crate) async fn wait_for_retry_after(
     stream: &StreamName,
     retry_at: Option<Instant>,
     limit: Duration,

@@ -43,7 +43,7 @@ enum Latency {
 
 /// Detects an overload of the API server from the latencies and timeouts of this process's calls.
 #[derive(Default)]
-pub(super) struct Detector {
+pub(crate) struct Detector {
     /// The TTLs of the locks that the last answers were for.
     ttls: VecDeque<Duration>,
     /// The last samples, the latest one first. A sample is a write, or any slow reply.
@@ -70,7 +70,7 @@ struct Overload {
 }
 
 impl Detector {
-    pub(super) fn is_overloaded(&mut self) -> bool {
+    pub(crate) fn is_overloaded(&mut self) -> bool {
         self.overload().is_some()
     }
 
@@ -88,7 +88,7 @@ impl Detector {
     }
 
     /// Returns why no acquisition may begin beside the `in_flight` ones, or `None` if one may.
-    pub(super) fn holds_back(&mut self, in_flight: usize) -> Option<&'static str> {
+    pub(crate) fn holds_back(&mut self, in_flight: usize) -> Option<&'static str> {
         let is_idle = self.recent[0] == Latency::Idle;
         let limit = match self.overload() {
             // Let the queue drain, but only for a while after the last congestion. Later delays may come from a webhook.
@@ -109,7 +109,7 @@ impl Detector {
     }
 
     /// Records an answered request for a lock with this `ttl`. `due` is earlier than `sent` if a renewal has waited in the window.
-    pub(super) fn answered(&mut self, due: Instant, sent: Instant, ttl: Duration, has_written: bool) {
+    pub(crate) fn answered(&mut self, due: Instant, sent: Instant, ttl: Duration, has_written: bool) {
         self.awaits_answer = false;
         self.ttls.truncate(255);
         self.ttls.push_front(ttl);
@@ -141,7 +141,7 @@ impl Detector {
     }
 
     /// Records the end of a call. A timeout may begin an overload, because a renewal that times out usually loses its lock.
-    pub(super) fn ended(&mut self, due: Instant, has_timed_out: bool) {
+    pub(crate) fn ended(&mut self, due: Instant, has_timed_out: bool) {
         self.awaits_answer = has_timed_out;
         if !has_timed_out {
             return;
