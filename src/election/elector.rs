@@ -14,14 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     events::{ElectionEvent, Listener},
-    instance::{Answer, Instance},
+    instance::{Answer, Instance, release::Releases, standby::Stall},
     leader::Leader,
     leadership::Leadership,
     liveness::Liveness,
     outage::OutageTracker,
     queue::{Queues, YIELD},
-    release::Releases,
-    standby::Stall,
     warnings::RetryWarnings,
 };
 use crate::{

@@ -3,6 +3,11 @@
 //! All this is one task on the runtime of the store's clock, which is the thread `leasewarden` except in tests. So code that
 //! blocks the user's runtime delays neither a renewal nor a takeover.
 
+mod hold;
+pub(super) mod release;
+mod renewal;
+pub(super) mod standby;
+
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join;
@@ -12,10 +17,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+use self::hold::{Extension, Hold};
 use super::{
     elector::LeaderElector,
     events::ElectionEvent,
-    hold::{Extension, Hold},
     leadership::Leadership,
     schedule::clamp_backoff,
     stop::{Stop, StopReason},

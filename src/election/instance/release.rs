@@ -12,7 +12,7 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
-use super::instance::Instance;
+use super::Instance;
 use crate::{
     lock::{LockError, Operation, WorkReport, send},
     support::{log::emit, mutex::lock, telemetry::ELECTION},
@@ -23,8 +23,8 @@ use crate::{
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Shared by the releases of an elector and its clones.
-pub(super) struct Releases {
-    pub(super) in_flight: TaskTracker,
+pub(crate) struct Releases {
+    pub(crate) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
     /// When the current series of denials began, and its latest status. All streams share it, because a coordinator stops them
     /// one by one, and separate timeouts would add up.
@@ -45,7 +45,7 @@ impl Default for Releases {
 }
 
 impl Releases {
-    pub(super) fn begin_shutdown(&self) {
+    pub(crate) fn begin_shutdown(&self) {
         self.is_shutting_down.store(true, Relaxed);
     }
 

@@ -7,7 +7,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::instance::Instance;
+use super::Instance;
 use crate::{
     lock::{Grant, LockError, LockRequest, Moment, NotHeld, Operation, Ttl, WorkReport, send},
     support::{log::emit, mutex::lock, telemetry::ELECTION},

@@ -7,15 +7,15 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{
-    events::ElectionEvent,
-    instance::Instance,
-    schedule::{first_try, last_try, retry_after},
-    stop::Stop,
-    validity::LeadershipState,
-    work::Work,
-};
+use super::Instance;
 use crate::{
+    election::{
+        events::ElectionEvent,
+        schedule::{first_try, last_try, retry_after},
+        stop::Stop,
+        validity::LeadershipState,
+        work::Work,
+    },
     lock::{Grant, LockError, Message, Moment, NotHeld, Operation, WorkReport, granted, send},
     support::{log::emit, telemetry::ELECTION},
 };

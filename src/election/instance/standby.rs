@@ -8,12 +8,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    instance::Instance,
-    queue::{Waiter, YIELD},
-    schedule::{clamp_backoff, last_try},
-};
+use super::Instance;
 use crate::{
+    election::{
+        queue::{Waiter, YIELD},
+        schedule::{clamp_backoff, last_try},
+    },
     lock::{Grant, LockError, LockRequest, Moment, Operation, WorkReport, granted, send},
     placement::Seat,
     support::{
@@ -31,7 +31,7 @@ const JOB_RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
 #[derive(Clone)]
-pub(super) struct Stall {
+pub(crate) struct Stall {
     /// When the stalled work's lock expires, unless it is `released` earlier.
     expires: Moment,
     released: CancellationToken,
