@@ -134,11 +134,11 @@ impl LeaderElector {
     /// [`CoordinatorError::Invalid`] if the name cannot be used.
     pub fn campaign(&self, stream: impl AsRef<str>) -> Result<Election, CoordinatorError> {
         let stream = StreamName::new(stream)?;
-        let runtime = self.locks.clock().runtime();
+        let runtime = self.settings.locks.clock().runtime();
         let (leader_sender, leader) = leader::channel(&runtime);
         let mut elector = self.clone();
-        elector.leader = Some(leader_sender.clone());
-        let outage_tracker = Arc::clone(elector.outage_tracker.insert(Arc::default()));
+        let outage_tracker = Arc::<OutageTracker>::default();
+        elector.shared.election = Some((leader_sender.clone(), Arc::clone(&outage_tracker)));
         let coordinator = LeaderElectionCoordinator::new(elector);
         let state = watch::Sender::<State>::default();
         let publish = state.clone();
@@ -148,7 +148,7 @@ impl LeaderElector {
         runtime.spawn(mark_role_known(
             state.subscribe(),
             outage_tracker.role_known.clone(),
-            self.ttl.as_duration(),
+            self.settings.ttl.as_duration(),
         ));
         // Start the loop on the store's runtime. The caller's runtime may never be polled again: the process would then hold the
         // lock without leading, while both probes pass.

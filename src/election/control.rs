@@ -100,6 +100,11 @@ impl LeaderElector {
     }
 
     pub(crate) async fn command(&self, stream: &str) -> Result<Command, LockError> {
-        Command::new(Arc::clone(&self.locks), StreamName::new(stream)?, &self.name).await
+        Command::new(
+            Arc::clone(&self.settings.locks),
+            StreamName::new(stream)?,
+            &self.settings.name,
+        )
+        .await
     }
 }

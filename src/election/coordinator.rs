@@ -128,13 +128,14 @@ impl LeaderElectionCoordinator {
     /// Creates a coordinator without streams. All its streams use the locks, the TTL and the name of `elector`.
     pub fn new(mut elector: LeaderElector) -> Self {
         // Do not share this state with other clones of the elector: a shutdown must affect only this coordinator's releases.
-        elector.releases = Arc::default();
-        let ttl = elector.ttl.as_duration();
-        elector.liveness = elector
+        elector.shared.releases = Arc::default();
+        let ttl = elector.settings.ttl.as_duration();
+        elector.shared.liveness = elector
+            .settings
             .watchdog
             .map(|watchdog| Arc::new(Liveness::new(watchdog, ttl)));
         Self {
-            drain_timeout: elector.drain_timeout,
+            drain_timeout: elector.settings.drain_timeout,
             elector: Arc::new(elector.with_placement()),
             streams: Arc::default(),
             leaving: Arc::default(),
@@ -198,7 +199,7 @@ impl LeaderElectionCoordinator {
         if mode == DeploymentMode::SingleLeader && streams.permissions.is_none() {
             streams.permissions = Some((
                 name.clone(),
-                Permissions::check(&*self.elector.locks, Some(&name)),
+                Permissions::check(&*self.elector.settings.locks, Some(&name)),
             ));
         }
         let status = StreamStatus {

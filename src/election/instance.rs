@@ -4,11 +4,11 @@
 //! blocks the user's runtime delays neither a renewal nor a takeover.
 
 mod hold;
-pub(super) mod release;
+mod release;
 mod renewal;
-pub(super) mod standby;
+mod standby;
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use futures_util::future::join;
 use tokio::{
@@ -19,10 +19,13 @@ use tokio_util::sync::CancellationToken;
 
 use self::hold::{Extension, Hold};
 use super::{
-    elector::LeaderElector,
+    call::{Call, Kind},
     events::ElectionEvent,
+    leader::publish_holder,
     leadership::Leadership,
     schedule::clamp_backoff,
+    settings::Settings,
+    shared::Shared,
     stop::{Stop, StopReason},
     validity::LeadershipState,
     work::{Ending, Work},
@@ -55,7 +58,9 @@ struct Elected {
 
 /// One call of `lead`, from its first request until the lock is released. Its id is unique.
 pub(super) struct Instance {
-    pub(super) elector: LeaderElector,
+    pub(super) settings: Settings,
+    pub(super) shared: Shared,
+    pub(super) call: Call,
     pub(super) stream: StreamName,
     pub(super) id: InstanceId,
     /// Cancelled when the instance is done with the lock: it has released it, left a minimum hold, or left it to expire.
@@ -81,22 +86,22 @@ impl Instance {
         answer
     }
 
-    pub(super) fn clock(&self) -> &dyn Clock {
-        self.elector.locks.clock()
+    fn clock(&self) -> &dyn Clock {
+        self.settings.locks.clock()
     }
 
-    pub(super) fn ttl(&self) -> Duration {
-        self.elector.ttl.as_duration()
+    fn ttl(&self) -> Duration {
+        self.settings.ttl.as_duration()
     }
 
     /// Acquires, renews and releases the lock. If the lock has expired before its minimum hold was saved, returns the hold for a
     /// retry.
     async fn run(&self, elected: oneshot::Sender<Answer>) -> Option<Hold> {
         let seat = self
-            .elector
+            .shared
             .replica
             .as_ref()
-            .map(|replica| replica.seat(&self.stream, self.elector.is_finite));
+            .map(|replica| replica.seat(&self.stream, self.call.is_finite()));
         let Elected {
             state,
             stop,
@@ -104,7 +109,7 @@ impl Instance {
             mut accepted,
         } = self.compete(seat.as_ref(), elected).await?;
         // Count the hold from now, and not from when the request was sent: a slow store could use it up before the work begins.
-        let held_until = self.clock().now() + self.elector.min_hold;
+        let held_until = self.clock().now() + self.settings.min_hold;
         // Cancel the work's stop tokens even if the lock service panics and unwinds this task.
         let _signal = stop.signal.clone().drop_guard();
         let valid_until = self.renew_until_end(&state, &work, &stop).await;
@@ -118,7 +123,7 @@ impl Instance {
         if let Some(last_leader_check) = work.last_leader_check() {
             // The program may still act on a true result of `Election::is_leader`. Give it the same safety margin as after a
             // loss. The check fell within a grant, so the lock does not expire during this wait.
-            let margin = self.ttl().saturating_sub(self.elector.ttl.holder_share());
+            let margin = self.ttl().saturating_sub(self.settings.ttl.holder_share());
             self.clock().sleep_until(last_leader_check + margin).await;
         }
         let hold = Hold {
@@ -126,7 +131,7 @@ impl Instance {
             report,
         };
         // After a move, a minimum hold would keep the next leader waiting. But a job that has run to its end must not run again.
-        let is_complete = self.elector.is_finite && hold.report.outcome == Some(Outcome::Finished);
+        let is_complete = self.call.is_finite() && hold.report.outcome == Some(Outcome::Finished);
         if was_accepted && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end {
             let reason = state.borrow().why_lost(&self.stream).reason;
             let extension = match (valid_until, reason) {
@@ -150,7 +155,8 @@ impl Instance {
             Ending::Stopped
         } else if was_lost {
             Ending::lost()
-        } else if (self.elector.tries_once || !self.elector.min_hold.is_zero()) && !work.has_ended() {
+        } else if (self.call.kind == Kind::TryLead || !self.settings.min_hold.is_zero()) && !work.has_ended()
+        {
             // Only for a job does a release imply success. Other work releases its lock in the same way when it is done and when
             // it shuts down.
             Ending::Finished
@@ -159,7 +165,7 @@ impl Instance {
         };
         let now = self.clock().now();
         work.close(now, ending);
-        let mut report = work.report(now, self.elector.watchdog);
+        let mut report = work.report(now, self.settings.watchdog);
         report.has_recovered |= report.outcome.is_none();
         report
     }
@@ -170,12 +176,11 @@ impl Instance {
         tokio::select! {
             biased;
             () = elected.closed() => {}
-            // Only an `Election` needs this branch. Boxed, to keep the futures of other standbys small.
-            () = async { Box::pin(join(self.publish_leader(), self.follow_outages())).await; }, if self.elector.leader.is_some() => {}
+            () = self.observe_for_election() => {}
             answer = self.acquire(seat, &mut may_hold) => match answer {
                 Ok(grant) => {
                     let (leadership, state) = self.begin(grant);
-                    if let Some(liveness) = &self.elector.liveness {
+                    if let Some(liveness) = &self.shared.liveness {
                         liveness.watch(&leadership);
                     }
                     let stop = Arc::clone(leadership.stop());
@@ -183,7 +188,7 @@ impl Instance {
                     if let Some(seat) = seat {
                         let stop = Arc::clone(&stop);
                         let work = Arc::clone(&work);
-                        let locks = Arc::clone(&self.elector.locks);
+                        let locks = Arc::clone(&self.settings.locks);
                         seat.lead(leadership.token(), move || {
                             work.moved(locks.clock().now());
                             stop.request(StopReason::Moved);
@@ -198,7 +203,7 @@ impl Instance {
             },
         }
         // No request has succeeded, but one without an answer may still be applied.
-        if may_hold && self.elector.locks.may_hold(&self.stream, &self.id).await {
+        if may_hold && self.settings.locks.may_hold(&self.stream, &self.id).await {
             let report = WorkReport {
                 outcome: Some(Outcome::Stopped),
                 ..WorkReport::default()
@@ -208,11 +213,25 @@ impl Instance {
         None
     }
 
+    /// Tells an `Election` about the holder and about outages, while this instance stands by. Never completes.
+    async fn observe_for_election(&self) {
+        if let Some((leader, outage_tracker)) = &self.shared.election {
+            let Settings { locks, name, .. } = &self.settings;
+            // Boxed, to keep the futures of other standbys small.
+            Box::pin(join(
+                publish_holder(leader, &**locks, &self.stream, name),
+                outage_tracker.follow_watch(&**locks),
+            ))
+            .await;
+        }
+        pending::<()>().await;
+    }
+
     fn begin(&self, grant: Grant) -> (Leadership, watch::Sender<LeadershipState>) {
         let stream = self.stream.clone();
         let instance = self.id.clone();
         let token = grant.token;
-        self.elector.listener.notify(|| ElectionEvent::Elected {
+        self.settings.listener.notify(|| ElectionEvent::Elected {
             stream: stream.clone(),
             token,
         });
@@ -220,7 +239,7 @@ impl Instance {
             let token = token.map(FencingToken::get);
             tracing::info!(target: ELECTION, %stream, %instance, token, "this process leads {stream}");
         });
-        let locks = Arc::clone(&self.elector.locks);
+        let locks = Arc::clone(&self.settings.locks);
         Leadership::new(
             self.stream.clone(),
             self.id.to_string(),
@@ -230,22 +249,22 @@ impl Instance {
         )
     }
 
-    pub(super) fn request(&self, operation: Operation, report: WorkReport) -> LockRequest<'_> {
+    fn request(&self, operation: Operation, report: WorkReport) -> LockRequest<'_> {
         LockRequest {
-            grace_period: self.elector.grace_period,
+            grace_period: self.settings.grace_period,
             // A minimum hold must outlast the process, so the exit of the process must not free the lock.
-            crash_takeover: self.elector.crash_takeover && self.elector.min_hold.is_zero(),
-            report: self.elector.reports.then_some(report),
-            ..LockRequest::new(operation, &self.stream, &self.id, self.elector.ttl)
+            crash_takeover: self.settings.crash_takeover && self.settings.min_hold.is_zero(),
+            report: self.call.reports.then_some(report),
+            ..LockRequest::new(operation, &self.stream, &self.id, self.settings.ttl)
         }
     }
 
     /// Passes the result of a request to the outage tracker and the event callback.
-    pub(super) fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
-        if let Some(outage_tracker) = &self.elector.outage_tracker {
+    fn report_request(&self, operation: Operation, began: Instant, error: Option<&LockError>) {
+        if let Some((_, outage_tracker)) = &self.shared.election {
             outage_tracker.record(operation, began, error);
         }
-        self.elector.listener.notify(|| ElectionEvent::Request {
+        self.settings.listener.notify(|| ElectionEvent::Request {
             stream: self.stream.clone(),
             operation,
             duration: began.elapsed(),
@@ -254,7 +273,7 @@ impl Instance {
     }
 
     /// The backoff after a failed request. Regular renewals use `schedule::retry_after` instead.
-    pub(super) fn retry_backoff(&self, failures: u32) -> Duration {
+    fn retry_backoff(&self, failures: u32) -> Duration {
         let ttl = self.ttl();
         backoff(clamp_backoff(ttl / 24), clamp_backoff(ttl / 6), failures)
     }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking, time::sleep};
 
-use super::instance::Instance;
-use crate::lock::{Notes, pause_reason, replica_name};
+use crate::lock::{LockService, Notes, StreamName, pause_reason, replica_name};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -60,31 +59,30 @@ impl Drop for LeaderGuard<'_> {
     }
 }
 
-impl Instance {
-    /// Publishes the holder of the lock for `Election::leader`, while this instance stands by. Never completes.
-    pub(super) async fn publish_leader(&self) {
-        let Some(leader) = &self.elector.leader else {
-            return std::future::pending().await;
-        };
-        let shown = LeaderGuard(leader);
-        let locks = &self.elector.locks;
-        let show = |holder: Option<&str>| {
-            let name = holder
-                .filter(|holder| pause_reason(holder).is_none())
-                .map(replica_name);
-            // The holder has our own name before the work begins, after a loss, and after a restart of the container. Hide that
-            // name, because this process would otherwise forward requests to itself.
-            let other = name.filter(|name| *name != self.elector.name);
-            shown.set(other.map_or(Leader::Unknown, |name| Leader::Other(name.to_owned())));
-        };
-        if let Some(Notes(store)) = locks.notes() {
-            store.watch_holder(&self.stream, &show).await;
-        }
-        loop {
-            // Ignore errors here, because the standby's acquisitions already log them.
-            let state = locks.lock_state(&self.stream).await.ok().flatten();
-            show(state.as_ref().map(|state| state.holder.as_str()));
-            sleep(POLL).await;
-        }
+/// Publishes the holder of the lock for `Election::leader`. `own_name` is the name of this process. Never completes.
+pub(super) async fn publish_holder(
+    leader: &watch::Sender<Leader>,
+    locks: &dyn LockService,
+    stream: &StreamName,
+    own_name: &str,
+) {
+    let shown = LeaderGuard(leader);
+    let show = |holder: Option<&str>| {
+        let name = holder
+            .filter(|holder| pause_reason(holder).is_none())
+            .map(replica_name);
+        // The holder has our own name before the work begins, after a loss, and after a restart of the container. Hide that
+        // name, because this process would otherwise forward requests to itself.
+        let other = name.filter(|name| *name != own_name);
+        shown.set(other.map_or(Leader::Unknown, |name| Leader::Other(name.to_owned())));
+    };
+    if let Some(Notes(store)) = locks.notes() {
+        store.watch_holder(stream, &show).await;
+    }
+    loop {
+        // Ignore errors here, because the standby's acquisitions already log them.
+        let state = locks.lock_state(stream).await.ok().flatten();
+        show(state.as_ref().map(|state| state.holder.as_str()));
+        sleep(POLL).await;
     }
 }

@@ -21,6 +21,7 @@
 // - move: a stop that `placement` requests, for a transfer, a pause or spreading.
 // - stall: the work has reported no progress within the watchdog's timeout.
 
+mod call;
 mod campaign;
 mod control;
 mod coordinator;
@@ -36,6 +37,8 @@ mod outage;
 mod permissions;
 mod queue;
 mod schedule;
+mod settings;
+mod shared;
 mod shutdown;
 mod signals;
 #[cfg(test)]
@@ -46,6 +49,7 @@ mod validity;
 mod warnings;
 mod work;
 
+pub(crate) use call::{Call, Kind as CallKind};
 pub use campaign::{ControllerError, Election};
 pub use coordinator::{CoordinatorError, LeaderElectionCoordinator, Unfinished};
 pub use elector::LeaderElector;

@@ -1,14 +1,13 @@
 //! Tracks whether an [`Election`](super::Election) can reach the store. `if_leader` waits here for the first result, and a
 //! controller is restarted when an outage ends. No decision about the lock depends on this module.
 
-use std::{future::pending, sync::Mutex, time::Duration};
+use std::{sync::Mutex, time::Duration};
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::instance::Instance;
 use crate::{
-    lock::{LockError, Notes, Operation},
+    lock::{LockError, LockService, Notes, Operation},
     support::mutex::lock,
 };
 
@@ -58,24 +57,18 @@ impl OutageTracker {
             std::mem::take(&mut *lock(&self.recovery)).cancel();
         }
     }
-}
 
-impl Instance {
-    /// Reports failures of the store's watch to the tracker. A standby on Leases sends no request while the lock is held, so only
-    /// the watch notices a short outage. Never completes.
-    pub(super) async fn follow_outages(&self) {
-        if let Some(Notes(store)) = self.elector.locks.notes()
-            && let Some(outage_tracker) = &self.elector.outage_tracker
-        {
-            let mut down_since = store.watch_down_since();
-            while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {
-                outage_tracker.failed(since);
-                if down_since.wait_for(Option::is_none).await.is_err() {
-                    break;
-                }
-                outage_tracker.reached();
+    /// Records the failures of the store's watch. A standby on Leases sends no request while the lock is held, so only the watch
+    /// notices a short outage.
+    pub(super) async fn follow_watch(&self, locks: &dyn LockService) {
+        let Some(Notes(store)) = locks.notes() else { return };
+        let mut down_since = store.watch_down_since();
+        while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {
+            self.failed(since);
+            if down_since.wait_for(Option::is_none).await.is_err() {
+                break;
             }
+            self.reached();
         }
-        pending::<()>().await;
     }
 }

@@ -154,7 +154,10 @@ mod tests {
     use super::*;
     use crate::{
         LockError,
-        election::simulation::{Outage, Store, assert_took, secs},
+        election::{
+            Call,
+            simulation::{Outage, Store, assert_took, secs},
+        },
     };
 
     #[tokio::test(start_paused = true)]
@@ -170,7 +173,7 @@ mod tests {
             leadership.release().await;
         }))
         .await;
-        assert!(lock(&order).is_sorted() && lock(&elector.queues.0).is_empty());
+        assert!(lock(&order).is_sorted() && lock(&elector.shared.queues.0).is_empty());
         assert_eq!(store.state().requests, 50);
     }
 
@@ -182,9 +185,7 @@ mod tests {
         let limited = async {
             for wait in [0.0, 2.0] {
                 let answer = elector
-                    .clone()
-                    .wait_at_most(secs(wait), secs(5.0))
-                    .lead("orders")
+                    .lead_with("orders", Call::limited(secs(wait), secs(5.0)))
                     .await;
                 assert!(matches!(answer, Err(LockError::Held { .. })));
                 assert_took(began, wait);

@@ -15,7 +15,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
+    call::Call, elector::LeaderElector, leadership::Leadership, shutdown::Shutdown, stop::StopReason,
     validity::LeadershipLost,
 };
 use crate::{
@@ -119,7 +119,7 @@ tokio::task_local! {
 impl RegisteredStream {
     /// Runs until `stop` is cancelled and the lock is released.
     pub(super) async fn run(self: &Arc<Self>, stop: &CancellationToken) {
-        let ttl = || self.elector.ttl.as_duration();
+        let ttl = || self.elector.settings.ttl.as_duration();
         let mut failures = 0_u32;
         loop {
             // The waits in this loop are boxed, so that they take no memory while the stream leads.
@@ -160,13 +160,14 @@ impl RegisteredStream {
     }
 
     fn forget_leadership(&self) {
-        if let Some(liveness) = &self.elector.liveness {
+        if let Some(liveness) = &self.elector.shared.liveness {
             liveness.forget(&self.name);
         }
     }
 
     fn drain_timeout(&self) -> Duration {
-        self.drain_timeout.unwrap_or(self.elector.ttl.as_duration())
+        self.drain_timeout
+            .unwrap_or(self.elector.settings.ttl.as_duration())
     }
 
     /// The release waits for all clones of the leadership. This process does not compete meanwhile, so the status must say why.
@@ -198,7 +199,7 @@ impl RegisteredStream {
                 Err(problem) => self.status.send_modify(|status| status.problem = Some(problem)),
             }
             // If the lock service panics, it may do so at once and each time. So wait before the next call.
-            stop.run_until_cancelled(sleep(self.elector.ttl.as_duration() / 15))
+            stop.run_until_cancelled(sleep(self.elector.settings.ttl.as_duration() / 15))
                 .await;
         }
         None
@@ -212,13 +213,19 @@ impl RegisteredStream {
         if self.status.borrow().problem.is_some() {
             // Try once without waiting, because a `Held` error shows that the problem is solved. A call that waits never returns
             // that error.
-            let elector = LeaderElector::clone(&self.elector).wait_at_most(Duration::ZERO, Duration::MAX);
-            match elector.lead_unless(&self.name, stop.cancelled()).await? {
+            let once = Call::limited(Duration::ZERO, Duration::MAX);
+            match self
+                .elector
+                .lead_unless(&self.name, once, stop.cancelled())
+                .await?
+            {
                 Err(error) if error.is_definite() => self.status.send_modify(|status| status.problem = None),
                 answer => return Some(answer),
             }
         }
-        self.elector.lead_unless(&self.name, stop.cancelled()).await
+        self.elector
+            .lead_unless(&self.name, Call::default(), stop.cancelled())
+            .await
     }
 
     /// Runs the work until it ends or leadership is lost. If the stream is stopped or the leadership is released, the work may finish
@@ -265,7 +272,7 @@ impl RegisteredStream {
             },
             () = stopped => self.warn_of_dropped_work(),
             // Boxed, to keep the futures of streams without a watchdog small.
-            () = async { Box::pin(self.show_stall(leadership)).await }, if self.elector.watchdog.is_some() => {}
+            () = async { Box::pin(self.show_stall(leadership)).await }, if self.elector.settings.watchdog.is_some() => {}
         }
         work.abort();
         let _ = work.await;

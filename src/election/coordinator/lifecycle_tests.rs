@@ -62,7 +62,10 @@ async fn a_release_inside_run_returns_and_the_lock_stays_held_until_the_work_has
     assert!(outer.is_stop_requested() && elector.try_lead("a").await.is_err());
     // Inside the work of another leadership, `release` waits as usual.
     inner.run(outer.release()).await.unwrap();
-    assert_eq!(elector.locks.record(&"a".parse().unwrap()).await, Ok(None));
+    assert_eq!(
+        elector.settings.locks.record(&"a".parse().unwrap()).await,
+        Ok(None)
+    );
 }
 
 #[tokio::test(start_paused = true)]

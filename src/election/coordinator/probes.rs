@@ -80,7 +80,7 @@ impl LeaderElectionCoordinator {
     fn health(&self) -> Health {
         Health {
             streams: Arc::clone(&self.streams),
-            liveness: self.elector.liveness.clone(),
+            liveness: self.elector.shared.liveness.clone(),
             has_controller_failed: Arc::clone(&self.probes.has_controller_failed),
         }
     }

@@ -51,7 +51,12 @@ impl LeaderElectionCoordinator {
     /// # Errors
     /// [`LockError`] if the lock cannot be read.
     pub async fn leader(&self, stream: impl AsRef<str>) -> Result<Option<LockState>, LockError> {
-        let state = self.elector.locks.lock_state(&StreamName::new(stream)?).await?;
+        let state = self
+            .elector
+            .settings
+            .locks
+            .lock_state(&StreamName::new(stream)?)
+            .await?;
         Ok(state.filter(|state| pause_reason(&state.holder).is_none()))
     }
 }

@@ -179,9 +179,9 @@ impl LeaderElectionCoordinator {
         let left = || limit.saturating_sub(begun.elapsed());
         let ask_all = async {
             self.elector.leave(limit / 10).await;
-            let ttl = self.elector.ttl.as_duration();
+            let ttl = self.elector.settings.ttl.as_duration();
             shutdown
-                .stop_staggered(working, &self.elector.releases.in_flight, ttl, left())
+                .stop_staggered(working, &self.elector.shared.releases.in_flight, ttl, left())
                 .await;
         };
         let _ = timeout(limit, ask_all).await;

@@ -65,7 +65,7 @@ impl Instance {
             );
         });
         let (saved, missed) = oneshot::channel();
-        *lock(&self.elector.missed_hold) = Some(missed);
+        *lock(&self.shared.missed_hold) = Some(missed);
         saved
     }
 
@@ -121,7 +121,7 @@ impl Instance {
             grace_period: Duration::ZERO,
             ..self.request(operation, report)
         };
-        send(&*self.elector.locks, request).await
+        send(&*self.settings.locks, request).await
     }
 }
 

@@ -47,7 +47,7 @@ impl Instance {
                 }
                 answer = async {
                     self.wait_for_next_renewal(&last, failures, in_final_window, work).await;
-                    in_final_window = now() >= last_try(&last, self.elector.ttl, self.elector.grace_period);
+                    in_final_window = now() >= last_try(&last, self.settings.ttl, self.settings.grace_period);
                     // Boxed, so that the request takes no memory between renewals.
                     Box::pin(self.renew(&last, in_final_window, self.report(work, &mut has_warned))).await
                 } => answer,
@@ -76,7 +76,7 @@ impl Instance {
                     if error.is_definite() {
                         break true;
                     }
-                    self.elector.retry_warnings.log(
+                    self.shared.retry_warnings.log(
                         &self.stream,
                         &error,
                         "could not renew the lock, trying again",
@@ -92,7 +92,7 @@ impl Instance {
             let _ = Box::pin(timeout(drain_timeout, state.closed())).await;
             return None;
         }
-        self.elector.listener.notify(|| ElectionEvent::Released {
+        self.settings.listener.notify(|| ElectionEvent::Released {
             stream: self.stream.clone(),
         });
         Some(state.borrow().grant.valid_until)
@@ -100,7 +100,7 @@ impl Instance {
 
     /// Completes when the work has shown no progress for the time of the watchdog, and returns that time. Cancellation safe.
     async fn wait_for_stall(&self, work: &Work) -> Duration {
-        let Some(watchdog) = self.elector.watchdog else {
+        let Some(watchdog) = self.settings.watchdog else {
             return pending().await;
         };
         let clock = self.clock();
@@ -131,7 +131,7 @@ impl Instance {
         let mut valid_until = Some(last.valid_until);
         for failures in 1.. {
             match self
-                .renew(&last, true, work.report(clock.now(), self.elector.watchdog))
+                .renew(&last, true, work.report(clock.now(), self.settings.watchdog))
                 .await
             {
                 Some(Ok(grant)) => valid_until = (grant.token == last.token).then_some(grant.valid_until),
@@ -154,10 +154,10 @@ impl Instance {
     /// The report for the next renewal. Also warns once if the work blocks a move, and remembers that in `has_warned`.
     fn report(&self, work: &Work, has_warned: &mut bool) -> WorkReport {
         let now = self.clock().now();
-        let ttl = self.elector.ttl;
-        let mut report = work.report(now, self.elector.watchdog);
-        let blocks_move = !self.elector.is_finite
-            && work.blocks_move(now, ttl.as_duration(), self.elector.watchdog.is_some());
+        let ttl = self.settings.ttl;
+        let mut report = work.report(now, self.settings.watchdog);
+        let blocks_move = !self.call.is_finite()
+            && work.blocks_move(now, ttl.as_duration(), self.settings.watchdog.is_some());
         if blocks_move {
             report.has_recovered = false;
             report.problem.get_or_insert_with(|| {
@@ -184,7 +184,7 @@ impl Instance {
         if in_final_window {
             last.valid_until
         } else {
-            last_try(last, self.elector.ttl, self.elector.grace_period)
+            last_try(last, self.settings.ttl, self.settings.grace_period)
         }
     }
 
@@ -193,21 +193,21 @@ impl Instance {
     async fn wait_for_next_renewal(&self, last: &Grant, failures: u32, in_final_window: bool, work: &Work) {
         let clock = self.clock();
         if failures > 0 {
-            let due = clock.now() + retry_after(self.elector.ttl, failures);
+            let due = clock.now() + retry_after(self.settings.ttl, failures);
             return clock
                 .sleep_until(due.min(self.try_deadline(last, in_final_window)))
                 .await;
         }
-        let due = first_try(last, self.elector.ttl, self.elector.grace_period);
+        let due = first_try(last, self.settings.ttl, self.settings.grace_period);
         tokio::select! {
             () = clock.sleep_until(due.min(last.valid_until)) => {}
             () = work.urgent.notified() => {}
             // Somebody has changed the lock's record. An early renewal restores it, or shows that the lock is lost.
             () = async {
-                self.elector.locks.changed(&self.stream, &self.id, true).await;
+                self.settings.locks.changed(&self.stream, &self.id, true).await;
                 // Limit the rate: a mutating webhook that changes each of our writes would otherwise cause a hot loop of
                 // renewals.
-                clock.sleep_until(last.sent + retry_after(self.elector.ttl, 1)).await;
+                clock.sleep_until(last.sent + retry_after(self.settings.ttl, 1)).await;
             } => {}
         }
     }
@@ -229,7 +229,7 @@ impl Instance {
                 // A request that was sent during an outage may never get a reply.
                 Err(LockError::Unknown(format!("the lock service {} {:.1?}", LockError::TIMEOUT, began.elapsed())))
             }
-            answer = send(&*self.elector.locks, self.request(Operation::Renew, report)) => granted(answer),
+            answer = send(&*self.settings.locks, self.request(Operation::Renew, report)) => granted(answer),
         };
         self.report_request(Operation::Renew, began, answer.as_ref().err());
         Some(answer)
@@ -238,7 +238,9 @@ impl Instance {
     fn report_lost(&self, state: &watch::Sender<LeadershipState>, stop: &Stop) {
         stop.signal.cancel();
         let lost = state.borrow().why_lost(&self.stream);
-        self.elector.listener.notify(|| ElectionEvent::Lost(lost.clone()));
+        self.settings
+            .listener
+            .notify(|| ElectionEvent::Lost(lost.clone()));
         let stream = self.stream.clone();
         let instance = self.id.clone();
         emit(move || tracing::warn!(target: ELECTION, %stream, %instance, "{lost}"));

@@ -6,13 +6,14 @@ use tokio::{
     select,
     time::{Instant, sleep},
 };
-use tokio_util::sync::CancellationToken;
 
 use super::Instance;
 use crate::{
     election::{
+        call::Kind,
         queue::{Waiter, YIELD},
         schedule::{clamp_backoff, last_try},
+        shared::Stall,
     },
     lock::{Grant, LockError, LockRequest, Moment, Operation, WorkReport, granted, send},
     placement::Seat,
@@ -29,16 +30,6 @@ use crate::{
 /// meanwhile, and a retry after the end of its hold would run the job again.
 const JOB_RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
-#[derive(Clone)]
-pub(crate) struct Stall {
-    /// When the stalled work's lock expires, unless it is `released` earlier.
-    expires: Moment,
-    released: CancellationToken,
-    /// When this record stops applying, so that it does not slow down later takeovers.
-    forget_at: Moment,
-}
-
 /// Deduplicates a standby's log lines. The key is the holder, or `None` for all errors, because their texts may differ each time.
 type Logged = LastLogged<Option<String>>;
 
@@ -47,15 +38,18 @@ impl Instance {
     /// the caller must release it.
     pub(super) async fn acquire(&self, seat: Option<&Seat>, may_hold: &mut bool) -> Result<Grant, LockError> {
         let clock = self.clock();
-        let deadline = clock.now() + self.elector.wait;
-        let job_deadline = clock.now() + (self.elector.min_hold / 2).min(JOB_RETRY_MAX);
-        let retry_until = || deadline.max(clock.now() + self.elector.store_timeout);
+        let deadline = clock.now() + self.call.wait;
+        let job_deadline = clock.now() + (self.settings.min_hold / 2).min(JOB_RETRY_MAX);
         let mut logged = Logged::default();
         let mut has_asked = false;
-        if self.elector.is_last_in_line && self.elector.is_finite {
+        let mut store_timeout = self.call.store_timeout;
+        if self.call.kind == Kind::FiniteLast {
             self.give_head_start().await;
+            // The head start counts towards the call's limits.
+            store_timeout = store_timeout.saturating_sub(YIELD.saturating_sub(self.call.wait));
         }
-        let mut waiter = Waiter::new(&self.elector.queues, &self.stream);
+        let retry_until = || deadline.max(clock.now() + store_timeout);
+        let mut waiter = Waiter::new(&self.shared.queues, &self.stream);
         loop {
             if clock.now() < deadline {
                 *may_hold = false;
@@ -101,7 +95,7 @@ impl Instance {
     fn should_acquire_again(&self, grant: &Grant, limit: Moment) -> bool {
         let now = self.clock().now();
         let latency = now.since(grant.sent);
-        let left = last_try(grant, self.elector.ttl, self.elector.grace_period).since(now);
+        let left = last_try(grant, self.settings.ttl, self.settings.grace_period).since(now);
         left < latency && latency * 2 < limit.since(now)
     }
 
@@ -111,13 +105,13 @@ impl Instance {
         waiter
             .wait(
                 has_asked,
-                self.elector.locks.changed(&self.stream, &self.id, false),
+                self.settings.locks.changed(&self.stream, &self.id, false),
             )
             .await;
-        if self.elector.is_last_in_line && !self.elector.is_finite && has_asked {
+        if self.call.kind == Kind::LeadLast && has_asked {
             self.give_head_start().await;
         }
-        let stall = lock(&self.elector.stalls).get(&self.stream).cloned();
+        let stall = lock(&self.shared.stalls).get(&self.stream).cloned();
         if let Some(stall) = stall
             && self.clock().now() < stall.forget_at
         {
@@ -148,7 +142,7 @@ impl Instance {
 
     /// Records a [`Stall`], which delays this process's next acquisition of the stream.
     pub(super) fn record_stall(&self) {
-        let mut stalls = lock(&self.elector.stalls);
+        let mut stalls = lock(&self.shared.stalls);
         let now = self.clock().now();
         stalls.retain(|_, stall| now < stall.forget_at);
         let stall = Stall {
@@ -174,7 +168,7 @@ impl Instance {
         let began = Instant::now();
         // `ActionRequired` has its own rate limit in the log, so that connection errors do not hide it.
         let mut logged_action = Logged::default();
-        let last_error = self.elector.last_error.clone().unwrap_or_default();
+        let last_error = self.call.last_error.clone().unwrap_or_default();
         let mut action_required_since = None;
         let mut failures = 0;
         let tries = async {
@@ -182,20 +176,20 @@ impl Instance {
                 let asked = Instant::now();
                 *may_hold = true;
                 let report = WorkReport {
-                    watchdog: self.elector.watchdog,
+                    watchdog: self.settings.watchdog,
                     ..WorkReport::default()
                 };
                 let request = LockRequest {
-                    may_wait: !self.elector.tries_once && retry_until == Moment::NEVER,
+                    may_wait: self.call.kind != Kind::TryLead && retry_until == Moment::NEVER,
                     ..self.request(Operation::Acquire, report)
                 };
-                let answer = granted(send(&*self.elector.locks, request).await);
+                let answer = granted(send(&*self.settings.locks, request).await);
                 self.report_request(Operation::Acquire, asked, answer.as_ref().err());
                 last_error.record(answer.as_ref().err(), asked.elapsed());
                 let error = match answer {
                     Ok(grant)
                         if self.clock().now()
-                            < last_try(&grant, self.elector.ttl, self.elector.grace_period) =>
+                            < last_try(&grant, self.settings.ttl, self.settings.grace_period) =>
                     {
                         return Ok(grant);
                     }
@@ -262,7 +256,7 @@ impl Instance {
                 emit(move || tracing::info!(target: ELECTION, %stream, "standing by: {stream} is {error}"));
             }
         } else if last.is_due(None, LOG_AGAIN) {
-            self.elector
+            self.shared
                 .retry_warnings
                 .log(&self.stream, error, "cannot lead yet, trying again");
         }

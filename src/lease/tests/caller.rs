@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::process::SECOND;
-use crate::LeaderElector;
+use crate::{LeaderElector, Leadership, LockError, election::Call};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Caller {
@@ -22,14 +22,14 @@ impl Caller {
         Self::Run,
     ];
 
-    pub(super) fn elector(self, elector: &LeaderElector) -> LeaderElector {
-        let elector = elector.clone();
-        match self {
-            Self::Job(hold) => elector.min_hold(hold).wait_at_most(Duration::ZERO, SECOND * 5),
-            Self::Wait(wait) => elector.wait_at_most(wait, SECOND * 5),
-            Self::Run => elector
-                .grace_period(SECOND / 2)
-                .wait_at_most(Duration::ZERO, SECOND * 15),
-        }
+    pub(super) async fn lead(self, elector: LeaderElector, stream: &str) -> Result<Leadership, LockError> {
+        let (elector, wait, store_timeout) = match self {
+            Self::Job(hold) => (elector.min_hold(hold), Duration::ZERO, SECOND * 5),
+            Self::Wait(wait) => (elector, wait, SECOND * 5),
+            Self::Run => (elector.grace_period(SECOND / 2), Duration::ZERO, SECOND * 15),
+        };
+        elector
+            .lead_with(stream, Call::limited(wait, store_timeout))
+            .await
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::{TryFutureExt, future::join_all};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
@@ -174,10 +174,7 @@ impl Stage {
 
     /// All replicas ask for the lock at once. Fails if none gets it.
     async fn call(&self, caller: Caller, name: &str) -> Result<(), LockError> {
-        let ask = |replica: &Replica| {
-            let elector = caller.elector(&replica.elector);
-            async move { elector.lead(name).await.map(drop) }
-        };
+        let ask = |replica: &Replica| caller.lead(replica.elector.clone(), name).map_ok(drop);
         let tries = join_all(lock(&self.replicas).iter().map(ask).collect::<Vec<_>>());
         tries.await.into_iter().reduce(Result::or).unwrap()
     }

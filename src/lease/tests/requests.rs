@@ -164,8 +164,10 @@ async fn work_does_not_begin_on_a_grant_that_a_stall_has_nearly_used_up() {
             (sent.verb == "update").then(|| Fault::Queued(first.take().unwrap_or(SECOND * latency)))
         });
         let elector = LeaderElector::new(a.locks.clone());
-        let elector = caller.map_or(elector.clone(), |caller| caller.elector(&elector));
-        let leadership = elector.lead("orders").await.unwrap();
+        let leadership = match caller {
+            Some(caller) => caller.lead(elector, "orders").await.unwrap(),
+            None => elector.lead("orders").await.unwrap(),
+        };
         sleep(minute).await;
         assert!(leadership.is_valid(), "{caller:?}");
     }
@@ -177,10 +179,7 @@ async fn behind_a_dead_webhook_a_caller_with_little_time_gets_the_first_grant() 
         let a = process();
         a.disturb(|sent| (sent.verb == "update").then_some(Fault::Queued(SECOND * 10)));
         let began = Instant::now();
-        let leadership = caller
-            .elector(&LeaderElector::new(a.locks.clone()))
-            .lead("orders")
-            .await;
+        let leadership = caller.lead(LeaderElector::new(a.locks.clone()), "orders").await;
         assert!(leadership.unwrap().remaining() > SECOND * 3, "{caller:?}");
         assert_eq!(began.elapsed().as_secs(), 10, "{caller:?}");
     }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::{context::Context, controller::StopSignal};
 use crate::{
     LeaderElector, LeaseLockService, StreamName,
-    election::{Permissions, StopReason},
+    election::{Call, Permissions, StopReason},
     program::{admin::create_hidden, observe::connection::Connection, targets, usage::usage},
 };
 
@@ -71,7 +71,10 @@ pub(super) async fn elect<W: Future>(
         () = shutdown.clone() => return,
         () = create_hidden(client, namespace, stream.as_str()) => {}
     }
-    while let Some(answer) = elector.lead_unless(stream, shutdown.clone()).await {
+    while let Some(answer) = elector
+        .lead_unless(stream, Call::default(), shutdown.clone())
+        .await
+    {
         // The elector has logged the error. Keep trying, because an administrator may fix the cause at any time.
         let Ok(leadership) = answer else { continue };
         tracing::info!(target: targets::OPERATOR_RUN, "this replica writes the statuses now");

@@ -15,7 +15,7 @@ use super::{
 use crate::program::cli::run::Args;
 use crate::{
     LeaderElector, Leadership, LockError,
-    election::Ending,
+    election::{Call, Ending},
     program::{print::note, targets, text::printable},
     support::{
         backoff::backoff,
@@ -90,11 +90,9 @@ async fn compete(
     // The last call may have time for only one request. If that is late, the error must still name the refusal before it.
     let last_error = Arc::default();
     loop {
-        let elector = elector
-            .clone()
-            .with_last_error(&last_error)
-            .wait_at_most(wait.saturating_sub(began.elapsed()), patience);
-        let error = match elector.lead_unless(&args.stream, stop.cancelled()).await? {
+        let mut call = Call::limited(wait.saturating_sub(began.elapsed()), patience);
+        call.last_error = Some(Arc::clone(&last_error));
+        let error = match elector.lead_unless(&args.stream, call, stop.cancelled()).await? {
             Err(error) if args.restart && !error.is_definite() && began.elapsed() < wait => error,
             answer => return Some(answer),
         };

@@ -135,7 +135,7 @@ async fn lead(
     if let Some(address) = &args.metrics_bind_address {
         // Without probes, nobody would read the result of this check, so a cron job does not pay for it.
         let readiness = Readiness::start(&*locks, Some(&args.stream), labeler.as_ref());
-        let standbys = StandbysMetric(elector.replica.clone());
+        let standbys = StandbysMetric(elector.shared.replica.clone());
         metrics
             .clone()
             .serve(address, &args.stream, standbys, readiness)

@@ -52,7 +52,7 @@ impl App {
         let elector = LeaderElector::new(locks.clone());
         Self {
             elector: elector.clone().with_placement(),
-            late_elector: elector.with_placement().last_in_line(),
+            late_elector: elector.with_placement(),
             held: Held::new(locks.clone()),
             locks,
             sessions: Mutex::default(),

@@ -9,7 +9,13 @@ use tokio::{
 };
 
 use super::{app::App, kind::Kind, lead::Line, options::Options, problem::Problem, work::ClientWork};
-use crate::{Leadership, LockError, StreamName, lock::LastError, program::targets, support::log::emit};
+use crate::{
+    Leadership, LockError, StreamName,
+    election::{Call, CallKind},
+    lock::LastError,
+    program::targets,
+    support::log::emit,
+};
 
 /// A stopping server may be killed during a job, so it leaves jobs with at least this minimum hold to other servers. A shorter hold could
 /// end during their head start, and the job would run twice.
@@ -22,23 +28,17 @@ impl App {
         options: Options,
         sender: &watch::Sender<Line>,
     ) -> Result<Leadership, Problem> {
-        let elector = if self.shutdown.has_begun() && !options.kind.is_finite() {
-            &self.late_elector
-        } else {
-            &self.elector
+        let (elector, kind) = match options.kind {
+            Kind::Service if self.shutdown.has_begun() => (&self.late_elector, CallKind::LeadLast),
+            Kind::Service => (&self.elector, CallKind::Lead),
+            Kind::Job | Kind::Lock | Kind::Nested => (&self.elector, CallKind::Finite),
         };
         let mut elector = elector.clone().ttl(options.ttl).min_hold(options.min_hold);
-        let last_error = Arc::<LastError>::default();
-        elector = elector.with_last_error(&last_error);
-        if options.kind.is_finite() {
-            elector = elector.for_finite_work();
-        }
-        if !options.has_reports() {
-            elector = elector.without_reports();
-        }
         if let Some(watchdog) = options.watchdog {
             elector = elector.watchdog(watchdog)?;
         }
+        let last_error = Arc::<LastError>::default();
+        let mut call = Call::default();
         if let Some(wait) = options.wait {
             // Keep this timeout short: a job that starts late could repeat a run whose minimum hold has just ended.
             let store_timeout =
@@ -49,16 +49,18 @@ impl App {
                 () = self.send_keepalives(options, sender, &last_error) => return Err(Problem::stopping()),
                 _ = timeout(store_timeout / 2, self.wait_for_own_releases(stream)) => {}
             }
-            elector = elector.wait_at_most(
+            call = Call::limited(
                 wait.saturating_sub(began.elapsed()),
                 store_timeout.saturating_sub(began.elapsed()),
             );
         }
-        if self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD {
-            elector = elector.last_in_line();
-        }
+        let yields =
+            self.shutdown.has_begun() && options.kind == Kind::Job && options.min_hold >= YIELDING_HOLD;
+        call.kind = if yields { CallKind::FiniteLast } else { kind };
+        call.reports = options.has_reports();
+        call.last_error = Some(Arc::clone(&last_error));
         let answer = elector
-            .lead_unless(stream, self.send_keepalives(options, sender, &last_error))
+            .lead_unless(stream, call, self.send_keepalives(options, sender, &last_error))
             .await;
         if options.wait.is_some() {
             log_skip(stream, answer.as_ref());

@@ -33,7 +33,7 @@ pub(super) fn routes(app: &Arc<App>, guard: Guard, readiness: Readiness) -> Rout
     let mut registry = Registry::with_prefix("leasewarden");
     guard.register(&mut registry);
     registry.register_collector(Box::new(app.held.clone()));
-    registry.register_collector(Box::new(StandbysMetric(app.elector.replica.clone())));
+    registry.register_collector(Box::new(StandbysMetric(app.elector.shared.replica.clone())));
     let metrics = metrics(registry);
     let (shared, readiness) = (Arc::clone(app), Arc::new(readiness));
     let probes = probes(move || state(Arc::clone(&shared), Arc::clone(&readiness)));

@@ -201,7 +201,7 @@ impl App {
         // Answer a misrouted request with 421, which clients log and retry. They would treat a 409 as the end of their
         // leadership.
         let server = replica_name(&instance);
-        if server != instance && server != self.elector.name {
+        if server != instance && server != self.elector.settings.name {
             let text = "this instance belongs to another server. Send all requests of a client to the same one. In a Service, set sessionAffinity: ClientIP";
             return Err(Problem::new(
                 StatusCode::MISDIRECTED_REQUEST,

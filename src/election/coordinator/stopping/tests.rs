@@ -32,7 +32,7 @@ async fn after_a_signal_the_work_may_finish_and_the_lock_is_released() {
         let store = Store::new();
         let began = Instant::now();
         let mut elector = store.elector(ttl);
-        elector.drain_timeout = drain.map(secs);
+        elector.settings.drain_timeout = drain.map(secs);
         service(elector, needs)
             .run_until(sleep(secs(1.0)), pending())
             .await

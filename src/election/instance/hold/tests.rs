@@ -8,15 +8,20 @@ use tokio::{
 };
 
 use crate::{
-    LeaderElector, LockError, LockService, StreamName,
-    election::simulation::{Outage, Store, assert_took, secs},
+    LeaderElector, Leadership, LockError, LockService, StreamName,
+    election::{
+        Call,
+        simulation::{Outage, Store, assert_took, secs},
+    },
     lock::{Operation, Outcome},
 };
 
-/// An elector with the settings that `serve` uses for a job.
-fn job(store: &std::sync::Arc<Store>, hold: f64) -> LeaderElector {
+/// Asks for the lock as `serve` does for a job.
+async fn job(store: &std::sync::Arc<Store>, hold: f64) -> Result<Leadership, LockError> {
     let elector = store.elector(15).min_hold(secs(hold));
-    elector.wait_at_most(Duration::ZERO, secs(5.0))
+    elector
+        .lead_with("report", Call::limited(Duration::ZERO, secs(5.0)))
+        .await
 }
 
 #[tokio::test(start_paused = true)]
@@ -27,10 +32,8 @@ async fn a_job_that_is_due_in_an_outage_runs_on_one_replica() {
         .flat_map(|kind| [8.0, 13.3, 55.0].map(|length| (kind, length)))
     {
         let store = Store::new();
-        let a = job(&store, 1800.0);
-        let b = job(&store, 1800.0);
         store.fail(outage, length);
-        let (leadership, error) = match join!(a.lead("report"), b.lead("report")) {
+        let (leadership, error) = match join!(job(&store, 1800.0), job(&store, 1800.0)) {
             (Ok(leadership), Err(error)) | (Err(error), Ok(leadership)) => (leadership, error),
             answers => panic!("{outage:?} for {length} s: {answers:?}"),
         };
@@ -46,14 +49,14 @@ async fn a_job_waits_for_a_silent_store_for_half_its_hold_and_at_most_a_minute()
             let store = Store::new();
             let began = Instant::now();
             store.fail(outage, 600.0);
-            assert!(!job(&store, hold).lead("report").await.unwrap_err().is_definite());
+            assert!(!job(&store, hold).await.unwrap_err().is_definite());
             assert_took(began, took);
         }
     }
     let store = Store::new();
     let began = Instant::now();
     store.fail(Outage::Refuses, 600.0);
-    let error = job(&store, 1800.0).lead("report").await.unwrap_err();
+    let error = job(&store, 1800.0).await.unwrap_err();
     assert!(matches!(error, LockError::ActionRequired(_)) && began.elapsed() < secs(8.0));
 }
 
@@ -63,7 +66,7 @@ async fn a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_h
         for (works, outcome) in [(1.0, Outcome::Finished), (16.0, Outcome::Failed)] {
             let store = Store::new();
             let began = Instant::now();
-            let leadership = job(&store, 1800.0).lead("report").await.unwrap();
+            let leadership = job(&store, 1800.0).await.unwrap();
             store.fail(outage, 20.0);
             sleep(secs(works)).await;
             leadership.release().await;
@@ -77,7 +80,7 @@ async fn a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_h
             );
             for (at, runs) in [(35.0, false), (1799.0, false), (1815.0, true)] {
                 sleep_until(began + secs(at)).await;
-                let answer = job(&store, 1800.0).lead("report").await;
+                let answer = job(&store, 1800.0).await;
                 assert_eq!(answer.is_ok(), runs, "{outage:?} at {at} s");
             }
         }
@@ -88,7 +91,7 @@ async fn a_job_that_ends_in_an_outage_takes_the_lock_again_for_the_rest_of_its_h
 async fn the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
     for (outage, is_taken) in [(20.0, true), (3600.0, false)] {
         let store = Store::new();
-        let elector = job(&store, 100.0);
+        let elector = store.elector(15).min_hold(secs(100.0));
         let leadership = elector.lead("report").await.unwrap();
         store.fail(Outage::Fails, outage);
         leadership.release().await;
@@ -116,11 +119,11 @@ async fn the_tries_end_when_another_replica_has_the_lock_or_the_hold_is_over() {
 async fn a_lock_that_somebody_has_released_is_not_taken_again() {
     let store = Store::new();
     let stream = StreamName::new("report").unwrap();
-    let leadership = job(&store, 1800.0).lead("report").await.unwrap();
+    let leadership = job(&store, 1800.0).await.unwrap();
     let id = crate::InstanceId::new(leadership.instance()).unwrap();
     store.locks(&stream).peer().release(&stream, &id).await.unwrap();
     leadership.lost().await;
     leadership.release().await;
     sleep(secs(10.0)).await;
-    job(&store, 1800.0).lead("report").await.unwrap().release().await;
+    job(&store, 1800.0).await.unwrap().release().await;
 }

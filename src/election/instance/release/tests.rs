@@ -1,9 +1,12 @@
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::*;
 use crate::{
     DeploymentMode, LeaderElectionCoordinator, Leadership,
-    election::simulation::{Outage, Store, assert_took, secs},
+    election::{
+        shared::Releases,
+        simulation::{Outage, Store, assert_took, secs},
+    },
 };
 
 async fn leading(streams: u32) -> (Arc<Store>, LeaderElectionCoordinator) {

@@ -8,7 +8,7 @@ use tokio::{
 use crate::{
     LockError,
     election::{
-        DeploymentMode, LeaderElectionCoordinator,
+        Call, DeploymentMode, LeaderElectionCoordinator,
         simulation::{Outage, Store, assert_took, secs},
     },
 };
@@ -26,7 +26,7 @@ async fn a_limited_wait_says_held_only_after_a_last_try_and_gives_the_store_its_
     ] {
         let store = Store::new();
         let _leader = store.elector(3600).lead("orders").await.unwrap();
-        let elector = store.elector(15).wait_at_most(secs(wait), secs(5.0));
+        let (elector, call) = (store.elector(15), Call::limited(secs(wait), secs(5.0)));
         let began = Instant::now();
         let fault = async {
             let Some((after, outage)) = outage else { return };
@@ -35,7 +35,7 @@ async fn a_limited_wait_says_held_only_after_a_last_try_and_gives_the_store_its_
             }
             store.fail(outage, 600.0);
         };
-        let ((), answer) = join!(fault, elector.lead("orders"));
+        let ((), answer) = join!(fault, elector.lead_with("orders", call));
         assert!(
             answer.unwrap_err().to_string().contains(error),
             "{wait} {outage:?}"
@@ -63,9 +63,11 @@ async fn a_limited_wait_and_a_leader_name_a_refusal_among_closed_connections() {
         Some(refusal.clone())
     );
     let store = Store::new();
-    let elector = store.elector(15).wait_at_most(secs(2.0), secs(5.0));
+    let (elector, call) = (store.elector(15), Call::limited(secs(2.0), secs(5.0)));
     assert_eq!(
-        join!(refuse_once(&store), elector.lead("orders")).1.unwrap_err(),
+        join!(refuse_once(&store), elector.lead_with("orders", call))
+            .1
+            .unwrap_err(),
         refusal
     );
 }
@@ -100,13 +102,13 @@ async fn the_end_of_a_wait_names_a_recent_refusal_or_else_the_outage() {
         (Outage::Refuses, Outage::Fails, 60.0, "503"),
     ] {
         let store = Store::new();
-        let elector = store.elector(15).wait_at_most(secs(wait), secs(5.0));
+        let (elector, call) = (store.elector(15), Call::limited(secs(wait), secs(5.0)));
         store.fail(refusal, 600.0);
         let fault = async {
             sleep(secs(1.0)).await;
             store.fail(outage, 600.0);
         };
-        let ((), answer) = join!(fault, elector.lead("orders"));
+        let ((), answer) = join!(fault, elector.lead_with("orders", call));
         let said = answer.unwrap_err().to_string();
         assert!(said.contains(error), "{refusal:?} {outage:?} {wait}: {said}");
     }

@@ -1,0 +1,103 @@
+//! [`Shared`]: the state that all calls of an elector and its clones share.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use http::StatusCode;
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    leader::Leader, liveness::Liveness, outage::OutageTracker, queue::Queues, warnings::RetryWarnings,
+};
+use crate::{
+    lock::{LockError, Moment, StreamName},
+    placement::Replica,
+    support::mutex::lock,
+};
+
+#[derive(Clone, Default)]
+pub(crate) struct Shared {
+    pub(super) stalls: Arc<Mutex<HashMap<StreamName, Stall>>>,
+    pub(super) queues: Arc<Queues>,
+    pub(super) retry_warnings: Arc<RetryWarnings>,
+    pub(super) releases: Arc<Releases>,
+    /// Set if a lock has expired before its minimum hold was saved. See `LeaderElector::take_missed_hold`.
+    pub(super) missed_hold: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
+    /// This process's membership in `placement`.
+    pub(crate) replica: Option<Arc<Replica>>,
+    pub(super) liveness: Option<Arc<Liveness>>,
+    /// Set only for an `Election`: the channel in which a standby publishes the holder, and the tracker that restarts a controller.
+    pub(super) election: Option<(watch::Sender<Leader>, Arc<OutageTracker>)>,
+}
+
+/// Work has stalled in this process, and may hang here again. So standbys elsewhere get a head start for its stream.
+#[derive(Clone)]
+pub(super) struct Stall {
+    /// When the stalled work's lock expires, unless it is `released` earlier.
+    pub(super) expires: Moment,
+    pub(super) released: CancellationToken,
+    /// When this record stops applying, so that it does not slow down later takeovers.
+    pub(super) forget_at: Moment,
+}
+
+/// How long a shutdown retries releases that get only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and
+/// they would retry until they are killed. A binding that is only being replaced is back within this time.
+const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Releases {
+    pub(super) in_flight: TaskTracker,
+    is_shutting_down: AtomicBool,
+    /// When the current series of denials began, and its latest status. All streams share it, because a coordinator stops them
+    /// one by one, and separate timeouts would add up.
+    denied: Mutex<Option<(Instant, StatusCode)>>,
+}
+
+impl Default for Releases {
+    fn default() -> Self {
+        let in_flight = TaskTracker::new();
+        // `wait` completes whenever a closed tracker is empty.
+        in_flight.close();
+        Self {
+            in_flight,
+            is_shutting_down: AtomicBool::new(false),
+            denied: Mutex::default(),
+        }
+    }
+}
+
+impl Releases {
+    pub(super) fn begin_shutdown(&self) {
+        self.is_shutting_down.store(true, Relaxed);
+    }
+
+    /// Records the result of a try, and returns how much of [`DENIAL_TIMEOUT`] is left. `Duration::MAX` if that limit does not apply.
+    pub(super) fn time_left_after(&self, error: Option<&LockError>) -> Duration {
+        if !self.is_shutting_down.load(Relaxed) {
+            return Duration::MAX;
+        }
+        let mut denied = lock(&self.denied);
+        let status = match (error, *denied) {
+            // After a 401, the API server closes the connection, so the releases of other streams get no answer.
+            (Some(LockError::Unknown(_)), Some((_, StatusCode::UNAUTHORIZED))) => {
+                Some(StatusCode::UNAUTHORIZED)
+            }
+            _ => error.and_then(LockError::denial),
+        };
+        let since = denied.map_or_else(Instant::now, |(since, _)| since);
+        *denied = status.map(|status| (since, status));
+        match status {
+            Some(_) => DENIAL_TIMEOUT.saturating_sub(since.elapsed()),
+            None => Duration::MAX,
+        }
+    }
+}
