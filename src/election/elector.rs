@@ -14,7 +14,7 @@ use super::{
     shared::Shared,
 };
 use crate::{
-    lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl},
+    lock::{InstanceId, InvalidInput, LockError, LockService, StreamName, Ttl, backend_of},
     placement::Replica,
     support::{log::emit, mutex::lock, telemetry::ELECTION},
 };
@@ -217,8 +217,8 @@ impl LeaderElector {
     /// runner that then stops its work.
     pub(crate) fn with_placement(mut self) -> Self {
         let id = InstanceId::unique(&self.settings.name).ok();
-        self.shared.replica = match (self.settings.locks.notes(), id) {
-            (Some(notes), Some(id)) => Some(Arc::new(Replica::new(notes, &id, &self.settings.name))),
+        self.shared.replica = match (backend_of(&*self.settings.locks), id) {
+            (Some(store), Some(id)) => Some(Arc::new(Replica::new(store, &id, &self.settings.name))),
             _ => None,
         };
         // Do not share the wait queues with other clones: the replica that placement has chosen must not queue behind another

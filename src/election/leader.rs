@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{runtime::Handle, sync::watch, task::spawn_blocking, time::sleep};
 
-use crate::lock::{LockService, Notes, StreamName, pause_reason, replica_name};
+use crate::lock::{LockService, StreamName, backend_of, pause_reason, replica_name};
 
 const POLL: Duration = Duration::from_secs(1);
 
@@ -76,7 +76,7 @@ pub(super) async fn publish_holder(
         let other = name.filter(|name| *name != own_name);
         shown.set(other.map_or(Leader::Unknown, |name| Leader::Other(name.to_owned())));
     };
-    if let Some(Notes(store)) = locks.notes() {
+    if let Some(store) = backend_of(locks) {
         store.watch_holder(stream, &show).await;
     }
     loop {

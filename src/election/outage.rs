@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    lock::{LockError, LockService, Notes, Operation},
+    lock::{LockError, LockService, Operation, backend_of},
     support::mutex::lock,
 };
 
@@ -61,7 +61,7 @@ impl OutageTracker {
     /// Records the failures of the store's watch. A standby on Leases sends no request while the lock is held, so only the watch
     /// notices a short outage.
     pub(super) async fn follow_watch(&self, locks: &dyn LockService) {
-        let Some(Notes(store)) = locks.notes() else { return };
+        let Some(store) = backend_of(locks) else { return };
         let mut down_since = store.watch_down_since();
         while let Ok(Some(since)) = down_since.wait_for(Option::is_some).await.map(|since| *since) {
             self.failed(since);

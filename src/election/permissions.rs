@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::field::display;
 
 use crate::{
-    lock::{LockError, LockService, StreamName},
+    lock::{LockError, LockService, StreamName, backend_of},
     support::{
         backoff::backoff,
         last_logged::{LOG_AGAIN, LastLogged},
@@ -62,8 +62,7 @@ impl Default for Permissions {
 impl Permissions {
     /// Starts to check whether this process may lead `stream`, or any stream at all if that is `None`. Only some stores can tell.
     pub(crate) fn check(locks: &dyn LockService, stream: Option<&StreamName>) -> Self {
-        let backend = locks.notes().map(|notes| notes.0);
-        let Some(backend) = backend.filter(|backend| backend.can_check_permissions()) else {
+        let Some(backend) = backend_of(locks).filter(|backend| backend.can_check_permissions()) else {
             return Self::default();
         };
         let checked = stream.cloned();

@@ -32,6 +32,11 @@ impl fmt::Debug for Notes {
     }
 }
 
+/// The [`Backend`] behind `locks`. `None` for a user's own service, unless it passes on the [`Notes`] of one that it wraps.
+pub(crate) fn backend_of(locks: &dyn LockService) -> Option<Arc<dyn Backend>> {
+    locks.notes().map(|notes| notes.0)
+}
+
 /// The content of a slot.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredNote {

@@ -25,7 +25,9 @@ mod types;
 mod work;
 
 pub use backend::Notes;
-pub(crate) use backend::{Backend, NOTE_LIFE, NOTE_MEMORY, REPLICAS_MAX, StoredNote, lock_service};
+pub(crate) use backend::{
+    Backend, NOTE_LIFE, NOTE_MEMORY, REPLICAS_MAX, StoredNote, backend_of, lock_service,
+};
 pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
 pub use error::{InvalidInput, LockError, NotHeld};

@@ -16,7 +16,7 @@ use super::{
     view::View,
 };
 use crate::lock::{
-    Backend, FencingToken, InstanceId, LastError, LockError, LockService, LockState, Notes, StreamName,
+    Backend, FencingToken, InstanceId, LastError, LockError, LockService, LockState, StreamName, backend_of,
     explain_pause, replica_name,
 };
 
@@ -68,8 +68,7 @@ impl Command {
         stream: StreamName,
         user: &str,
     ) -> Result<Self, LockError> {
-        let Notes(store) = locks
-            .notes()
+        let store = backend_of(&*locks)
             .ok_or_else(|| refusal("this lock service cannot pass messages between replicas".to_owned()))?;
         let note = Note {
             id: InstanceId::unique(user)?.to_string(),

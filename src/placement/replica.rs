@@ -18,7 +18,7 @@ use super::{
     state::{Attempt, State},
 };
 use crate::{
-    lock::{FencingToken, InstanceId, Notes, StreamName, Ttl},
+    lock::{Backend, FencingToken, InstanceId, StreamName, Ttl},
     support::{mutex::lock, request_log::log_wait},
 };
 
@@ -34,7 +34,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(Notes(store): Notes, id: &InstanceId, name: &str) -> Self {
+    pub(crate) fn new(store: Arc<dyn Backend>, id: &InstanceId, name: &str) -> Self {
         let started = store.clock().wall().duration_since(SystemTime::UNIX_EPOCH);
         let mut state = State::default();
         state.identity = Note {

@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use super::{lease::ObservedLease, stream::ObservedStream};
 use crate::{
     lease::{Naming, prefix_of},
-    lock::NOTE_LIFE,
+    lock::{NOTE_LIFE, backend_of},
     placement::{Note, View, live_notes},
     program::admin::Admin,
 };
@@ -44,7 +44,10 @@ impl Standbys {
         if store.unused().is_some() {
             return None;
         }
-        let notes = store.locks().ok()?.notes()?.0.read_notes(NOTE_LIFE).await.ok()?;
+        let notes = backend_of(&*store.locks().ok()?)?
+            .read_notes(NOTE_LIFE)
+            .await
+            .ok()?;
         let view = view(notes.iter().map(|note| (&*note.text, note.age)).collect());
         Some(Self([(Default::default(), view)].into()))
     }
