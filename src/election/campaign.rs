@@ -238,10 +238,9 @@ impl Election {
         }
     }
 
-    /// Like [`if_leader`](Self::if_leader), for a future that exists already. **Use `if_leader` instead.**
-    ///
-    /// Some futures start their work when they are created, such as those of `tokio::spawn` and Tokio's `Command::status`. With this
-    /// method, **that work runs on every standby too**. It also skips the work until the store has answered for the first time.
+    /// **Use [`if_leader`](Self::if_leader) instead.** With this method, a future that starts its work when it is created, such as that of
+    /// `tokio::spawn`, **runs on every standby too**. It also skips the work until the store has answered for the first time.
+    #[doc(hidden)]
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
         let state = self.0.state.subscribe();
         async move {

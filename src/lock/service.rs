@@ -67,11 +67,8 @@ pub trait LockService: Send + Sync {
         ttl: Ttl,
     ) -> Result<Grant, LockError>;
 
-    /// Like [`try_acquire`](Self::try_acquire), with [`crash_takeover`](LockRequest::crash_takeover). By default, it only calls
-    /// `try_acquire`. In new code, use [`lock_request`](Self::lock_request).
-    ///
-    /// # Errors
-    /// As for [`try_acquire`](Self::try_acquire).
+    /// Like `try_acquire`, with [`crash_takeover`](LockRequest::crash_takeover). In new code, use [`lock_request`](Self::lock_request).
+    #[doc(hidden)]
     async fn try_acquire_with_crash_takeover(
         &self,
         stream: &StreamName,
