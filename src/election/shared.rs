@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use http::StatusCode;
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
@@ -20,7 +19,7 @@ use super::{
     leader::Leader, liveness::Liveness, outage::OutageTracker, queue::Queues, warnings::RetryWarnings,
 };
 use crate::{
-    lock::{LockError, Moment, StreamName},
+    lock::{Denial, LockError, Moment, StreamName},
     placement::Replica,
     support::mutex::lock,
 };
@@ -57,9 +56,9 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Releases {
     pub(super) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
-    /// When the current series of denials began, and its latest status. All streams share it, because a coordinator stops them
+    /// When the current series of denials began, and the latest of them. All streams share it, because a coordinator stops them
     /// one by one, and separate timeouts would add up.
-    denied: Mutex<Option<(Instant, StatusCode)>>,
+    denied: Mutex<Option<(Instant, Denial)>>,
 }
 
 impl Default for Releases {
@@ -81,23 +80,18 @@ impl Releases {
     }
 
     /// Records the result of a try, and returns how much of [`DENIAL_TIMEOUT`] is left. `Duration::MAX` if that limit does not apply.
-    pub(super) fn time_left_after(&self, error: Option<&LockError>) -> Duration {
+    pub(super) fn time_left_after(&self, error: Option<&LockError>, denial: Option<Denial>) -> Duration {
         if !self.is_shutting_down.load(Relaxed) {
             return Duration::MAX;
         }
         let mut denied = lock(&self.denied);
-        let status = match (error, *denied) {
+        let denial = match (error, *denied) {
             // After a 401, the API server closes the connection, so the releases of other streams get no answer.
-            (Some(LockError::Unknown(_)), Some((_, StatusCode::UNAUTHORIZED))) => {
-                Some(StatusCode::UNAUTHORIZED)
-            }
-            _ => error.and_then(LockError::denial),
+            (Some(LockError::Unknown(_)), Some((_, Denial::Unauthorized))) => Some(Denial::Unauthorized),
+            _ => denial,
         };
         let since = denied.map_or_else(Instant::now, |(since, _)| since);
-        *denied = status.map(|status| (since, status));
-        match status {
-            Some(_) => DENIAL_TIMEOUT.saturating_sub(since.elapsed()),
-            None => Duration::MAX,
-        }
+        *denied = denial.map(|denial| (since, denial));
+        denial.map_or(Duration::MAX, |_| DENIAL_TIMEOUT.saturating_sub(since.elapsed()))
     }
 }

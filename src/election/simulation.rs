@@ -13,7 +13,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
-    lock::{Clock, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport},
+    lock::{
+        Clock, Denial, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport,
+    },
     support::mutex::lock,
 };
 
@@ -160,9 +162,8 @@ impl Store {
         };
         match outage.filter(|(_, end)| Instant::now() < *end) {
             Some((Outage::Fails, _)) => return Err(LockError::Unknown("503".to_owned())),
-            Some((Outage::Refuses, _)) => return Err(LockError::ActionRequired("refused".to_owned())),
-            Some((Outage::Forbids, _)) => {
-                return Err(LockError::ActionRequired(LockError::FORBIDDEN.to_owned()));
+            Some((Outage::Refuses | Outage::Forbids, _)) => {
+                return Err(LockError::ActionRequired("refused".to_owned()));
             }
             Some((Outage::Waits, end)) => sleep_until(end).await,
             Some((Outage::Vanishes, _)) => pending().await,
@@ -191,6 +192,11 @@ impl LockService for Store {
         self.state()
             .hints
             .push((request.operation, request.grace_period, request.crash_takeover));
+        if let Some((cell, (Outage::Forbids, end))) = request.denial.zip(self.state().outage)
+            && Instant::now() < end
+        {
+            cell.get_or_init(|| Denial::Forbidden);
+        }
         let grant = match request.operation {
             Operation::Acquire => Some(self.try_acquire(stream, id, ttl).await?),
             Operation::Renew => Some(self.renew(stream, id, ttl).await?),

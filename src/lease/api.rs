@@ -32,7 +32,7 @@ use tokio::{
 use super::{protocol::wire::Lease, slow::SlowWrites, throttle::admission::Admission};
 use crate::{
     cluster::{ReplyTimeout, advice_for},
-    lock::{LockError, chain},
+    lock::{Denial, LockError, chain},
     support::{
         request_log::{RequestLog, Subject},
         retry_after::Pauses,
@@ -72,9 +72,32 @@ pub(super) struct Api {
     pub(super) retry_after: Pauses,
 }
 
-/// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed. An error
-/// is either [`LockError::Unknown`], which proves nothing, or [`LockError::ActionRequired`].
-pub(super) type Reply = Result<Option<Box<Lease>>, LockError>;
+/// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed.
+pub(super) type Reply = Result<Option<Box<Lease>>, Failure>;
+
+/// An error, with the kind of denial if the API server has denied the request. [`LockError`] is public, and has no room for that.
+#[derive(Debug)]
+pub(super) struct Failure(pub(super) LockError, pub(super) Option<Denial>);
+
+impl Failure {
+    fn after(self, earlier: Option<Self>) -> Self {
+        earlier
+            .filter(|earlier| earlier.0.outranks(&self.0))
+            .unwrap_or(self)
+    }
+}
+
+impl From<LockError> for Failure {
+    fn from(error: LockError) -> Self {
+        Self(error, None)
+    }
+}
+
+impl From<Failure> for LockError {
+    fn from(failure: Failure) -> Self {
+        failure.0
+    }
+}
 
 impl Api {
     pub(super) fn new(client: kube::Client, namespace: &str) -> Self {
@@ -177,7 +200,7 @@ impl Api {
                     let busy = if self.admission.is_overloaded() { "has been too busy, and " } else { "" };
                     let silence = LockError::Unknown(format!("the API server {busy}{} the remaining {limit:.1?}", LockError::TIMEOUT));
                     // Prefer the error of an earlier attempt, which may name the cause, such as a webhook.
-                    return Err(failure.unwrap_or(silence));
+                    return Err(failure.unwrap_or(silence.into()));
                 }
             }
         }
@@ -229,21 +252,29 @@ impl Api {
         match code {
             StatusCode::NOT_FOUND if is_not_found(&status, name) => Ok(None),
             StatusCode::CONFLICT if *method != Method::GET => Ok(None),
-            StatusCode::FORBIDDEN if !is_terminating(&status) && !is_admission_error(message) => Err(
-                LockError::ActionRequired(self.missing_permission(method, message)),
-            ),
-            StatusCode::UNAUTHORIZED => Err(LockError::ActionRequired(format!(
-                "{}: {message}{}",
-                LockError::UNAUTHORIZED,
-                advice_for(code.as_u16())
-            ))),
+            StatusCode::FORBIDDEN if !is_terminating(&status) && !is_admission_error(message) => {
+                Err(Failure(
+                    LockError::ActionRequired(self.missing_permission(method, message)),
+                    Some(Denial::Forbidden),
+                ))
+            }
+            StatusCode::UNAUTHORIZED => {
+                let advice = advice_for(code.as_u16());
+                let text =
+                    format!("the API server rejected this program's credentials (401): {message}{advice}");
+                Err(Failure(
+                    LockError::ActionRequired(text),
+                    Some(Denial::Unauthorized),
+                ))
+            }
             StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
                 unusable(code, message.as_bytes())
             }
             code if code.is_client_error() => Err(LockError::ActionRequired(format!(
                 "the API server refused a request for Lease {}/{name}: {message}",
                 self.namespace
-            ))),
+            ))
+            .into()),
             _ => unusable(code, message.as_bytes()),
         }
     }
@@ -256,8 +287,7 @@ impl Api {
             _ => "update",
         };
         format!(
-            "{}: {verb} leases.coordination.k8s.io in namespace {namespace}. {} ({message})",
-            LockError::FORBIDDEN,
+            "missing permission (403): {verb} leases.coordination.k8s.io in namespace {namespace}. {} ({message})",
             how_to_grant(namespace)
         )
     }
@@ -337,7 +367,5 @@ pub(crate) fn is_admission_error(message: &str) -> bool {
 
 fn unusable(status: StatusCode, body: &[u8]) -> Reply {
     let text: String = String::from_utf8_lossy(body).chars().take(200).collect();
-    Err(LockError::Unknown(format!(
-        "the API server answered {status}: {text}"
-    )))
+    Err(LockError::Unknown(format!("the API server answered {status}: {text}")).into())
 }

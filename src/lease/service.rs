@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    api::Api,
+    api::{Api, Failure},
     by_name::NamedWatches,
     mark,
     name::Naming,
@@ -112,7 +112,7 @@ impl LeaseLockService {
     fn start_call(
         &self,
         request: &LockRequest<'_>,
-    ) -> impl Future<Output = Result<Option<Grant>, LockError>> + use<> {
+    ) -> impl Future<Output = Result<Option<Grant>, Failure>> + use<> {
         let service = self.clone();
         let stream = self.stream(request.stream);
         let id = request.instance.clone();
@@ -140,7 +140,12 @@ lock_service!(
     impl LockService for LeaseLockService {
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             self.naming.check(request.stream.as_str())?;
-            self.start_call(&request).await
+            self.start_call(&request).await.map_err(|Failure(error, denial)| {
+                if let Some((cell, denial)) = request.denial.zip(denial) {
+                    cell.get_or_init(|| denial);
+                }
+                error
+            })
         }
 
         async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
@@ -216,7 +221,7 @@ impl LeaseLockService {
         stream: &StreamState,
         id: &InstanceId,
         request: Request,
-    ) -> Result<Option<Grant>, LockError> {
+    ) -> Result<Option<Grant>, Failure> {
         let operation = request.operation;
         let own = stream.instance(id, self.clock.now());
         let mut own = own.lock().await; // one call of an instance at a time
@@ -264,7 +269,10 @@ impl LeaseLockService {
         };
         // Boxed, because thousands of calls may wait for their permits.
         let answer = Box::pin(self.run_steps(stream, &mut own, operation, deadline, &mut permit)).await;
-        permit.end(&answer, retry_at().is_some());
+        permit.end(
+            answer.as_ref().err().map(|failure| &failure.0),
+            retry_at().is_some(),
+        );
         answer
     }
 
@@ -277,7 +285,7 @@ impl LeaseLockService {
         operation: Operation,
         mut deadline: Moment,
         permit: &mut Permit,
-    ) -> Result<Option<Grant>, LockError> {
+    ) -> Result<Option<Grant>, Failure> {
         let mut is_fresh = false;
         let has_ended = own.report.as_ref().is_some_and(|report| report.outcome.is_some());
         let mut may_lack_outcome = has_ended && own.unconfirmed.is_some();
@@ -318,14 +326,14 @@ impl LeaseLockService {
                     if operation == Operation::Acquire && answer.is_ok() {
                         stream.races().won(own.id.as_str());
                     }
-                    return answer;
+                    return Ok(answer?);
                 }
                 Step::Read => self.api.get(&stream.lease, limit).await?,
                 Step::Create => {
                     let lease = write::free(&stream.lease, self.namespace(), stream.known().stream(), wall);
                     let reply = pin!(self.api.create(&lease, limit));
                     let reply = warn_if_slow(&self.api, &stream.lease, reply).await;
-                    if let Err(LockError::ActionRequired(_)) = reply {
+                    if let Err(Failure(LockError::ActionRequired(_), _)) = reply {
                         // Somebody may now create the Lease by hand. Neither the watch nor a refused create would show it.
                         stream.known().mark_stale();
                     }
@@ -339,7 +347,8 @@ impl LeaseLockService {
                 {
                     return Err(LockError::Unknown(
                         "the API server needs longer for a write than the lock has left".to_owned(),
-                    ));
+                    )
+                    .into());
                 }
                 Step::Write(write) => {
                     // Pin the future here. If it were passed by value, it would take up its memory twice.
@@ -373,7 +382,8 @@ impl LeaseLockService {
             "Lease {}/{} changed each time before this process could write it",
             self.namespace(),
             stream.lease
-        )))
+        ))
+        .into())
     }
 
     async fn read(&self, stream: &StreamState) -> Result<Option<LockState>, LockError> {
@@ -393,13 +403,14 @@ impl LeaseLockService {
     /// the call ends, as if its reply was lost.
     ///
     /// This is not an `async fn`, because its future would then reserve 2 KiB for the call, although the call runs as a task of its own.
-    pub(super) fn spawn<T, F>(&self, call: F) -> impl Future<Output = F::Output> + use<T, F>
+    pub(super) fn spawn<T, E, F>(&self, call: F) -> impl Future<Output = F::Output> + use<T, E, F>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, LockError>> + Send + 'static,
+        E: From<LockError> + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + 'static,
     {
         let task = AbortOnDropHandle::new(self.clock.runtime().spawn(call));
-        let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()));
+        let interrupted = |_| Err(LockError::Unknown("the call was interrupted".to_owned()).into());
         async move { task.await.unwrap_or_else(interrupted) }
     }
 }

@@ -6,9 +6,8 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use http::StatusCode;
-
 use super::{
+    api::Failure,
     name::{EXACT_NAME, Naming},
     protocol::{
         instance::InstanceState,
@@ -18,7 +17,7 @@ use super::{
     throttle::admission::wait_for_retry_after,
 };
 use crate::{
-    lock::{FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},
+    lock::{Denial, FencingToken, InstanceId, LockError, Moment, Operation, StreamName, pause_reason},
     support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
@@ -87,7 +86,7 @@ impl LeaseLockService {
         wait_for_retry_after(&stream, self.api.retry_after.end(&twin.lease), limit).await?;
         let reply = match self.api.get(&twin.lease, deadline.since(self.clock.now())).await {
             // A Role may list only the Lease that its programs use.
-            Err(error) if error.denial() == Some(StatusCode::FORBIDDEN) => None,
+            Err(Failure(_, Some(Denial::Forbidden))) => None,
             reply => reply?,
         };
         let (now, wall) = (self.clock.now(), self.clock.wall());

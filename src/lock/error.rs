@@ -2,8 +2,6 @@
 
 use std::time::SystemTime;
 
-use http::StatusCode;
-
 use super::holder::is_endless_pause;
 
 /// A name, id or TTL that cannot be used. The text says why, and what is allowed.
@@ -76,22 +74,9 @@ pub enum NotHeld {
 }
 
 impl LockError {
-    /// The texts for a 401 and a 403 begin like this. A variant of their own would break programs that match `ActionRequired`.
-    pub(crate) const UNAUTHORIZED: &str = "the API server rejected this program's credentials (401)";
-    pub(crate) const FORBIDDEN: &str = "missing permission (403)";
-    /// The text for a request that has timed out has these words, followed by the limit. It stays `Unknown` for the same reason.
+    /// The text for a request that has timed out has these words, followed by the limit. A variant of its own would break programs
+    /// that match `Unknown`.
     pub(crate) const TIMEOUT: &str = "did not answer within";
-
-    /// The status, if the API server has rejected this program's credentials, or if a permission is missing.
-    pub(crate) fn denial(&self) -> Option<StatusCode> {
-        match self {
-            Self::ActionRequired(text) if text.starts_with(Self::UNAUTHORIZED) => {
-                Some(StatusCode::UNAUTHORIZED)
-            }
-            Self::ActionRequired(text) if text.starts_with(Self::FORBIDDEN) => Some(StatusCode::FORBIDDEN),
-            _ => None,
-        }
-    }
 
     /// Whether this is [`Held`](Self::Held) or [`NotHeld`](Self::NotHeld). They say for certain that the instance does not hold the
     /// lock. Only such an error ends a leadership.

@@ -1,5 +1,7 @@
 //! The part of an [`Instance`] that releases the lock, and decides how long it tries.
 
+use std::sync::OnceLock;
+
 use tokio::time::{Instant, sleep};
 
 use super::Instance;
@@ -16,14 +18,19 @@ impl Instance {
         let expired = clock.now() + self.ttl();
         let mut was_refused = None;
         for failures in 1.. {
-            let began = Instant::now();
+            let (began, denial) = (Instant::now(), OnceLock::new());
+            let mut request = self.request(Operation::Release, report.clone());
+            request.denial = Some(&denial);
             let error = tokio::select! {
                 biased;
-                answer = send(&*self.settings.locks, self.request(Operation::Release, report.clone())) => answer.err(),
+                answer = send(&*self.settings.locks, request) => answer.err(),
                 () = clock.sleep_until(expired) => return,
             };
             self.report_request(Operation::Release, began, error.as_ref());
-            let time_left = self.shared.releases.time_left_after(error.as_ref());
+            let time_left = self
+                .shared
+                .releases
+                .time_left_after(error.as_ref(), denial.get().copied());
             let Some(error) = error else { return };
             if error.is_definite() || clock.now() >= expired {
                 return;

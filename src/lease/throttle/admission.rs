@@ -186,8 +186,8 @@ impl Permit {
     }
 
     /// Records the result of the call. `has_retry_after` says whether a `Retry-After` is in force for its Lease.
-    pub(crate) fn end<T>(mut self, result: &Result<T, LockError>, has_retry_after: bool) {
-        if !matches!(result, Err(LockError::Unknown(_))) {
+    pub(crate) fn end(mut self, error: Option<&LockError>, has_retry_after: bool) {
+        if !matches!(error, Some(LockError::Unknown(_))) {
             self.times_out = None;
         } else if has_retry_after {
             return_after(self.slot.take(), REFUSAL_BACKOFF);
@@ -248,7 +248,7 @@ mod tests {
             // A conflict and a read take this long.
             tokio::time::sleep(left / 4).await;
             permit.answered(Instant::now(), true);
-            permit.end(&Ok(()), false);
+            permit.end(None, false);
         }
         let unanswered = renewal().await.unwrap();
         tokio::time::sleep(left).await;

@@ -7,6 +7,7 @@ use crate::{
         shared::Releases,
         simulation::{Outage, Store, assert_took, secs},
     },
+    lock::Denial,
 };
 
 async fn leading(streams: u32) -> (Arc<Store>, LeaderElectionCoordinator) {
@@ -82,11 +83,14 @@ async fn a_shutdown_also_ends_a_release_that_has_begun_before() {
 async fn a_connection_that_closes_after_a_401_counts_as_a_denial_until_a_release_succeeds() {
     let releases = Releases::default();
     releases.begin_shutdown();
-    let rejected = LockError::ActionRequired(LockError::UNAUTHORIZED.to_owned());
+    let rejected = LockError::ActionRequired("rejected".to_owned());
     let closed = LockError::Unknown("connection closed".to_owned());
-    assert_eq!(releases.time_left_after(Some(&rejected)), secs(5.0));
+    assert_eq!(
+        releases.time_left_after(Some(&rejected), Some(Denial::Unauthorized)),
+        secs(5.0)
+    );
     sleep(secs(2.0)).await;
-    assert_eq!(releases.time_left_after(Some(&closed)), secs(3.0));
-    releases.time_left_after(None);
-    assert_eq!(releases.time_left_after(Some(&closed)), Duration::MAX);
+    assert_eq!(releases.time_left_after(Some(&closed), None), secs(3.0));
+    releases.time_left_after(None, None);
+    assert_eq!(releases.time_left_after(Some(&closed), None), Duration::MAX);
 }

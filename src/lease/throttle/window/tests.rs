@@ -10,7 +10,7 @@ use tokio::{
 use super::*;
 use crate::{
     lease::throttle::admission::{Admission, Call},
-    lock::{LockError, StreamName, Ttl, random_below},
+    lock::{StreamName, Ttl, random_below},
 };
 
 const PHASE: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ impl Simulation {
         let reply = sleep_until(done + Duration::from_millis(fastrand::u64(least..=most)));
         timeout_at(end, reply).await.ok()?;
         permit.answered(sent, true);
-        permit.end(&Ok::<_, LockError>(()), false);
+        permit.end(None, false);
         Some(sent)
     }
 
