@@ -1,7 +1,7 @@
 //! How the stores keep a [`WorkRecord`] with the writes that they send anyway. All of it is pure.
 //!
-//! A file changes the record in its transaction. Redis and MongoDB decide on the server, where our code does not run. So a request has an
-//! [`Entry`] about its own leadership alone, and the server only counts the entries before it that have failed.
+//! The SQLite store updates the record in its transaction. Redis and MongoDB decide on the server, where our Rust code does not run. So
+//! each request carries an [`Entry`] about its own leadership, and the server only counts the earlier entries that have failed.
 
 use serde::Serialize;
 
@@ -28,7 +28,7 @@ impl StoredLock {
         self.record().filter(|_| phase.is_flagged_hold())
     }
 
-    /// Whether its last work has failed, or the work before that.
+    /// Whether the record of the work counts any failures, of the last leadership or of earlier ones.
     pub(crate) fn has_failures(&self) -> bool {
         has_failures(self.work.as_ref())
     }
@@ -55,20 +55,20 @@ pub(super) fn from_json(json: &str) -> Option<WorkRecord> {
 pub(super) struct Entry {
     /// The record as if no leadership had come before, as JSON.
     pub(super) record: String,
-    /// Whether it has an outcome. Then later entries of the same leadership do not replace it.
+    /// Whether the work has an outcome. If so, later entries of the same leadership do not replace this one.
     pub(super) has_ended: bool,
-    /// Whether it begins a minimum hold. Only the first such entry replaces one that has ended.
+    /// Whether this entry begins a minimum hold. Only the first such entry may replace an entry that has ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_hold: bool,
-    /// Why this leadership counts as a failure: if it has ended, or else if somebody takes over its expired lock.
+    /// The failure message of this leadership. It counts if the work has ended, or if another instance takes over the expired lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failure: Option<Message>,
-    /// Whether the failures before it are over.
+    /// Whether this entry resets the count of earlier failures.
     pub(super) ends_failures: bool,
 }
 
 impl Entry {
-    /// `None` if the request has nothing to say. Then a leadership keeps its entry, and a new one has none.
+    /// Returns `None` if the request has nothing to report. Then a continuing leadership keeps its entry, and a new one has none.
     pub(super) fn of(request: &LockRequest<'_>) -> Option<Self> {
         let (holder, report) = (request.instance.as_str(), request.report.as_ref());
         let after = |failures| {

@@ -1,4 +1,4 @@
-//! Removes the labels of former leaders, and notices if the own Pod has lost one.
+//! Removes the labels of former leaders, and notices if this process's own Pod has lost a label.
 //!
 //! A selector cannot ask for any of several labels. So each round lists the Pods with one label, and checks all labels of those Pods. A new
 //! leadership gets its round at once. After that, the labels take turns.
@@ -60,7 +60,7 @@ impl Rounds {
 }
 
 impl Labeler {
-    /// It never completes.
+    /// Runs the rounds forever.
     pub(super) async fn unlabel_former_leaders(&self) {
         let mut terms = self.terms.subscribe();
         let mut rounds = Rounds::default();
@@ -108,7 +108,7 @@ impl Labeler {
         }
     }
 
-    /// Returns the last error. A Pod that cannot be changed does not keep the others from it.
+    /// Unlabels the former leaders among the Pods with `label`. If one Pod cannot be patched, the others still are. Returns the last error.
     async fn round(&self, label: &str, terms: &Terms, is_resync: bool) -> Result<(), Error> {
         let mut is_labelled = false;
         let mut result = Ok(());
@@ -127,12 +127,12 @@ impl Labeler {
                     move || tracing::info!(target: targets::LABEL, "removed the label from {name}, a former leader"),
                 ),
                 Err(Error::NotFound) => {}
-                // A policy may refuse only this Pod, so the rounds must not pause as for a forbidden list.
+                // A policy may refuse only this Pod, so avoid the long backoff that follows a forbidden `list`.
                 Err(error @ Error::Forbidden(_)) => result = Err(Error::Other(error.to_string())),
                 Err(error) => result = Err(error),
             }
         }
-        // The label of a new leadership may still be on its way.
+        // Ask for a repair only in a resync, because the label of a new leadership may not have been written yet.
         if is_resync && !is_labelled {
             self.label_missing.notify_one();
         }

@@ -30,15 +30,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Labeler {
     pub(super) pods: Pods,
     pub(super) names: Names,
-    /// The only label of a process that can lead only one stream. The Pod's other labels then belong to other processes.
+    /// Set if this process can lead only one stream: the label of that stream. The Pod's other labels then belong to other processes.
     pub(super) only_label: Option<String>,
     pub(super) terms: watch::Sender<Terms>,
-    /// A list has shown that the own Pod lacks a label.
+    /// Notified when a list of Pods shows that our own Pod lacks a label.
     pub(super) label_missing: Notify,
 }
 
 impl Labeler {
-    /// For the Pod that this process runs in. This sends no request yet.
+    /// Creates the labeler for the Pod that this process runs in. This sends no request yet.
     pub(crate) async fn new(store: &Store, only_stream: Option<&StreamName>) -> Result<Self, Box<dyn Error>> {
         let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let advice = "--label-leader needs the name of the Pod. Set the variable POD_NAME with a fieldRef to metadata.name";
@@ -69,7 +69,7 @@ impl Labeler {
         })
     }
 
-    /// Starts to check whether this process may label its own Pod. It can do without `list`.
+    /// Starts to check whether this process may label its own Pod. The permission to `list` Pods is optional, and is not checked.
     pub(crate) fn check_permissions(&self) -> Permissions {
         let pods = self.pods.clone();
         Permissions::check_with(&Handle::current(), "label its Pod", None, move || {

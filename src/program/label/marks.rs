@@ -22,9 +22,9 @@ const NAME_MAX: usize = 63 - "leads.".len();
 pub(crate) struct Lead {
     pub(crate) stream: StreamName,
     pub(crate) token: Option<FencingToken>,
-    /// A job or a plain lock gets its label too, but is not worth a list of Pods.
+    /// False for a job or a plain lock. These get a label too, but we do not list Pods to find their former leaders.
     pub(crate) is_service: bool,
-    /// Whether the program takes requests. Former leaders lose their label before that.
+    /// Whether the program accepts requests. Our Pod gets the label only then, but former leaders lose theirs without waiting for it.
     pub(crate) is_ready: bool,
 }
 
@@ -54,7 +54,7 @@ pub(super) type Terms = BTreeMap<String, Term>;
 /// The labels of a Pod, each with its annotation.
 pub(super) type Labels = BTreeMap<String, Option<Term>>;
 
-/// Names the labels and the locks of a process.
+/// Derives the names of this process's labels and locks.
 #[derive(Debug)]
 pub(super) struct Names {
     /// The namespace of the Leases, or a name for another store.
@@ -94,7 +94,7 @@ impl Names {
     }
 }
 
-/// The labels that `pod` has from leaderships before `terms`. A label without an annotation is never among them.
+/// The labels that `pod` still has from leaderships older than `terms`. A label without an annotation never counts as outdated.
 pub(super) fn outdated<'a>(pod: &'a ObjectMeta, terms: &Terms) -> Vec<&'a String> {
     let annotations = pod.annotations.iter().flatten();
     annotations

@@ -26,7 +26,7 @@ impl Labeler {
         stop: CancellationToken,
     ) {
         let mut last_logged = LastLogged::default();
-        // Unknown at the start, and after a request that may or may not have been applied.
+        // The labels on the Pod. `None` at the start, and after a request that may or may not have been applied.
         let mut written = None;
         let mut announced = Labels::new();
         let mut needs_repair = false;
@@ -59,7 +59,7 @@ impl Labeler {
                 () = self.label_missing.notified() => true,
                 Ok(()) = changes.changed() => false,
                 () = stop.cancelled(), if !is_stopping => false,
-                // This also finds the locks that have expired.
+                // The periodic check also notices locks that have expired.
                 () = sleep(RETRY) => false,
             };
         }
@@ -81,7 +81,7 @@ impl Labeler {
         self.pods.relabel_own(&old, wanted).await.map(drop)
     }
 
-    /// The labels that a failed request has left, or this process before a restart.
+    /// The unwanted labels of ours on `pod`. They remain after a failed request, or after a restart of this process.
     fn leftovers(&self, pod: ObjectMeta, wanted: &Labels) -> Labels {
         let is_ours = |label: &String| match &self.only_label {
             Some(only) => label == only,
@@ -95,7 +95,7 @@ impl Labeler {
     }
 }
 
-/// Names each label that the Pod has just got, because users cannot guess that of a stream whose name is encoded.
+/// Logs each label that the Pod has just received, because users cannot guess the label of a stream whose name is encoded.
 fn log_new(written: &Labels, announced: &Labels) {
     for label in written.keys().filter(|label| !announced.contains_key(*label)) {
         let text = format!("a Service can select the leader with {label}=true");

@@ -1,4 +1,4 @@
-//! The requests about Pods. They read only metadata, and so never the variables of a container.
+//! Lists and patches Pods. The requests read only metadata, so they never see the environment variables of a container.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
-    /// Some admission policies answer like this too, so the server's text comes first.
+    /// Some admission policies also answer with 403, so the message begins with the server's text.
     #[error("{0}. Check that the Pod's Role allows `patch` and `list` on pods")]
     Forbidden(String),
     /// The usual answer of an admission policy or a webhook.
@@ -45,7 +45,6 @@ impl Error {
     }
 }
 
-/// The Pods in the namespace of this process.
 #[derive(Clone)]
 pub(super) struct Pods {
     pub(super) api: Api<PartialObjectMeta<Pod>>,
@@ -54,7 +53,7 @@ pub(super) struct Pods {
 }
 
 impl Pods {
-    /// This reads the API server's cache. Before Kubernetes 1.31, any other list reads all Pods of the namespace from etcd.
+    /// Lists from the API server's cache. Before Kubernetes 1.31, an uncached list reads all Pods of the namespace from etcd.
     pub(super) async fn with_label(&self, label: &str) -> Result<Vec<ObjectMeta>, Error> {
         let params = ListParams::default().labels(label).match_any();
         let pods = send(self.api.list(&params)).await?;
@@ -82,7 +81,7 @@ impl Pods {
         }
     }
 
-    /// Removes labels from this version of `pod`. In a later one, it may lead again.
+    /// Removes labels from `pod` only if its resourceVersion is unchanged, because a Pod that has changed may lead again.
     pub(super) async fn unlabel(&self, pod: &ObjectMeta, labels: &[&String]) -> Result<(), Error> {
         let mut metadata = removal(labels.iter().copied());
         metadata["resourceVersion"] = pod.resource_version.clone().into();

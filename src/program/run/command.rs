@@ -61,14 +61,14 @@ pub(super) async fn run_command(
 ) -> Result<(u8, Ending), Box<dyn Error>> {
     let progress = Progress::new(args.watchdog, probe)?;
     let mut watch = pin!(progress.watch(leadership, || label.set_ready()));
-    // So that it knows the file from before the first touch.
+    // Poll once now, so that the watch records the state of the progress file before the command can touch it.
     watch.as_mut().now_or_never();
     let mut valid_until = leadership.renewed(None).await;
     let mut supervisor = Supervisor::start(args, grace_period, leadership, valid_until, &progress).await?;
     let pid = supervisor.pid();
     let _reaper = pid.map(|pid| AbortOnDropHandle::new(tokio::spawn(processes::reap_adopted(pid))));
     let stop = leadership.stop();
-    // The supervisor gives up on the lock at this time. Its exit code alone does not show that, because the command may use the same one.
+    // Whether the supervisor has given up on the lock by now. Its exit code does not prove that, because the command may use the same code.
     let is_overdue = |valid_until: Moment| SystemClock.now() + grace_period >= valid_until;
     let (mut was_overdue, mut is_terminated) = (false, false);
     // Whether an exit code such as 130 may come from the user: by Ctrl-C, or by a SIGHUP that we have passed on.
@@ -86,7 +86,8 @@ pub(super) async fn run_command(
             }
             lost = leadership.lost(), if kill_at.is_none() => {
                 label.end();
-                // By now, the supervisor has ended the command, unless it was stopped, or another instance already holds the lock.
+                // After any loss but a stall, kill at once. The supervisor has usually ended the command by now, but not if the supervisor
+                // was suspended, or if another instance already holds the lock.
                 if !lost.is_stall() {
                     break None;
                 }
@@ -95,17 +96,17 @@ pub(super) async fn run_command(
                 is_terminated = true;
                 kill_at = Some(valid_until.min(SystemClock.now() + grace_period));
             }
-            // The supervisor may be frozen together with the command.
+            // Enforce the deadline here too, because the supervisor may be frozen together with the command.
             () = SystemClock.sleep_until(kill_at.unwrap_or(Moment::NEVER)) => break None,
             () = stop.requested_for(StopReason::Moved), if !is_terminated && !stop.has(StopReason::Shutdown) => {
                 is_terminated = true;
                 if let Some(pid) = pid {
-                    // It may just have ended.
+                    // Ignore errors: the supervisor may just have ended.
                     let _ = kill(pid, Signal::SIGTERM);
                 }
             }
             signal = signals.next() => {
-                // Many programs take a second SIGTERM as an order to drop their work.
+                // Do not pass on a SIGTERM if we have already sent one. Many programs abort their work at the second one.
                 let is_repeated = is_terminated && !stop.has(StopReason::Shutdown) && signal.is_one_of(&[Signal::SIGTERM]);
                 may_be_interrupted |= signal.ends_us();
                 if signal.requests_stop() {
@@ -118,16 +119,16 @@ pub(super) async fn run_command(
         }
     };
     if status.is_none() {
-        // The supervisor dies last. If we are killed on the way, nobody else would end the command.
+        // Kill the supervisor last. If we are killed halfway, only the supervisor can still end the command.
         processes::kill_all_except(pid);
         supervisor.process.kill().await?;
     }
-    // A supervisor that was not killed has left nothing behind.
+    // Clean up only if the supervisor was killed. Otherwise it has left no process behind.
     if status.is_none_or(|status| status.code().is_none()) {
         processes::end_all().await;
     }
     terminal::reclaim();
-    // A signal to all processes at once may end the command before we have read ours.
+    // Check for a pending signal. One that was sent to all processes at once may end the command before we have read it.
     if signals.next_end().now_or_never().is_some() {
         stop.request(StopReason::Shutdown);
     }
@@ -147,11 +148,11 @@ pub(super) async fn run_command(
         _ if may_be_interrupted && is_interrupted(code) => Ending::Stopped,
         _ => {
             let cause = status.and_then(|status| supervisor.cause(status));
-            // Everybody who may read the lock sees this, so it never has a word of the command line or of the output.
+            // Everybody who may read the lock sees this message, so it never quotes the command line or the output.
             Ending::failed(&cause.unwrap_or_else(|| format!("exit code {code}")))
         }
     };
-    // Some programs answer the SIGTERM of a move with the exit code for Ctrl-C.
+    // Treat an interrupt as a shutdown, except after a move: some programs answer our SIGTERM with the exit code for Ctrl-C.
     if may_be_interrupted && is_interrupted(code) && !stop.has(StopReason::Moved) {
         stop.request(StopReason::Shutdown);
     }
@@ -252,12 +253,12 @@ fn log_stall(leadership: &Leadership, grace_period: Duration, probe_error: Optio
 
 fn pass_on(signal: Received, supervisor: Pid) {
     if signal.sender == Some(supervisor) {
-        // The command was suspended, and the shell notices that only if we are too.
+        // The command was suspended. Suspend this process too, because the shell sees only us.
         return signal.suspend_us();
     }
     let mut targets = Vec::new();
     if signal.is_from_terminal() {
-        // In a pipeline, the command is not in the foreground. Without us, Ctrl-C would reach its children too.
+        // Signal all of the command's processes, as Ctrl-C would without us. In a pipeline, the command is not in the foreground.
         targets = processes::descendants();
         targets.retain(|process| process.pid != supervisor && Ok(process.session) == getsid(None));
     }

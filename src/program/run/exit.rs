@@ -26,7 +26,7 @@ pub(super) fn killed_by(signal: i32) -> String {
     }
 }
 
-/// On a terminal, Ctrl-C reaches only the command. So only its exit code shows that the user wants to stop.
+/// Whether `code` means SIGHUP, SIGINT or SIGQUIT. On a terminal, Ctrl-C reaches only the command, so we learn of it only by this code.
 pub(super) fn is_interrupted(code: u8) -> bool {
     [SIGHUP, SIGINT, SIGQUIT].map(code_of).contains(&code)
 }

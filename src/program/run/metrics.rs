@@ -28,7 +28,6 @@ use crate::{
     support::mutex::lock,
 };
 
-/// Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Metrics {
     leaderships: Arc<Mutex<Leaderships>>,
@@ -37,16 +36,16 @@ pub(super) struct Metrics {
 
 #[derive(Debug, Default)]
 struct Leaderships {
-    /// The one under which the command runs.
+    /// The leadership under which the command runs.
     present: Option<Leadership>,
-    /// How many of the earlier ones were lost.
+    /// How many earlier leaderships were lost.
     lost: u64,
     failures: u64,
     stalls: u64,
 }
 
 impl Leaderships {
-    /// Whether the present one was lost, and whether it has stalled. A stall also ends it, but nothing is wrong with the lock.
+    /// Whether the present leadership was lost, and whether it has stalled. A stall is no loss, because nothing is wrong with the lock.
     fn lost_or_stalled(&self) -> (bool, bool) {
         let Some(present) = &self.present else {
             return (false, false);
@@ -60,7 +59,7 @@ impl Leaderships {
 }
 
 impl Metrics {
-    /// Call [`end`](Self::end) before the release, which would wait for this clone.
+    /// Keeps a clone of `leadership`. Call [`end`](Self::end) before the release, which would otherwise wait for the clone.
     pub(super) fn lead(&self, leadership: &Leadership) {
         lock(&self.leaderships).present = Some(leadership.clone());
     }
@@ -81,7 +80,7 @@ impl Metrics {
     }
 
     pub(super) fn count_error(&self, event: &ElectionEvent) {
-        // A definite error usually means that another instance leads.
+        // Do not count definite errors, which usually mean that another instance leads.
         if let ElectionEvent::Request {
             operation,
             error: Some(error),

@@ -1,4 +1,4 @@
-//! `--probe`: asks the command over HTTP whether it is well.
+//! `--probe`: checks the health of the command over HTTP.
 //!
 //! Like the kubelet's probes, it uses no proxy, opens a new connection each time, and accepts any certificate, because a server's
 //! certificate seldom names `localhost`. No message repeats the URL, which may have a password.
@@ -28,13 +28,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::{cluster::choose_tls_provider, lock::chain};
 
-/// With a long watchdog, this still shows soon that the command has recovered.
+/// The longest interval between probes, so that a recovery of the command is noticed soon even with a long watchdog.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The pause while a label waits for the first good answer. The Service has no Pod in that time.
+/// The interval between probes while `--label-leader` waits for the first success. The Service has no Pod in that time.
 const STARTUP_PAUSE: Duration = Duration::from_millis(200);
 
-/// How many bytes of an answer are enough.
+/// Stop reading a response body after this many bytes.
 const BODY_MAX: usize = 1 << 20;
 
 pub(super) struct Probe {
@@ -80,7 +80,7 @@ impl Probe {
         Self { is_eager, ..self }
     }
 
-    /// Asks again and again, and reports each result. One request at a time, so that none piles up in a slow server.
+    /// Probes forever, and reports each result. It sends one request at a time, so that requests do not pile up in a slow server.
     pub(super) async fn repeat(&self, report: impl Fn(Result<(), String>)) {
         let mut pause = if self.is_eager { STARTUP_PAUSE } else { PAUSE_MAX };
         loop {
@@ -99,12 +99,12 @@ impl Probe {
             request = request.header(AUTHORIZATION, authorization);
         }
         let request = request.body(String::new()).map_err(|error| chain(&error))?;
-        // One request that hangs must leave time for another.
+        // Time out after half of the watchdog, so that a request that hangs leaves time for another.
         let patience = self.watchdog / 2;
         let status = timeout(patience, self.send(request)).await;
         match status.map_err(|_| format!("no answer within {patience:?}"))?? {
             status if status.is_success() => Ok(()),
-            // It may lead to a login page, which answers whatever the command does.
+            // A redirect is a failure: it may lead to a login page, which answers even if the command is unhealthy.
             status if status.is_redirection() => Err(format!(
                 "{status}. Redirects are not followed, so give the final URL"
             )),
@@ -130,7 +130,7 @@ impl Probe {
     }
 }
 
-/// kube has one too, but it would log a warning for each probe.
+/// Accepts any server certificate. kube has such a verifier too, but it would log a warning for each probe.
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 
@@ -174,7 +174,7 @@ fn parse(text: &str) -> Option<(Uri, Option<HeaderValue>)> {
     let given: Uri = text.parse().ok()?;
     let address = given.authority()?.as_str().rsplit('@').next()?;
     let host = given.host().filter(|host| !host.is_empty())?;
-    // `Uri` takes a port that is no number for the default one.
+    // Refuse an invalid port, which `Uri` would treat as the default port.
     if address != host && given.port_u16().is_none_or(|port| port == 0) {
         return None;
     }
@@ -188,7 +188,7 @@ fn parse(text: &str) -> Option<(Uri, Option<HeaderValue>)> {
         .path_and_query(given.path_and_query()?.clone())
         .build()
         .ok()?;
-    // Only hyper's parser for the URL of a proxy decodes credentials.
+    // Use hyper's parser for proxy URLs, because it is the only one that decodes credentials.
     #[allow(deprecated, reason = "hyper-util has `build_lossy` only since 0.1.23")]
     let credentials = Matcher::builder().all(text).build().intercept(&url)?;
     let authorization = credentials.basic_auth().cloned();

@@ -1,4 +1,4 @@
-//! The processes of the command, for both processes of `leasewarden run`.
+//! Finds, signals and reaps the processes of the command. Both `leasewarden run` and its supervisor use this.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -22,12 +22,10 @@ use tokio::{
 
 use crate::{program::print::note, support::log::emit};
 
-/// Prepares this process to look after a command.
-///
-/// From then on, processes whose parent has ended become our children, so none can escape.
+/// Makes this process a subreaper: descendants whose parent has ended become our children, so none can escape.
 pub(super) fn adopt_orphans() -> io::Result<()> {
     set_child_subreaper(true)?;
-    // If our parent ignores SIGCHLD, so do we. Then nobody could wait for a child.
+    // Install a handler for SIGCHLD. If we inherited it as ignored, we could not wait for a child.
     signal(SignalKind::child()).map(drop)
 }
 
@@ -41,7 +39,6 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Parses /proc/PID/stat.
     fn parse(pid: i32, stat: &[u8]) -> Option<Self> {
         // The second field is the name, which may have any character.
         let name_end = stat.iter().rposition(|&byte| byte == b')')?;
@@ -81,7 +78,6 @@ pub(super) fn descendants() -> Vec<Process> {
     found
 }
 
-/// Sends a signal to everything that descends from this process.
 pub(super) fn signal_all(signal: Signal) {
     for process in descendants() {
         let _ = kill(process.pid, signal);
@@ -99,7 +95,7 @@ pub(super) fn continue_stopped() {
 pub(super) fn kill_all_except(spared: Option<Pid>) {
     let mut seen: HashSet<_> = spared.into_iter().collect();
     let mut has_killed = true;
-    // A process may start another one until it gets the signal.
+    // Repeat until no new process appears, because a process may start another one before it gets the signal.
     while std::mem::take(&mut has_killed) {
         for process in descendants() {
             has_killed |= seen.insert(process.pid) && kill(process.pid, Signal::SIGKILL).is_ok();
@@ -110,7 +106,7 @@ pub(super) fn kill_all_except(spared: Option<Pid>) {
 /// Kills everything that descends from this process, and waits until nothing is left.
 pub(super) async fn end_all() {
     for tries in 1.. {
-        // Their parents may have started more processes meanwhile.
+        // Signal in every round, because more processes may have been started meanwhile.
         signal_all(Signal::SIGKILL);
         loop {
             match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
@@ -138,7 +134,7 @@ pub(super) async fn reap_adopted(own: Pid) {
     };
     let ended = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG;
     while children.recv().await.is_some() {
-        // The child may be a credential plugin. Then the code that waits for it must get its exit status first.
+        // Wait before reaping. The child may be a credential plugin, and the code that started it must get its exit status first.
         sleep(Duration::from_secs(1)).await;
         while let Ok(status) = waitid(Id::All, ended | WaitPidFlag::WNOWAIT)
             && let Some(pid) = status.pid().filter(|&pid| pid != own)

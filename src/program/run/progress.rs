@@ -28,15 +28,13 @@ use uuid::Uuid;
 use super::probe::Probe;
 use crate::Leadership;
 
-/// The variable that names the progress file.
 pub(super) const VARIABLE: &str = "LEASEWARDEN_PROGRESS_FILE";
 
-/// The progress of one run of the command.
 pub(super) struct Progress<'a> {
     pub(super) file: PathBuf,
-    /// The temporary folder of the file, to be removed at the end. There, the command may replace it, and may run as another user.
+    /// The temporary folder of the file, which is removed at the end. It lets the command replace the file, or run as another user.
     pub(super) folder: Option<PathBuf>,
-    /// Without a folder, the file is under `/proc`, which needs no file system, and leaves nothing behind after a crash.
+    /// Without a folder, the file is this memfd under `/proc`. It needs no file system, and leaves nothing behind after a crash.
     _memory: Option<File>,
     /// The time between two checks of the file.
     interval: Duration,
@@ -45,7 +43,7 @@ pub(super) struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    /// There is a file without a watchdog too, so that the same script runs with and without one, and a long drain can show progress.
+    /// Creates the file even without a watchdog, so that the same script runs with and without one, and a long drain can show progress.
     pub(super) fn new(watchdog: Option<Duration>, probe: Option<&'a Probe>) -> io::Result<Self> {
         // A container with a read-only root file system still has /dev/shm.
         let in_folder = |_| {
@@ -61,7 +59,7 @@ impl<'a> Progress<'a> {
                 (file.into(), None, Some(open))
             }
         };
-        // A touch counts when it is seen, so at most 2 % of the watchdog late.
+        // A touch counts only when we see it, so this interval delays it by at most 2 % of the watchdog.
         let interval = watchdog.map_or(Duration::MAX, |watchdog| watchdog / 50);
         Ok(Self {
             file,
@@ -73,14 +71,13 @@ impl<'a> Progress<'a> {
         })
     }
 
-    /// Why the last probe has failed, if it has.
     pub(super) fn probe_error(&self) -> Option<String> {
         self.probe_error.borrow().clone()
     }
 
     /// Reports all progress from now on. It also calls `on_good_answer` after each good answer to the probe. It never completes.
     pub(super) async fn watch(&self, leadership: &Leadership, on_good_answer: impl Fn()) {
-        // Under another `leasewarden run`, we have replaced the variable that its watchdog depends on.
+        // If we run under another `leasewarden run`, touch its progress file too. Our command sees only our file in the variable.
         let outer = env::var_os(VARIABLE);
         let report = || {
             leadership.progress();
@@ -112,7 +109,7 @@ impl<'a> Progress<'a> {
             if version.is_some() && version != last {
                 report();
             }
-            // Somebody has cleaned /tmp. Without its folder, the command could never touch the file again.
+            // If somebody has cleaned /tmp, create the folder again. Without it, the command could never touch the file.
             if version.is_none()
                 && !self.file.parent().is_some_and(Path::exists)
                 && self.folder.as_ref().is_some_and(|folder| {
@@ -135,7 +132,7 @@ impl Drop for Progress<'_> {
     }
 }
 
-/// Differs after each touch. It is never compared with a clock, which may jump.
+/// A value that changes with each touch of the file. It is never compared with a clock, which may jump.
 fn version_of(file: &Path) -> Option<impl PartialEq + use<>> {
     let file = fs::metadata(file).ok()?;
     Some((

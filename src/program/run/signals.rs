@@ -1,7 +1,7 @@
 //! Receives the signals that are meant for the command, in both processes of `leasewarden run`.
 //!
-//! Most signals have a handler. Where a handler would do harm, the signal is blocked and read from a signalfd instead. Blocking all would
-//! be simpler, but a credential plugin would inherit that.
+//! Most signals have a handler. Where a handler would do harm, the signal is blocked and read from a signalfd instead. Blocking all signals
+//! would be simpler, but a credential plugin would inherit the signal mask.
 
 use std::{fs, io, thread};
 
@@ -33,11 +33,10 @@ const NOT_PASSED_ON: [Signal; 10] = [
     SIGKILL, SIGSTOP, SIGCHLD, SIGPIPE, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGSYS, SIGTRAP,
 ];
 
-/// With handlers for these, this process could neither suspend itself, nor use the terminal while the command is in the foreground.
-/// SIGCONT takes the same way, so that it keeps its order with them.
+/// These signals are blocked. With handlers for them, this process could neither suspend itself, nor use the terminal while the command is
+/// in the foreground. SIGCONT is blocked too, so that it stays in order with the others.
 const JOB_CONTROL: [Signal; 4] = [SIGTSTP, SIGTTIN, SIGTTOU, SIGCONT];
 
-/// A signal that this process has received.
 #[derive(Clone, Copy)]
 pub(super) struct Received {
     /// Not a [`Signal`], because that has no real-time signals.
@@ -45,7 +44,7 @@ pub(super) struct Received {
     is_from_kernel: bool,
     /// Known only for blocked signals.
     pub(super) sender: Option<Pid>,
-    /// It was ignored when we started, as under `nohup`. The command gets it anyway, because it may have set a handler.
+    /// Whether the signal was ignored when we started, as under `nohup`. The command gets it anyway, because it may have set a handler.
     is_ignored: bool,
 }
 
@@ -54,7 +53,7 @@ impl Received {
         signals.iter().any(|&signal| signal as i32 == self.number)
     }
 
-    /// Whether it ends this process while no command runs. Others, such as a SIGUSR1 to all replicas, leave a standby alone.
+    /// Whether this signal ends this process while no command runs. Others, such as a SIGUSR1 to all replicas, leave a standby alone.
     pub(super) fn ends_us(self) -> bool {
         !self.is_ignored && self.is_one_of(&[SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGTERM])
     }
@@ -73,7 +72,7 @@ impl Received {
         code_of(self.number)
     }
 
-    /// Sends it to a process, or to the group that this process leads. It is no error if they have ended.
+    /// Sends this signal to `pid`, or to the process group that `pid` leads. It is no error if the target has ended.
     pub(super) fn send(self, pid: Pid, to_group: bool) {
         let kill = if to_group {
             kill_process_group
@@ -87,7 +86,7 @@ impl Received {
         }
     }
 
-    /// If it suspends a job, as Ctrl-Z does, suspends this process until SIGCONT.
+    /// If this signal suspends a job, as Ctrl-Z does, suspends this process until SIGCONT.
     pub(super) fn suspend_us(self) {
         if let Ok(signal @ (SIGTSTP | SIGTTIN | SIGTTOU)) = Signal::try_from(self.number) {
             let _ = raise(signal);
@@ -97,7 +96,6 @@ impl Received {
     }
 }
 
-/// The signals that this process receives.
 pub(super) struct Signals(UnboundedReceiver<Received>);
 
 impl Signals {
@@ -108,7 +106,7 @@ impl Signals {
             .find_map(|line| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok())
             .unwrap_or_default();
         let is_ignored = move |number: i32| ignored >> (number - 1) & 1 == 1;
-        // The command must inherit that a signal is ignored. With a handler, it would not.
+        // Block the ignored signals instead of handling them. With a handler, the command would not inherit that they are ignored.
         let (blocked, handled): (Vec<_>, Vec<_>) = Signal::iterator()
             .filter(|signal| !NOT_PASSED_ON.contains(signal))
             .partition(|&signal| JOB_CONTROL.contains(&signal) || is_ignored(signal as i32));

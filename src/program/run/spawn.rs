@@ -42,7 +42,7 @@ pub(super) fn spawn(program: &OsStr, arguments: &[OsString]) -> Result<Pid, u8> 
     })
 }
 
-/// With CRLF after `#!/usr/bin/env sh` or `#!/bin/sh -e`, the interpreter starts, and then fails with a message that hides the cause.
+/// Warns if CRLF probably caused the failure. After `#!/usr/bin/env sh` or `#!/bin/sh -e`, the interpreter's own message hides that cause.
 pub(super) fn explain_exit(program: &OsStr, code: u8) {
     if matches!(code, 2 | NOT_FOUND) && find(program).is_some_and(|file| has_crlf(&first_line(&file))) {
         note(format!(
@@ -52,13 +52,13 @@ pub(super) fn explain_exit(program: &OsStr, code: u8) {
     }
 }
 
-/// With `std::process::Command`, the command would inherit the signals that this process blocks.
+/// Uses `posix_spawnp`, because with `std::process::Command` the command would inherit the signals that this process blocks.
 fn spawn_in_group(program: &OsStr, arguments: &[OsString]) -> nix::Result<Pid> {
     let c_string = |text: &OsStr| CString::new(text.as_bytes()).map_err(|_| Errno::EINVAL);
     let mut attributes = PosixSpawnAttr::init()?;
     attributes.set_pgroup(Pid::from_raw(0))?;
     attributes.set_sigmask(&SigSet::empty())?;
-    // Every Rust program ignores it.
+    // Reset SIGPIPE, which every Rust program ignores.
     attributes.set_sigdefault(&Signal::SIGPIPE.into())?;
     attributes.set_flags(
         PosixSpawnFlags::POSIX_SPAWN_SETPGROUP
@@ -112,7 +112,6 @@ fn cause(program: &OsStr, error: Errno) -> Option<String> {
     })
 }
 
-/// The file that `program` names, if there is one.
 fn find(program: &OsStr) -> Option<PathBuf> {
     if program.as_bytes().contains(&b'/') {
         return Path::new(program).exists().then(|| program.into());

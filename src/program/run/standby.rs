@@ -26,7 +26,7 @@ use crate::{
 /// On the way out, wait no longer than this for a reply of the store.
 pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for the store to answer, however short `--wait` is.
+/// The least time that the store gets to answer, however short `--wait` is.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Waits until this process leads. If it gives up, it says why, and returns the exit code.
@@ -87,7 +87,7 @@ async fn compete(
         (args.wait.unwrap_or(Duration::MAX), PATIENCE)
     };
     let (began, mut failures) = (Instant::now(), 0);
-    // The last call may have time for only one request. If that is late, the error must still name the refusal before it.
+    // Keep the last error across calls. If the only request of the last call times out, the error must still name the earlier refusal.
     let last_error = Arc::default();
     loop {
         let mut call = Call::limited(wait.saturating_sub(began.elapsed()), patience);

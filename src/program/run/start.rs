@@ -39,11 +39,11 @@ use crate::{
     },
 };
 
-/// With `--restart`, the bounds of the backoff before the next try. It starts over if the command has run for longer than `PAUSE_MAX`.
+/// With `--restart`, the bounds of the backoff before the next try. The backoff resets if the command has run longer than `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long we stay for a minimum hold that is not saved. Whoever has started us may wait for our exit.
+/// How long the exit waits for a minimum hold to be saved. The wait is limited because our parent process may be waiting for us.
 const HOLD_PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(args: Args) -> ExitCode {
@@ -96,7 +96,7 @@ async fn lead(
     processes::adopt_orphans()?;
     let connected = select! {
         connected = connect(&args) => connected,
-        // A credential plugin may wait for a login.
+        // Stay interruptible, because a credential plugin may wait for a login.
         signal = signals.next_end() => return Ok(signal.exit_code()),
     };
     let (locks, labeler) = match connected {
@@ -133,7 +133,7 @@ async fn lead(
         move |event| metrics.count_error(&event)
     });
     if let Some(address) = &args.metrics_bind_address {
-        // Without probes, nobody would read the result of this check, so a cron job does not pay for it.
+        // Check readiness only if the probes are served. Otherwise nobody would read the result, and a cron job would pay for the check.
         let readiness = Readiness::start(&*locks, Some(&args.stream), labeler.as_ref());
         let standbys = StandbysMetric(elector.shared.replica.clone());
         metrics
@@ -192,7 +192,7 @@ async fn take_turns(
         if ending == Ending::Stopped && args.is_job() {
             leadership.warn_of_stopped_job();
         }
-        // We exit before the lock expires, which is when the election would warn.
+        // Warn here, because the election would warn only when the lock expires, and we exit before that.
         if ending == Ending::lost() && !args.min_hold.is_zero() {
             let stream = args.stream.clone();
             emit(move || {
@@ -208,7 +208,7 @@ async fn take_turns(
         if stop.has(StopReason::Shutdown) {
             elector.begin_shutdown();
         }
-        // Without a reply, the lock expires by itself.
+        // Limit the wait for the release. If the store does not reply, the lock expires by itself.
         let patience = if code == LOST {
             EXIT_TIMEOUT
         } else {
@@ -217,7 +217,7 @@ async fn take_turns(
         select! {
             () = async {
                 let _ = timeout(patience, leadership.release()).await;
-                // A command that was cut short may as well run again.
+                // Do not wait for the hold if the lock was lost: a command that was cut short may as well run again.
                 if let Some(saved) = elector.take_missed_hold().filter(|_| code != LOST) {
                     wait_for_hold(args, saved, stop.has(StopReason::Shutdown)).await;
                 }
@@ -258,7 +258,7 @@ async fn take_turns(
     }
 }
 
-/// Stays while the election tries to save a minimum hold. If that fails, it says so even with `--log off`, so that cron sends mail.
+/// Waits while the election tries to save a minimum hold. A failure is printed even with `--log off`, so that cron sends mail.
 async fn wait_for_hold(args: &Args, saved: oneshot::Receiver<()>, is_shut_down: bool) {
     let patience = if is_shut_down {
         Duration::ZERO

@@ -46,7 +46,7 @@ use crate::{
 };
 
 pub(crate) fn run(args: &Supervise) -> Result<ExitCode, Box<dyn Error>> {
-    // So that `killall leasewarden` does not kill both processes.
+    // Change the process name, so that `killall leasewarden` does not kill both processes.
     prctl::set_name(c"supervisor")?;
     let signals = Signals::listen()?;
     start_log(&args.log)?;
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Supervise) -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::from(code))
 }
 
-/// In place of the end of the lock, this says that the command has stalled.
+/// Sent through the pipe instead of an expiry, to say that the command has stalled.
 pub(super) const STALL: Moment = Moment::from_origin(Duration::ZERO);
 
 /// The message that `leasewarden run` writes into the pipe after each renewal.
@@ -70,13 +70,13 @@ pub(super) fn encode(valid_until: Moment) -> [u8; 8] {
     nanos.unwrap_or(u64::MAX).to_be_bytes()
 }
 
-/// Returns `None` if `leasewarden run` was killed.
+/// Reads the next expiry from the pipe. Returns `None` if `leasewarden run` was killed.
 async fn read(lock: &mut pipe::Receiver) -> Option<Moment> {
     let nanos = lock.read_u64().await.ok()?;
     Some(Moment::from_origin(Duration::from_nanos(nanos)))
 }
 
-/// Opens an inherited file again, because there is no safe way to use a number as a file. The command does not inherit the new one.
+/// Reopens an inherited descriptor, because safe Rust cannot turn a number into a `File`. The command does not inherit the new one.
 fn reopen(descriptor: i32, to_write: bool) -> io::Result<File> {
     let file = File::options()
         .read(!to_write)
@@ -141,7 +141,7 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn
             renewed = read(&mut lock), if !is_ending || args.crash_takeover => match renewed {
                 Some(STALL) => kill_at = kill_at.or_else(|| Some(end(args.grace_period, valid_until))),
                 Some(renewed) => valid_until = renewed,
-                // With a shared process namespace, CRI-O reports the end of the container although its other processes still run.
+                // Kill at once: with a shared process namespace, CRI-O reports the container's end while its other processes still run.
                 None if args.crash_takeover => {
                     processes::end_all().await;
                     return Ok(LOST);
@@ -152,7 +152,7 @@ async fn supervise(args: &Supervise, mut signals: Signals) -> Result<u8, Box<dyn
                 // A command that has finished by itself keeps its exit code.
                 is_lost = command.ended.is_none() || command.is_stop_requested;
                 kill_at = Some(end(args.grace_period, valid_until));
-                // Standard error may be full.
+                // Print through `emit`, because a write to a full standard error would block.
                 emit(|| note("could not renew the lock in time. Stopping the command"));
             }
             () = SystemClock.sleep_until(kill_at.unwrap_or(Moment::NEVER).min(command.kill_orphans_at())) => {
@@ -181,7 +181,7 @@ struct Supervised<'a> {
     exit_code: u8,
     killed_by: Option<i32>,
     is_stop_requested: bool,
-    /// The processes that were asked to end. Many programs take a second request as an order to drop their work.
+    /// The processes that already got SIGTERM. Many programs abort their work at the second one.
     terminated: HashSet<Pid>,
 }
 
@@ -207,7 +207,7 @@ impl<'a> Supervised<'a> {
     fn reap(&mut self) -> bool {
         let was_running = self.ended.is_none();
         loop {
-            // nix cannot report an end by a real-time signal.
+            // Use the `wait` of rustix, because nix cannot report that a real-time signal has ended a process.
             let (pid, status) = match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
                 Ok(Some((pid, status))) => (Pid::from_raw(pid.as_raw_nonzero().get()), status),
                 // We adopt all orphans, so no child means no descendant.
@@ -245,7 +245,7 @@ impl<'a> Supervised<'a> {
         true
     }
 
-    /// The processes that get signals in place of a command that has ended. By default, they look after their own children.
+    /// The processes that get signals once the command has ended: our direct children, or all descendants with `--signal-group`.
     fn orphans(&self) -> Vec<Pid> {
         let all = processes::descendants().into_iter();
         let chosen = all.filter(|process| self.args.signal_group || process.parent == Pid::this());
@@ -265,7 +265,7 @@ impl<'a> Supervised<'a> {
         processes::continue_stopped();
     }
 
-    /// After a requested stop, the orphans may be the real work, as in `sh -c 'worker; echo end'`. Then they take as long as they need.
+    /// When to kill the orphans. Never after a requested stop, because they may be the real work, as in `sh -c 'worker; echo end'`.
     fn kill_orphans_at(&self) -> Moment {
         match self.ended {
             Some(ended) if !self.is_stop_requested => ended + self.args.grace_period,
@@ -304,7 +304,7 @@ fn stop_at(valid_until: Moment, grace_period: Duration) -> Moment {
     Moment::from_origin(valid_until.since_origin().saturating_sub(grace_period))
 }
 
-/// Asks everything to end. Returns when to kill what is left.
+/// Sends SIGTERM to all descendants. Returns when to kill those that remain.
 fn end(grace_period: Duration, valid_until: Moment) -> Moment {
     processes::signal_all(Signal::SIGTERM);
     processes::continue_stopped();

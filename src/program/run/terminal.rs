@@ -12,7 +12,6 @@ use nix::{
     unistd::{Pid, getpgid, getpgrp, getppid, getsid, tcgetpgrp, tcsetpgrp},
 };
 
-/// The terminal, as the supervisor sees it.
 pub(super) struct Terminal {
     tty: File,
     /// The process group of `leasewarden run`, which the shell knows.
@@ -28,9 +27,7 @@ impl Terminal {
         Some(Self { tty, job, command })
     }
 
-    /// Brings the command to the foreground if its job is there.
-    ///
-    /// This does nothing in `leasewarden run … | less`, because `less` needs the terminal.
+    /// Brings the command to the foreground if its job is there, except in `leasewarden run … | less`, where `less` needs the terminal.
     pub(super) fn give(&self) {
         if tcgetpgrp(&self.tty) == Ok(self.job) && io::stdout().is_terminal() {
             let _ = tcsetpgrp(&self.tty, self.command);
@@ -68,7 +65,6 @@ pub(super) fn reclaim() {
     }
 }
 
-/// Whether this process has a terminal.
 pub(super) fn exists() -> bool {
     open().is_some()
 }

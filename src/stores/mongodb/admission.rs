@@ -1,11 +1,10 @@
 //! Decides when a call may begin, so that none waits in the driver's queue for a connection. That queue fails with many streams:
 //!
-//! - A request that has timed out stays in it. Before 3.10, the driver removes only one for each new request,
-//!   and two more each second. So after many time-outs, all later requests time out too, while the server is
-//!   idle.
+//! - A request that has timed out stays in the queue. Before 3.10, the driver removes only one of these for each new request, and two more
+//!   each second. So after many timeouts, all later requests time out too, while the server is idle.
 //! - An acquisition would wait behind all standbys for each of its three writes, run out of time before the last one, and begin again.
 //!
-//! Here, a call waits once, before its time begins to count. Acquisitions get only half of the pool, and renewals overtake them.
+//! Here, a call waits only once, before its timeout starts. Acquisitions get only half of the pool, and renewals overtake them.
 
 use std::{
     pin::pin,
@@ -28,7 +27,7 @@ use crate::support::{
     runtime::{return_after, runtime},
 };
 
-/// After timeouts, only so many acquisitions run at once, for this long. On a busy server, fifty would all run out of time again.
+/// After timeouts, as few as this many acquisitions run at once, for [`BACKOFF`]. On a busy server, fifty would all time out again.
 const ACQUISITIONS_MIN: u16 = 5;
 const BACKOFF: Duration = Duration::from_secs(30);
 
@@ -87,7 +86,7 @@ impl Admission {
         }
     }
 
-    /// Waits for as long as the server answers those ahead. `None` if it has answered none within the time limit of a call.
+    /// Waits for `permit` as long as the server answers other calls. Returns `None` if no call has succeeded for [`LIMIT`].
     async fn wait<T>(&self, permit: impl Future<Output = Option<T>>) -> Option<T> {
         let mut permit = pin!(permit);
         loop {
@@ -104,7 +103,7 @@ impl Admission {
         self.answers.fetch_add(1, Relaxed);
     }
 
-    /// Keeps as many permits of calls as the pool allows.
+    /// Passes a driver event to the [`Pool`], and adjusts the number of call permits to its new limit.
     pub(super) fn observe(&self, event: CmapEvent) {
         let mut pool = lock(&self.pool);
         let before = pool.calls();

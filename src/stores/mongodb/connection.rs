@@ -34,18 +34,18 @@ use crate::{
     support::{log::emit, runtime::runtime, telemetry::LOCK},
 };
 
-/// How long a call may take.
+/// The timeout of a call.
 pub(super) const LIMIT: Duration = Duration::from_secs(5);
 /// The driver and the server give up a little earlier, so that the caller learns why.
 const REQUEST_LIMIT: Duration = Duration::from_millis(4500);
-/// How long to wait before asking for notifications again. Only replica sets have them.
+/// The backoff before opening the change stream again. Only replica sets have change streams.
 const WATCH_AGAIN: Duration = Duration::from_secs(30);
-/// How long the server keeps a request for notifications open. By default, a leader that once stood by would send one each second.
+/// How long the server keeps a change stream poll open. By default, even a leader that was once a standby would poll each second.
 const WATCH_WAIT: Duration = Duration::from_secs(30);
 /// How long the last token of a stream is kept. After that, the clock alone gives a higher one.
 const TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The defaults of `maxPoolSize`, `maxConnecting` and `maxIdleTimeMS`. The driver has 10 connections and opens two at a time, which is too
+/// Our defaults for `maxPoolSize`, `maxConnecting` and `maxIdleTimeMS`. The driver's are 10 connections, opened two at a time, which is too
 /// slow for jobs that are due at once on a distant server. `pool.rs` decides how much of this is used.
 const POOL_SIZE: u32 = 100;
 const CONNECTING: u32 = 50;
@@ -80,7 +80,7 @@ impl Connection {
             Some(size) => size.max(POOL_SIZE_MIN),
         };
         url.max_pool_size = Some(pool_size);
-        // The Java driver allows less than this one.
+        // Raise the interval to this driver's minimum. The Java driver allows shorter ones.
         url.heartbeat_frequency = url
             .heartbeat_frequency
             .map(|it| it.max(Duration::from_millis(500)));
@@ -136,7 +136,8 @@ impl Connection {
         Ok(answer)
     }
 
-    /// The driver hashes the password for each new connection until one has logged in. Several at once could block our thread for long.
+    /// Logs in on one connection first. Until a login succeeds, the driver hashes the password for each new connection, and several hashes
+    /// at once could block our thread for a long time.
     async fn log_in(&self, store: &Store) -> Result<(), Error> {
         if self.url.credential.is_some() {
             let ping = async || store.database.run_command(doc! { "ping": 1 }).await.map(drop);
@@ -152,7 +153,7 @@ impl Connection {
         }
     }
 
-    /// The error of a call that has run out of time.
+    /// The error of a call that has timed out.
     fn silence(&self) -> LockError {
         self.without_primary()
             .unwrap_or_else(|| LockError::Unknown(format!("MongoDB {} {LIMIT:?}", LockError::TIMEOUT)))
@@ -175,7 +176,7 @@ impl Store {
         let (url, topology) = (connection.url.clone(), connection.topology.clone());
         let standbys = Arc::clone(&connection.standbys);
         let mut options = ClientOptions::parse(url).await.map_err(|error| explain(&error))?;
-        // A failover loses a write that only one server has.
+        // Wait for a majority, because a failover loses a write that only one server has.
         let mut majority = WriteConcern::majority();
         majority.w_timeout = Some(REQUEST_LIMIT);
         options.write_concern = Some(majority);
@@ -211,9 +212,9 @@ impl Store {
     pub(super) async fn next_token(&self, stream: &str) -> Result<Option<Document>, Error> {
         self.token_index
             .call_once(|| drop(runtime().spawn(expire_tokens(self.tokens.clone()))));
-        // A token that somebody has set in the shell is a floating-point number.
+        // Convert with `$toLong`, because a token that somebody has set in the shell is a floating-point number.
         let next = doc! { "$max": [{ "$add": [{ "$toLong": "$token" }, 1_i64] }, { "$toLong": "$$NOW" }] };
-        // A token that is ahead of the clock must not expire before the clock has passed it.
+        // Use the token as the time for the TTL index, so that a token that is ahead of the clock does not expire too early.
         let time = doc! { "$toDate": &next };
         let released = doc! { "$cond": [is_latest(), "$released", "$$REMOVE"] };
         let change = doc! { "$set": { "token": next, "time": time, "released": released } };
@@ -221,14 +222,14 @@ impl Store {
     }
 }
 
-/// Makes the server delete old tokens. Nobody waits for this, because building an index waits for all members of a replica set.
+/// Creates the TTL index that deletes old tokens. Nobody awaits this, because building an index waits for all replica set members.
 async fn expire_tokens(tokens: Collection<Document>) {
     let options = IndexOptions::builder().expire_after(TOKEN_RETENTION).build();
     let index = IndexModel::builder()
         .keys(doc! { "time": 1 })
         .options(options)
         .build();
-    // No warning: an administrator may have created it, and withheld the right on purpose.
+    // Log a refusal only as info: an administrator may have created the index, and withheld the right on purpose.
     if tokens
         .create_index(index)
         .await
@@ -293,7 +294,7 @@ pub(super) async fn update(
             .return_document(ReturnDocument::After)
             .await
         {
-            // Another process has just created the record.
+            // Retry, because another process has just created the record.
             Err(error) if code(&error) == Some(DUPLICATE_KEY) => {}
             answer => return answer,
         }

@@ -9,7 +9,6 @@ use mongodb::{
 use super::record::RIGHTS;
 use crate::LockError;
 
-// The codes of the server's errors.
 pub(crate) const DUPLICATE_KEY: i32 = 11000;
 pub(crate) const UNAUTHORIZED: i32 = 13;
 pub(crate) const MAX_TIME_EXPIRED: i32 = 50;
@@ -28,9 +27,9 @@ pub(super) fn is_unauthorized(error: &Error) -> bool {
         if refusal.code == UNAUTHORIZED || refusal.message.contains("not allowed to do action"))
 }
 
-/// After a time-out or during a failover, we cannot know whether a write was applied.
+/// Converts a driver error. The default is `Unknown`, because after a timeout or during a failover a write may have been applied.
 pub(super) fn explain(error: &Error) -> LockError {
-    // The text of the error itself has the server's reply as a list of bytes.
+    // Print only the kind, because the text of the whole error includes the server's reply as a list of bytes.
     match &*error.kind {
         ErrorKind::Authentication { message, .. } => refused_login(message),
         // The login of another request was refused. The driver keeps only the text of that error.
@@ -60,7 +59,7 @@ fn refused_login(message: &str) -> LockError {
     ))
 }
 
-/// The server does not say which right is missing, but it quotes the command, which begins with the collection.
+/// Lists the rights that locks need. The server does not name the missing one, but quotes the command, which begins with the collection.
 fn missing_right(message: &str) -> String {
     let (refusal, command) = message.split_once(" to execute command").unwrap_or((message, ""));
     match RIGHTS
@@ -103,7 +102,6 @@ pub(super) fn without_primary(topology: &TopologyDescription) -> Option<LockErro
     })
 }
 
-/// The address and the state of a server.
 pub(crate) fn describe(server: &ServerInfo<'_>) -> String {
     let address = server.address();
     match (server.error(), server.server_type()) {

@@ -1,5 +1,5 @@
-//! The notes of replicas. They are in the collection of the tokens, so the rights of locks cover them. The `_id` of a note is a number, and
-//! that of a token is a text.
+//! Stores the notes of replicas. They are in the collection of the tokens, so the rights for locks cover them. The `_id` of a note is a
+//! number, and that of a token is a string.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
     stores::{StoredLock, millis},
 };
 
-/// In milliseconds. After a failover, the clock may be behind that of the last primary.
+/// The age of a note in milliseconds. It is an absolute value, because after a failover the clock may be behind the last primary's.
 fn age() -> Document {
     let written = doc! { "$convert": { "input": "$time", "to": "long", "onError": 0, "onNull": 0 } };
     doc! { "$abs": { "$subtract": [{ "$toLong": "$$NOW" }, written] } }
@@ -76,7 +76,7 @@ impl Backend for MongoLockService {
 
     async fn watch_holder(&self, stream: &StreamName, tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {
         let mut holder = self.connection.follow_holder(stream);
-        // The next shared read may be a second away.
+        // Read the holder now, because the next poll for all standbys may be a second away.
         let first = self.lock_state(stream).await.ok().flatten();
         tell(first.as_ref().map(|lock| lock.holder.as_str()));
         while holder.changed().await.is_ok() {

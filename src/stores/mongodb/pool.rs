@@ -15,7 +15,7 @@ use super::connection::LIMIT;
 
 /// The driver's default for `maxConnecting`.
 const CONNECTING_MIN: usize = 2;
-/// Forty jobs that are 0.4 s from the server open their connections at once.
+/// The round trip divided by this gives the number of connections to open at once. So 40 jobs that are 0.4 s away connect together.
 const ROUND_TRIP_PER_CONNECTING: Duration = Duration::from_millis(10);
 /// A connection that is opened after this long without a handshake begins a new burst.
 const BURST_GAP: Duration = Duration::from_millis(250);
@@ -23,7 +23,7 @@ const BURST_GAP: Duration = Duration::from_millis(250);
 /// The driver's connections, as its events describe them.
 #[derive(Default)]
 pub(super) struct Pool {
-    /// When each busy connection was checked out. The driver numbers the connections of each server.
+    /// The open connections by server and id (ids are unique only per server). The value is the checkout time of a busy connection.
     open: HashMap<(ServerAddress, u32), Option<Instant>>,
     /// Until when a new connection belongs to the same burst as the last one.
     burst_end: Option<Instant>,
@@ -64,7 +64,7 @@ impl Pool {
                 let connection = self.open.get_mut(&(event.address, event.connection_id));
                 if let Some(began) = connection.and_then(Option::take) {
                     let (first, least) = self.measure(now, now - began);
-                    // A stall delays all that is under way, so it takes a later request to show that the server is distant.
+                    // Trust only a request that began after the first measurement, because one stall delays all running requests.
                     if began >= first {
                         self.round_trip = least;
                     }
@@ -82,7 +82,6 @@ impl Pool {
         *self.measured.insert((first, least.min(latency)))
     }
 
-    /// How many calls may run at once.
     pub(super) fn calls(&self) -> usize {
         let connecting = self.round_trip.as_millis() / ROUND_TRIP_PER_CONNECTING.as_millis();
         let connecting = usize::try_from(connecting).unwrap_or(usize::MAX);
@@ -102,7 +101,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The driver's events have no constructors.
+    /// Builds an event about `connection` from JSON, because the driver's events have no constructors.
     pub(in crate::stores::mongodb) fn about<T: DeserializeOwned>(connection: u32) -> T {
         serde_json::from_value(serde_json::json!({ "connectionId": connection, "reason": "error" })).unwrap()
     }
@@ -142,7 +141,7 @@ pub(super) mod tests {
         // A slow handshake alone may be the queue of a nearby server.
         pool.open(1, 3000);
         assert_eq!(pool.0.calls(), 1 + 2);
-        // The last two are as slow as those of the change stream.
+        // The last two requests are as slow as the polls of the change stream.
         for (millis, connecting) in [(4000, 50), (400, 40), (1, 2), (30_000, 2), (30_000, 2)] {
             assert_eq!(pool.request(1, millis), connecting);
         }

@@ -26,7 +26,7 @@ pub(super) struct Claim {
     pub(super) ttl: Ttl,
     pub(super) entry: Option<Entry>,
     pub(super) replaces: Option<FencingToken>,
-    /// The result for the instance if the request succeeds, except for the token.
+    /// The grant that the instance gets if the request succeeds, still without its token.
     pub(super) grant: Grant,
 }
 
@@ -42,7 +42,7 @@ impl Claim {
         let may_have_it = if only_renews {
             doc! { "$and": [is_held, { "$or": [is_valid, { "$not": [is_this_process.clone()] }] }] }
         } else if let Some(token) = self.replaces {
-            // FlowWarden keeps our field when it takes over.
+            // Compare the instance too, because FlowWarden keeps our field when it takes over.
             let is_replaced = doc! { "$eq": [["$leasewarden.token", "$leasewarden.instanceId"], [token.get(), "$instanceId"]] };
             doc! { "$or": [is_mine.clone(), is_over(), is_replaced] }
         } else {
@@ -61,9 +61,9 @@ impl Claim {
             "token": keep("$leasewarden.token", Bson::Null),
         };
         ours.extend(work);
-        // If the caller has given up, for example because this request arrives after its release, no token follows. Such a record must not
-        // keep the others out for a whole TTL. So a free lock is taken only for the time of a call, and nobody leads before `whole_ttl`.
-        // The record of an earlier such try counts as free.
+        // Take a free lock only for the duration of a call. The write that adds the token extends it to `whole_ttl`, and nobody leads
+        // before that. If the caller has given up, for example because this request arrives after its release, no token follows, and the
+        // record must not block others for a whole TTL. The record of our own earlier attempt without a token counts as free.
         let ttl = self.ttl.as_duration();
         let lacks_token = doc! { "$and": [is_ours, { "$not": ["$leasewarden.token"] }] };
         let is_free = doc! { "$or": [is_over(), lacks_token] };
@@ -102,11 +102,11 @@ impl Claim {
         ours.get_i64("sent").ok().filter(|_| is_mine)
     }
 
-    /// Finds the record that this request wrote.
+    /// A filter for the record that this request wrote.
     pub(super) fn record(&self) -> Document {
         doc! {
             "_id": self.stream.as_str(),
-            // FlowWarden keeps our field when it takes over.
+            // Match the holder too, because FlowWarden keeps our field when it takes over.
             "instanceId": self.instance.as_str(),
             "leasewarden.process": &self.process,
             "leasewarden.sent": self.sent(),

@@ -71,7 +71,6 @@ impl MongoLockService {
         })
     }
 
-    /// The database that the URL names.
     pub(crate) fn database(&self) -> Option<&str> {
         self.connection.url.default_database.as_deref()
     }
@@ -97,7 +96,7 @@ impl MongoLockService {
         Ok(lock.await?.as_ref().map(work::stored))
     }
 
-    /// Releases the lock that `lock` finds in the name of its holder. Returns whether there was one.
+    /// Releases the lock that matches the filter `lock`, on behalf of its holder. Returns whether there was one.
     pub(crate) async fn release_found(&self, lock: Document) -> Result<bool, LockError> {
         self.connection
             .call(|store| delete(store, lock, None, None))
@@ -109,7 +108,7 @@ impl MongoLockService {
             log_wait(request.stream, "all connections to MongoDB are in use");
         }
         let (acquisition_permit, permit) = self.connection.acquisition_permits().await?;
-        // Only now, so that the wait does not shorten the grant.
+        // Create the claim only after the wait for permits, so that the wait does not shorten the grant.
         let (service, claim) = (self.clone(), self.claim(request));
         self.acquisitions.send_modify(|claims| claims.push(claim.clone()));
         detached(async move {
@@ -132,7 +131,7 @@ impl MongoLockService {
     }
 
     async fn free(&self, request: &LockRequest<'_>) -> Result<(), LockError> {
-        // A release leaves no record that could refuse an earlier acquisition, so it must not overtake one.
+        // Wait for our earlier acquisitions first. A release leaves no record that could refuse one that arrives after it.
         let (stream, instance, now) = (request.stream, request.instance, SystemClock.now());
         let is_earlier =
             |claim: &Claim| claim.stream == *stream && claim.instance == *instance && claim.grant.sent <= now;
@@ -140,7 +139,7 @@ impl MongoLockService {
         let _ = acquisitions
             .wait_for(|claims| !claims.iter().any(is_earlier))
             .await;
-        // If this request arrives late, the instance may have acquired the lock again.
+        // Do not delete a newer record: if this request arrives late, the instance may have acquired the lock again.
         let is_another_process = doc! { "leasewarden.process": { "$ne": &self.process } };
         let is_not_late = doc! { "leasewarden.sent": { "$lte": micros(now) } };
         let lock = doc! {
@@ -159,7 +158,6 @@ impl MongoLockService {
         .await
     }
 
-    /// Acquires the lock, or only renews it.
     async fn send(&self, permit: Permit, claim: &Claim, only_renews: bool) -> Result<Grant, LockError> {
         let (lock, token) = self
             .connection
@@ -185,8 +183,8 @@ impl MongoLockService {
     }
 }
 
-/// Goes on with a call if its caller is dropped. So a release can wait for the answer to an acquisition, and the call keeps its [`Permit`]:
-/// many leaders give up at once in an outage, and each would otherwise leave a request in the driver's queue.
+/// Runs a call to its end even if its caller is dropped. So a release can wait for the answer to an acquisition, and the call keeps its
+/// [`Permit`]. In an outage, many leaders give up at once, and each would otherwise leave a request in the driver's queue.
 async fn detached<T: Send + 'static>(
     call: impl Future<Output = Result<T, LockError>> + Send + 'static,
 ) -> Result<T, LockError> {
@@ -218,7 +216,7 @@ async fn write(
     // because the next holder may already have a lower one. That is why an acquisition takes three writes.
     let drawn = store.next_token(stream).await;
     if drawn.is_err() && !only_renews && pause_reason(claim.instance.as_str()).is_none() {
-        // This instance cannot lead, for example because it lacks a right. It must not block the others. But a pause may have replaced one.
+        // Free the lock for others, because this instance cannot lead (it may lack a right). A pause stays: it may have replaced a holder.
         let _ = store.locks.delete_one(claim.record()).await;
     }
     let drawn = drawn?.unwrap_or_default();
@@ -231,7 +229,7 @@ async fn write(
     Ok((lock, kept.as_ref().and_then(token)))
 }
 
-/// Deletes the record that `lock` finds, and returns whether there was one. That takes one request, unless there are failures to keep.
+/// Deletes the record that matches `lock`, and returns whether there was one. That takes one request, unless there are failures to keep.
 async fn delete(
     store: &Store,
     lock: Document,
@@ -244,7 +242,7 @@ async fn delete(
             return Ok(true);
         }
     }
-    // Before the deletion, because a standby acquires the lock right after that. An error here must not keep the lock.
+    // Save the failures first, because a standby acquires the lock right after the deletion. An error here must not stop the release.
     if let Ok(Some(last)) = store.locks.find_one(lock.clone()).await
         && let Some(keep) = work::keep_released(&last, report)
     {
@@ -281,7 +279,7 @@ lock_service!(
 
 impl fmt::Debug for MongoLockService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The URL may have a password.
+        // Leave out the URL, which may contain a password.
         f.debug_struct("MongoLockService").finish_non_exhaustive()
     }
 }

@@ -35,7 +35,7 @@ const BATCH: u16 = 10_000;
 type Holder = Option<String>;
 
 pub(super) struct Standbys {
-    /// By the names of streams.
+    /// One channel for each stream name.
     holders: Mutex<HashMap<String, watch::Sender<Holder>>>,
     polling: Once,
     /// Cancelled when the first standby waits. Until then, nobody needs a change stream.
@@ -66,7 +66,7 @@ impl Standbys {
 }
 
 impl Connection {
-    /// Gets a value after each read, and after each release that the change stream reports. The first value means nothing.
+    /// The receiver gets the holder after each poll, and `None` after each release in the change stream. Ignore its initial value.
     pub(super) fn follow_holder(self: &Arc<Self>, stream: &StreamName) -> watch::Receiver<Holder> {
         let standbys = &self.standbys;
         standbys.polling.call_once(|| {
@@ -105,7 +105,7 @@ async fn poll(connection: Weak<Connection>) {
 async fn read_holders(store: &Store, streams: &[String]) -> Result<HashMap<String, String>, Error> {
     let held = doc! { "_id": { "$in": streams }, "$expr": { "$not": [is_over()] } };
     let locks = store.locks.find(held).projection(doc! { "instanceId": 1 });
-    // By default, more than 101 locks would take a second request.
+    // Ask for all locks in one batch. By default, more than 101 locks would take a second request.
     let locks = locks.batch_size(u32::from(BATCH) + 1).await?;
     locks
         .map_ok(|lock| (lock.get_str("_id").unwrap_or_default().to_owned(), holder(&lock)))

@@ -1,8 +1,7 @@
 //! Reads a URL that may be written for the driver of another language.
 //!
-//! The Rust driver refuses options that it does not have. Before 3.11, its errors can also quote passwords.
-//! So options that cannot matter for locks are taken out first, and an error quotes only what is known to be
-//! no secret.
+//! The Rust driver refuses options that it does not know. Before 3.11, its errors can also quote passwords. So this module first removes
+//! the options that cannot matter for locks, and its errors quote only text that is known to contain no secret.
 
 use mongodb::{error::ErrorKind, options::ConnectionString};
 
@@ -60,11 +59,11 @@ pub(super) fn parse(url: &str) -> Result<(ConnectionString, Vec<&str>), String> 
             | ("w" | "readconcernlevel", "majority")
             | ("readpreference", "primary")
             | ("tlsallowinvalidhostnames" | "sslinvalidhostnameallowed", "false") => {}
-            // This is a list to choose from.
+            // The option lists alternatives, so keep only zlib.
             ("compressors", list) if list.contains("zlib") => options.push(format!("{name}=zlib")),
             ("compressors", _) => ignored.push(name),
             (known, _) if IGNORED.contains(&known) => ignored.push(name),
-            // Amazon DocumentDB writes the name of an old Python driver.
+            // Amazon DocumentDB's URLs use the option name of an old Python driver.
             ("ssl_ca_certs", _) => options.push(format!("tlsCAFile={value}")),
             (_, boolean @ ("true" | "false")) => options.push(format!("{name}={boolean}")),
             _ => options.push(option.to_owned()),
@@ -74,7 +73,7 @@ pub(super) fn parse(url: &str) -> Result<(ConnectionString, Vec<&str>), String> 
         Ok(url) => return Ok((url, ignored)),
         Err(problem) => problem,
     };
-    // After a ? in the password, the rest of it looks like options. But Azure has an @ in the name of the application.
+    // After a ? in the password, the rest of the password looks like options, with an @. Azure's `appName` has a legitimate @.
     if split(query).any(|option| option.contains('@') && !option.starts_with("appName=")) {
         return Err(format!("{BAD_PASSWORD}. In an option, write @ as %40"));
     }
@@ -107,7 +106,7 @@ fn explain(address: &str, options: &[String], problem: &str) -> String {
     let problem = if !option.contains('=') {
         "write it as NAME=VALUE"
     } else if name.eq_ignore_ascii_case("authMechanismProperties") {
-        // Its value can be a secret.
+        // Do not quote the driver's message, because the value of this option can be a secret.
         "write it as NAME:VALUE,NAME:VALUE, with the properties of your authMechanism"
     } else if problem.contains("feature") {
         "Leasewarden does not support this setting"

@@ -1,12 +1,12 @@
-//! The report on the work: in the field `leasewarden` of a lock, which older replicas replace as a whole. Nothing here sends a request.
+//! Keeps the report on the work in a lock's field `leasewarden`, which older versions replace as a whole. Nothing here sends a request.
 //!
 //! | field | what it has |
 //! |---|---|
 //! | `work` | the [`Entry`] of this leadership |
 //! | `earlier` | `count` and `failure`: how many leaderships before it have failed in a row, and why the last one did |
 //!
-//! A release deletes the lock. If there are failures, it first copies the lock to the field `released` of the token's document. The copy
-//! counts until the next token is drawn, and that acquisition takes the failures from it.
+//! A release deletes the lock. If there are failures, it first copies the lock to the field `released` of the token's document. The copy is
+//! valid until the next acquisition creates a token and takes the failures from it.
 
 use mongodb::bson::{Bson, Document, doc};
 
@@ -44,7 +44,7 @@ pub(super) fn fields(entry: Option<&Entry>, continues: &Document, is_mine: &Docu
     ] };
     let count = doc! { "$convert": { "input": "$leasewarden.earlier.count", "to": "int", "onError": 0, "onNull": 0 } };
     let one_more = doc! { "count": { "$add": [count, 1_i64] }, "failure": "$leasewarden.work.failure" };
-    // FlowWarden keeps our field when it takes over.
+    // Compare the instance, because FlowWarden keeps our field when it takes over.
     let is_ours = doc! { "$eq": ["$leasewarden.instanceId", "$instanceId"] };
     let earlier = doc! { "$cond": [
         { "$and": [is_ours, !entry.ends_failures] },
@@ -60,7 +60,7 @@ pub(super) fn fields(entry: Option<&Entry>, continues: &Document, is_mine: &Docu
     keeps(&doc! { "$and": is_final }, work.into(), earlier.into())
 }
 
-/// Finds only locks that a release with this entry can simply delete. `None` if the entry itself is a failure.
+/// A filter for the locks that a release with this entry can delete without saving failures. `None` if the entry itself is a failure.
 pub(super) fn without_failures(entry: Option<&Entry>) -> Option<Document> {
     if entry.is_some_and(|entry| entry.has_ended && entry.failure.is_some()) {
         return None;
@@ -74,7 +74,7 @@ pub(super) fn without_failures(entry: Option<&Entry>) -> Option<Document> {
     Some(doc! { "$nor": [own, earlier] })
 }
 
-/// The change of the token's document that keeps a lock which is released with this report. `None` if it leaves no failures.
+/// The update that copies `lock`, released with `report`, into the token's document. `None` if there are no failures to keep.
 pub(super) fn keep_released(lock: &Document, report: Option<&WorkReport>) -> Option<Document> {
     let work = WorkRecord::next(work(lock).as_ref(), report).filter(|work| work.failures > 0)?;
     let state = state(lock);
@@ -90,7 +90,7 @@ pub(super) fn keep_released(lock: &Document, report: Option<&WorkReport>) -> Opt
             "work": { "record": { "$literal": to_json(&work)? } },
         },
     };
-    // The document may have expired during a long leadership.
+    // Set the token and the time too, because the token's document may have expired during a long leadership.
     let (token, time) = (
         doc! { "$ifNull": ["$token", token] },
         doc! { "$max": ["$time", "$$NOW"] },
@@ -98,12 +98,12 @@ pub(super) fn keep_released(lock: &Document, report: Option<&WorkReport>) -> Opt
     Some(doc! { "$set": { "released": copy, "token": token, "time": time } })
 }
 
-/// Whether a token's document has a released lock, and nobody has drawn a token since.
+/// Whether a token's document has a released lock, and nobody has created a token since.
 pub(crate) fn is_latest() -> Document {
     doc! { "$eq": ["$released.leasewarden.token", "$token"] }
 }
 
-/// The value of `earlier` for the acquisition that has drawn this token.
+/// The value of `earlier` for the acquisition that has created this token.
 pub(super) fn carried(token: &Document) -> Option<Document> {
     let work = released(token)?.work?;
     Some(
@@ -111,7 +111,6 @@ pub(super) fn carried(token: &Document) -> Option<Document> {
     )
 }
 
-/// The released lock in a token's document.
 pub(crate) fn released(token: &Document) -> Option<StoredLock> {
     let mut lock = stored(token.get_document("released").ok()?);
     (lock.is_released, lock.state.expired) = (true, true);

@@ -1,4 +1,4 @@
-//! A result that many requests need, such as a connection. They share one attempt to get it.
+//! Caches a result that many requests need, such as a connection. Concurrent requests share one attempt to get it.
 
 use std::sync::Mutex;
 
@@ -35,7 +35,7 @@ impl<T: Clone + Send + Sync + 'static> Cached<T> {
             let task = runtime().spawn(start());
             let result = task.map(|done| done.map_err(|error| LockError::Unknown(error.to_string()))?);
             let attempt = result.boxed().shared();
-            // `peek` must see the result even if all callers have given up.
+            // Poll the attempt to its end, so that `peek` sees the result even if all callers have given up.
             runtime().spawn(attempt.clone());
             attempt
         });

@@ -1,4 +1,4 @@
-//! Sends a request on an open connection. A script goes by its hash, or in full if the server does not accept that.
+//! Sends a request on an open connection. A script is sent as its hash, or in full if the server does not accept the hash.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -9,13 +9,13 @@ use super::script::Script;
 #[derive(Clone, Copy)]
 pub(crate) enum Request<'a> {
     Command(&'a Cmd),
-    /// With the number of keys, the keys and the arguments.
+    /// A script and its parameters: the number of keys, the keys and the arguments.
     Script(&'a Script, &'a [Vec<u8>]),
 }
 
 pub(super) struct Connection {
     driver: MultiplexedConnection,
-    /// Each refusal costs a round trip, and counts in the server's `ACL LOG`.
+    /// Set once the server has refused `EVALSHA`. We then stop trying, because each refusal costs a round trip and shows in `ACL LOG`.
     refuses_hashes: AtomicBool,
 }
 
@@ -27,7 +27,7 @@ impl Connection {
         }
     }
 
-    /// With `asking`, a node of a cluster serves a slot that it still imports.
+    /// If `asking` is set, sends `ASKING` first, so that a cluster node serves a slot that it is still importing.
     pub(super) async fn send<T: FromRedisValue>(&self, request: Request<'_>, asking: bool) -> RedisResult<T> {
         let (script, arguments) = match request {
             Request::Command(command) => return self.query(command, asking).await,

@@ -1,11 +1,11 @@
-//! Names the cause of an error, and decides whether it passes by itself.
+//! Explains an error of Redis, and decides whether it is transient.
 
 use redis::{ErrorKind, RedisError};
 
 use super::{pool::TIMEOUT, url::Address};
 use crate::lock::{LockError, chain};
 
-/// Parts of the errors that only a person can solve, and how. Most of them have no code but `ERR`.
+/// Substrings of the errors that only a person can fix, each with its advice. Most of these errors have only the generic code `ERR`.
 const LASTING: [(&str, &str); 8] = [
     ("no permissions to access", GRANT),
     ("no permissions to run", GRANT),
@@ -30,10 +30,10 @@ const LASTING: [(&str, &str); 8] = [
 ];
 const GRANT: &str = "Grant this right with ACL SETUSER";
 
-/// Any fault that may pass is [`LockError::Unknown`], because a standby gives up after a TTL of [`LockError::ActionRequired`].
+/// Possibly transient errors become [`LockError::Unknown`], because a standby gives up after a TTL of [`LockError::ActionRequired`].
 pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
     let text = chain(error).replace('`', "'");
-    // Redis repeats the arguments of an unknown command, and those of HELLO include the password.
+    // Cut off the arguments that Redis quotes for an unknown command, because those of HELLO include the password.
     let text = text
         .split(", with args")
         .next()
@@ -51,7 +51,7 @@ pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
             Some("Locks need Redis 6 or later, with RESP3")
         }
         (ErrorKind::InvalidClientConfig, _) => Some("Check the URL, and the files that it names"),
-        // While a long script runs, the server refuses SELECT too.
+        // This error is transient: while a long script runs, the server refuses SELECT too.
         _ if text.contains("is busy") => None,
         _ => LASTING
             .iter()
@@ -66,7 +66,7 @@ pub(super) fn explain(address: &Address, error: &RedisError) -> LockError {
     }
 }
 
-/// For a new connection. A server that expects other settings for TLS often just closes it, or stays silent.
+/// Like [`explain`], with TLS advice for a new connection. If the TLS settings differ, a server often just disconnects or stays silent.
 pub(super) fn explain_handshake(address: &Address, error: &RedisError, uses_tls: bool) -> LockError {
     let explained = explain(address, error);
     if !error.is_io_error() || error.is_connection_refusal() {

@@ -16,7 +16,7 @@ pub(crate) fn lock_key(own: &str) -> Option<&str> {
     own.strip_prefix("token:").or_else(untagged)
 }
 
-/// A pattern for all keys with this prefix, and perhaps others.
+/// A glob pattern that matches all keys with this prefix. It may match more, because special characters become `?`.
 pub(crate) fn pattern(prefix: &str) -> String {
     prefix.replace(['*', '?', '[', ']', '\\'], "?") + "*"
 }

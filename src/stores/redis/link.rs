@@ -23,19 +23,19 @@ use super::{
 };
 use crate::{LockError, support::runtime::runtime};
 
-/// The limit of a whole call: finding the master, connecting, redirections and the reply.
+/// The timeout of a whole call: finding the master, connecting, redirections and the reply.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to ask the Sentinels, in case their message about a failover was lost.
 const SENTINEL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// For this long after a Sentinel has named an epoch, an older one never counts.
+/// For this long after a Sentinel has reported an epoch, answers with an older epoch are always ignored.
 const EPOCH_MEMORY: Duration = Duration::from_secs(30);
 
-/// The pause after a redirection, from the second one on. Nodes that disagree send a command back and forth.
+/// The backoff after each redirection but the first. Nodes that disagree about a slot send a command back and forth.
 const REDIRECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// After this many redirections, a call fails with their cause, long before its time-out.
+/// After this many redirections, a call fails with an error that names their cause, long before its timeout.
 const REDIRECTS: usize = 20;
 
 pub(crate) struct Link {
@@ -47,18 +47,18 @@ pub(crate) struct Link {
     pub(crate) topology: watch::Sender<Topology>,
     /// Whether `topology` was discovered after the last error.
     discovered: Cached<()>,
-    /// The keys of locks that may be free now.
+    /// Broadcasts the keys of locks that may be free now.
     pub(super) freed: broadcast::Sender<String>,
 }
 
 struct Peers {
     pool: Pool,
-    /// When one of them last named the known epoch, or a newer one.
+    /// When a peer last reported the known epoch, or a newer one.
     confirmed: Instant,
 }
 
 impl Link {
-    /// `prefix` is the start of all keys of locks. It connects at the first request.
+    /// `prefix` is the start of all lock keys. The link connects at the first request.
     pub(super) fn new(url: Url, prefix: &str) -> Arc<Self> {
         let (freed, failover) = (broadcast::channel(64).0, Arc::new(Notify::new()));
         let (tell_freed, tell_failover) = (freed.clone(), Arc::clone(&failover));
@@ -86,7 +86,7 @@ impl Link {
         };
         if is_sentinel {
             peers.login = url.sentinel_login.clone();
-            // The Sentinel that leads a failover sends the first as soon as it names the new master, and the second only at the end.
+            // Sentinel sends `+promoted-slave` as soon as it names the new master, and `+switch-master` only when the failover ends.
             peers.patterns = vec!["+promoted-slave".to_owned(), "+switch-master".to_owned()];
         }
         let link = Arc::new(Self {
@@ -106,7 +106,7 @@ impl Link {
         link
     }
 
-    /// Sends a command to the master of `key`. It may arrive twice.
+    /// Sends a command to the master of `key`. The command may arrive twice.
     pub(crate) async fn query<T: FromRedisValue>(
         self: &Arc<Self>,
         key: &str,
@@ -126,7 +126,7 @@ impl Link {
                 let master = self.master_of(key);
                 select! {
                     biased;
-                    // A grant of the old master is worth nothing.
+                    // After a failover, send the request again to the new master. A grant from the old master is worthless.
                     () = self.master_changed(key, master.as_ref()) => {}
                     reply = self.follow_redirects(key, master.clone(), request) => return reply,
                 }
@@ -135,16 +135,16 @@ impl Link {
         .await
     }
 
-    /// Runs `request` when the topology is known. After an error, the next call discovers it again.
+    /// Runs `request` once the topology is known. After an error, the next call discovers the topology again.
     pub(crate) async fn call<T>(
         self: &Arc<Self>,
         request: impl Future<Output = Result<T, LockError>>,
     ) -> Result<T, LockError> {
-        // A caller with a short TTL gives up on a silent master before the time-out, so dropping the call counts as an error.
+        // A caller with a short TTL gives up on a silent master before the timeout, so dropping the call counts as an error.
         let mut doubt = Doubt(Some(&self.discovered));
         let answer = timeout(CALL_TIMEOUT, async {
             let discovery = self.discovered.get(|| Arc::clone(self).discover(false)).await;
-            // A master that works needs no Sentinel.
+            // Ignore a failed discovery while a master is connected: that master works without the Sentinels.
             if !self.masters.is_connected() {
                 discovery?;
             }
@@ -183,7 +183,7 @@ impl Link {
             });
             match (&self.url.kind, target) {
                 (Kind::Cluster, Some(target)) => (node, asking) = (target, error.code() == Some("ASK")),
-                // While a slot moves, a script runs only on a node that has both its keys. A free lock lacks the first one.
+                // Retry. While a slot moves, a script runs only on a node that has both its keys, and a free lock lacks the first key.
                 _ if error.code() == Some("TRYAGAIN") => {}
                 _ => return Err(explain(&node, &error)),
             }
@@ -198,8 +198,8 @@ impl Link {
         )))
     }
 
-    /// An older epoch comes from a Sentinel that lags. Only if the master fails and nobody names the known epoch any more, the Sentinels
-    /// may have been set up anew.
+    /// Updates the topology. An answer with an older epoch is ignored, because it comes from a Sentinel that lags. It is accepted only if
+    /// the master fails and nobody has reported the known epoch for [`EPOCH_MEMORY`]: the Sentinels may then have been set up anew.
     async fn discover(self: Arc<Self>, master_works: bool) -> Result<(), LockError> {
         let mut peers = self.peers.lock().await;
         let known = self.topology.borrow().clone();
@@ -232,7 +232,7 @@ impl Link {
     }
 }
 
-/// Forgets a discovery when it is dropped.
+/// Invalidates the cached discovery when dropped, unless the reference was taken out first.
 struct Doubt<'a>(Option<&'a Cached<()>>);
 
 impl Drop for Doubt<'_> {
@@ -243,20 +243,21 @@ impl Drop for Doubt<'_> {
     }
 }
 
-/// After `SENTINEL FAILOVER`, the old master grants locks for ten more seconds, so no error tells of the new one.
+/// Updates the topology in the background. Errors do not reveal every failover: after `SENTINEL FAILOVER`, the old master grants locks for
+/// ten more seconds.
 async fn follow_sentinels(link: Weak<Link>, failover: Arc<Notify>) {
     loop {
         let is_told = timeout(SENTINEL_INTERVAL, failover.notified()).await.is_ok();
         let Some(link) = link.upgrade() else { return };
         let is_in_use = !link.topology.borrow().peers.is_empty();
         if is_told || is_in_use {
-            // A master that works needs no Sentinel.
+            // Ignore errors: a working master does not need the Sentinels.
             let _ = link.discover(true).await;
         }
     }
 }
 
-/// The key of a lock that may be free now.
+/// Returns the key of the lock that `message` reports as released, deleted, expired or evicted.
 fn freed_key(message: &Msg) -> Option<&str> {
     let channel = message.get_channel_name();
     let Some((_, key)) = channel

@@ -2,7 +2,7 @@
 -- `sent` and `valid_until`: these are in microseconds on the clock of the process that sends the request.
 
 local lock_key, own_key = KEYS[1], KEYS[2]
--- `caller` is the instance in its process, because several processes may use the same id.
+-- `caller` names both the process and the instance, because several processes may use the same instance id.
 -- `entry` is the JSON of an `Entry` about the work, or empty.
 local action, instance, caller, sent, entry = unpack(ARGV)
 
@@ -17,13 +17,13 @@ local function read(key)
     return record
 end
 
--- Without this, Lua writes large numbers as 1.7e+12.
+-- Formats a number as an integer. By default, Lua writes large numbers as 1.7e+12.
 local function text(number)
     return string.format('%.0f', number)
 end
 
--- FlowWarden uses only the first hash. Redis deletes it when the lock expires, or earlier if it runs out of memory. So we keep a second
--- hash.
+-- FlowWarden uses only `lock_key`. Redis deletes that hash when the lock expires, or earlier if it runs out of memory. So we keep a second
+-- hash in `own_key`.
 local record, own = read(lock_key), read(own_key)
 local is_ours = not record.instanceId or (record.instanceId == own.instanceId and record.expiresAt == own.expiresAt)
 if is_ours then
@@ -36,21 +36,21 @@ if action ~= 'read' and own.caller == caller and tonumber(sent) < tonumber(own.s
     return redis.error_reply('LATE a later request of this instance was faster')
 end
 
--- A day after the last token, the clock alone makes the next one higher. The fields expire, and not the key: so Redis never evicts it,
--- and the HSET of an older replica ends the expiry. This fails before Redis 7.4.
+-- Expires our fields a day after `moment` or the last token, when the clock alone gives a higher token. The key itself gets no expiry, so
+-- Redis never evicts it, and an HSET from an older version cancels the expiry. This fails before Redis 7.4.
 local function forget_a_day_after(moment)
     redis.pcall('HPEXPIREAT', own_key, text(math.max(moment, own.token or 0) + 86400000),
         'FIELDS', 8, 'instanceId', 'acquiredAt', 'expiresAt', 'caller', 'sent', 'validUntil', 'token', 'work')
 end
 
 -- Writes the field `work`, once `own` describes this leadership. `last_token` and `last_holder` are from before this request. Call it with
--- `pcall`, because no fault in it may cost the lock.
+-- `pcall`, because an error in it must not make the lock request fail.
 local function keep_work(last_token, last_holder)
     if entry == '' and not own.work then
         return
     end
     local is_readable, last = pcall(cjson.decode, own.work)
-    -- An older replica draws a new token, and leaves this field as it is.
+    -- Ignore the field if it is about another token. An older version creates a new token without updating the field.
     last = is_readable and type(last) == 'table' and last.token == last_token and last
     local is_same = last and last.token == own.token
     local work = is_same and last
@@ -86,14 +86,14 @@ if action == 'release' then
         own.instanceId = nil
     end
     if not own.instanceId then
-        -- An earlier acquisition of this instance may still arrive. This fails if Redis is full, but the lock is free anyway.
+        -- Record this request, to refuse an earlier acquisition that is late. If Redis is full, this fails, but the lock is free.
         redis.pcall('HSET', own_key, 'caller', caller, 'sent', sent)
         forget_a_day_after(now)
     end
     return 1
 end
 
--- A pause takes the place of a holder that does no work.
+-- A pause may replace a holder that does no work. ARGV[8] is the token of that holder.
 if action == 'acquire' and is_ours and own.token and own.token == ARGV[8] then
     is_held = false
 end
@@ -106,7 +106,7 @@ if action ~= 'read' and (not is_held or record.instanceId == instance) then
     is_granted = continues or action == 'acquire' or (is_held and not is_same_caller)
     if is_granted then
         local valid_until, ttl = ARGV[6], ARGV[7]
-        -- An error undoes no write, so the lock would stay forever.
+        -- Check the permission before writing. Redis undoes no write after an error, so the lock would never expire.
         if redis.acl_check_cmd and not redis.acl_check_cmd('PEXPIREAT', lock_key, 0) then
             return redis.error_reply("NOPERM this user has no permissions to run the 'pexpireat' command")
         end

@@ -1,14 +1,14 @@
 -- Reads or writes the notes of replicas. They are in one hash, with three fields for each slot. Times are in milliseconds.
--- A read with a marker returns only the ends of the notes that have it.
+-- A read with a marker returns only the notes that contain it, each from the marker on.
 
 local key, time = KEYS[2], redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local action, limit = ARGV[1], tonumber(ARGV[2])
 
--- HGETALL is the only way to read that the rights of locks allow.
+-- Read with HGETALL, because it is the only read command in the ACL that locks require.
 local fields = redis.call('HGETALL', key)
 
--- Most calls with a marker find nothing, and need no table.
+-- Build this table lazily, because most calls with a marker find nothing.
 local notes
 local function value_of(field)
     if not notes then
@@ -20,7 +20,7 @@ local function value_of(field)
     return notes[field]
 end
 
--- After a failover, the clock may be behind that of the last master.
+-- The age is an absolute value, because after a failover the clock may be behind that of the last master.
 local function age(number)
     return math.abs(now - (tonumber(value_of(number .. ':written')) or 0))
 end
@@ -41,7 +41,7 @@ local slot, writer, text, memory = ARGV[3], ARGV[4], ARGV[5], tonumber(ARGV[6])
 if value_of(slot .. ':writer') ~= writer and age(slot) < limit then
     return 0
 end
--- Each call reads all slots, so those that no replica needs any more must go.
+-- Delete the slots that no replica needs any more, because each call reads all slots.
 for field in pairs(notes) do
     if age(field:match('^[^:]*')) > memory then
         redis.call('HDEL', key, field)

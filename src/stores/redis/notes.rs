@@ -1,4 +1,4 @@
-//! The notes of replicas. They have the second key of a stream without a name, so the rights of locks cover them.
+//! Stores the notes of replicas. They use the second key of a stream with an empty name, so the ACL for locks covers them.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ impl Backend for RedisLockService {
         ))
     }
 
-    /// Each call passes all notes through Lua, on the one thread that also serves the locks.
+    /// The limit is low because each call passes all notes through Lua, on the one Redis thread that also serves the locks.
     fn replicas_max(&self) -> u32 {
         200
     }

@@ -1,7 +1,8 @@
 //! One connection to each server. It opens at the first request, and again after an error. A silent server delays no other one.
 //!
-//! The driver's `ConnectionManager` keeps a connection after a time-out. If the network has dropped it in silence, no request gets through
-//! any more (see the test `a_late_release_does_not_free_a_lock_that_was_acquired_again`). It also would not check a new server's eviction.
+//! We avoid the driver's `ConnectionManager`, which does not check a new server's eviction policy, and keeps a connection after a timeout.
+//! If the network has silently dropped that connection, no request gets through any more (see the test
+//! `a_late_release_does_not_free_a_lock_that_was_acquired_again`).
 
 use std::{
     collections::BTreeMap,
@@ -25,13 +26,12 @@ use crate::{LockError, support::mutex::lock};
 /// How long to wait for a connection, and for a reply.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How each connection is set up.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) login: RedisConnectionInfo,
     pub(super) tls: Option<TlsFiles>,
     pub(super) checks_eviction: bool,
-    /// A Sentinel that lags names a former master.
+    /// Whether to refuse a server that is a replica. A Sentinel that lags may name a former master.
     pub(super) refuses_replicas: bool,
     /// The channels to subscribe to.
     pub(super) patterns: Vec<String>,
@@ -60,7 +60,7 @@ impl Pool {
         reply.map_err(|error| explain(address, &error))
     }
 
-    /// The outer error says that there is no connection.
+    /// The outer error means that connecting failed. The inner result is that of the request.
     pub(super) async fn send<T: FromRedisValue>(
         &self,
         address: &Address,
@@ -74,7 +74,7 @@ impl Pool {
             .get(connect);
         let used = attempt.await?;
         let reply = used.send(request, asking).await;
-        // Also after an error that the server sent: hosting services fail over by pointing its name at another server.
+        // Reconnect even after an error that the server sent, because hosting services fail over by changing the DNS record.
         if reply.as_ref().is_err_and(|error| !error.is_cluster_error())
             && let Some(cached) = lock(&self.connections).get(address)
         {
@@ -88,7 +88,7 @@ impl Pool {
         lock(&self.connections).values().any(Cached::has_succeeded)
     }
 
-    /// Closes the connections to all other servers.
+    /// Closes the connections to the servers for which `is_needed` returns false.
     pub(super) fn retain(&self, is_needed: impl Fn(&Address) -> bool) {
         lock(&self.connections).retain(|address, _| is_needed(address));
     }
@@ -116,7 +116,7 @@ impl Settings {
             .get_multiplexed_async_connection_with_config(&config)
             .await
             .map_err(|error| explain_handshake(&address, &error, uses_tls))?;
-        // A user needs no right to these commands. Without messages, changes are noticed a little later.
+        // These commands are optional, because the user's ACL may forbid them. Without subscriptions, changes are noticed a little later.
         let is_optional = |error: RedisError| match error.code() {
             Some(_) => Ok(()),
             None => Err(explain(&address, &error)),

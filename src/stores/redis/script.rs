@@ -1,6 +1,6 @@
 //! A Lua script, and the two commands that run it.
 //!
-//! The driver's `Script` needs the rights to `EVALSHA` and `SCRIPT LOAD`. Users that were set up for earlier releases have only `EVAL`.
+//! We avoid the driver's `Script`, which needs `EVALSHA` and `SCRIPT LOAD`. ACLs written for earlier releases allow only `EVAL`.
 
 use std::sync::OnceLock;
 

@@ -82,7 +82,7 @@ impl RedisLockService {
         )
     }
 
-    /// For callers that may have no log.
+    /// Passes warnings about the URL to `warn`, for callers that may have no log.
     pub(crate) fn with_warnings(
         url: &str,
         key_prefix: Option<&str>,
@@ -106,7 +106,7 @@ impl RedisLockService {
         format!("{}{stream}", self.prefix)
     }
 
-    /// Runs `lock.lua`, which says what `more` is for each action. It begins with the entry about the work.
+    /// Runs `lock.lua`. `more` is the entry about the work, followed by the arguments that the script defines for `action`.
     pub(crate) async fn run<T: FromRedisValue>(
         &self,
         action: &str,
@@ -134,13 +134,13 @@ impl RedisLockService {
         let arguments = (2, key, own_key(key), arguments).to_redis_args();
         let reply = self.link.send(key, Request::Script(script, &arguments)).await;
         reply.map_err(|error| match error {
-            // Redis does not say which key it refuses.
+            // Name both key patterns, because Redis does not say which key it refuses.
             LockError::ActionRequired(text) if text.contains("permissions to access") => {
                 let keys = pattern(&self.prefix);
                 let own_keys = own_key(key).replacen(key, &keys, 1);
                 LockError::ActionRequired(format!("{text}. Locks need both ~{keys} and ~{own_keys}"))
             }
-            // Their shard may be down while that of the stream works.
+            // This request was for the notes. Their shard may be down while the stream's shard works.
             LockError::Unknown(text) if key == self.prefix && matches!(self.link.url.kind, Kind::Cluster) => {
                 LockError::Unknown(format!(
                     "{text}. Pauses, transfers and spreading need the shard with the key {}",
@@ -241,7 +241,7 @@ lock_service!(
         async fn changed(&self, stream: &StreamName, _: &InstanceId, held: bool) {
             let key = self.key(stream);
             if held {
-                // A new master may lack the lock. A renewal shows that.
+                // Wake the leader after a failover, so that it renews and finds out whether the new master has the lock.
                 self.link
                     .master_changed(&key, self.link.master_of(&key).as_ref())
                     .await;
@@ -254,7 +254,7 @@ lock_service!(
 
 impl fmt::Debug for RedisLockService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The URL may have a password.
+        // Leave out the URL, which may contain a password.
         f.debug_struct("RedisLockService")
             .field("prefix", &self.prefix)
             .finish_non_exhaustive()

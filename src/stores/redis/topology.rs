@@ -1,8 +1,8 @@
 //! Asks the Sentinels, or the nodes of a cluster, which master has which keys.
 //!
-//! The driver's clients do not serve here. The one for Sentinel believes the first one in its list, and notices no failover while the old
-//! master answers. The one for clusters does not ask for the slots again after a time-out. So its overall time limit ends each call, but
-//! the next one goes to the same silent master (see the test `a_replica_and_a_master_of_a_cluster_may_fall_silent`).
+//! The driver's own clients are not suitable. Its Sentinel client trusts the first Sentinel in its list, and notices no failover while the
+//! old master answers. Its cluster client does not reload the slots after a timeout, so each call times out on the same silent master (see
+//! the test `a_replica_and_a_master_of_a_cluster_may_fall_silent`).
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -27,11 +27,10 @@ const SECOND_OPINION: Duration = Duration::from_millis(250);
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Topology {
     shards: Vec<(RangeInclusive<u16>, Address)>,
-    /// Sentinel raises it with each failover.
+    /// The configuration epoch, which Sentinel raises with each failover.
     pub(super) epoch: u64,
     /// The servers that can be asked next time, besides those in the URL.
     pub(super) peers: BTreeSet<Address>,
-    /// The ids of a cluster's nodes.
     node_ids: BTreeSet<String>,
 }
 
@@ -65,7 +64,7 @@ impl Topology {
         };
         let others: Vec<_> = answers.take_until(sleep(SECOND_OPINION)).collect().await;
         let all = others.into_iter().flatten().chain([first]);
-        // The nodes of a cluster name no epoch. One that is cut off from the others may be the fastest, but must not win each time.
+        // Break ties at random, because cluster nodes report no epoch. A partitioned node may answer fastest, but must not always win.
         Ok(all
             .max_by_key(|topology| (topology.epoch, fastrand::u8(..)))
             .unwrap_or_default())
@@ -77,7 +76,7 @@ impl Topology {
             Kind::Sentinel(name) => Self::ask_sentinel(pool, server, name).await,
             Kind::Cluster => {
                 let found = Self::ask_cluster(pool, server).await?;
-                // The address of a Pod is soon used again.
+                // Check that a discovered peer is still in our cluster, because the IP address of a Pod is soon reused.
                 if !url.addresses.contains(server) && found.node_ids.is_disjoint(&self.node_ids) {
                     return Err(LockError::Unknown(format!(
                         "Redis at {server} now belongs to another cluster"
@@ -104,7 +103,8 @@ impl Topology {
                 peer.get("port")?.parse().ok()?,
             ))
         };
-        // In this order, the old address never gets the new epoch. The first reply has the old address until the failover has ended.
+        // Read the epoch before the address, so that the old address never gets the new epoch. `MASTERS` shows the old address until the
+        // failover has ended.
         let masters: Vec<Fields> = pool.query(server, redis::cmd("SENTINEL").arg("MASTERS")).await?;
         let master = masters
             .into_iter()
@@ -114,7 +114,7 @@ impl Topology {
                 "the Sentinel at {server} knows no master {name}. Check the name of the master in the URL"
             ))
         })?;
-        // A user needs no right to the other two commands.
+        // The next two commands are optional, because the user's ACL may forbid them.
         let current = match pool.query(server, &command("GET-MASTER-ADDR-BY-NAME")).await {
             Ok((host, port)) => Address::Tcp(host, port),
             Err(error @ LockError::ActionRequired(_)) => address(&master).ok_or(error)?,
@@ -165,7 +165,7 @@ impl Topology {
     }
 }
 
-/// An address that a node of a cluster has named. Without a host, it means its own.
+/// The address that the cluster node `node` has announced. An empty or wildcard host means the host of `node`.
 pub(super) fn announced_by(node: &Address, host: &str, port: u16) -> Address {
     match (host, node) {
         ("" | "0.0.0.0" | "::", Address::Tcp(own, _)) => Address::Tcp(own.clone(), port),
@@ -173,7 +173,7 @@ pub(super) fn announced_by(node: &Address, host: &str, port: u16) -> Address {
     }
 }
 
-/// The fault may pass if that of any server may.
+/// Joins the errors of all servers. Returns `ActionRequired` only if every server did, and otherwise `Unknown`.
 fn combine(errors: &[LockError]) -> LockError {
     let text = errors
         .iter()

@@ -15,7 +15,7 @@ const ESCAPES: &str = "In a password, write @ / ? # & as %40 %2F %3F %23 %26";
 
 pub(crate) enum Kind {
     Single,
-    /// With the name of the master.
+    /// Holds the name of the master.
     Sentinel(String),
     Cluster,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Url {
     pub(super) login: RedisConnectionInfo,
     pub(super) sentinel_login: RedisConnectionInfo,
     pub(super) tls: Option<TlsFiles>,
-    /// About the parts that have no effect.
+    /// Warnings about the parts of the URL that have no effect.
     pub(super) warnings: Vec<String>,
 }
 
@@ -78,7 +78,7 @@ impl Url {
 
     fn over_tcp(scheme: &str, kind: &str, authority: &str, path: &str) -> Result<Self, String> {
         let (user, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
-        // Drivers for .NET put options into this list. As a host, a password would reach the log.
+        // Refuse the options that .NET drivers put into the host list. A password that was taken for a host would reach the log.
         if hosts.contains(['=', ';', '&']) {
             return Err(FORMS.to_owned());
         }
@@ -133,18 +133,18 @@ impl Url {
         Ok(url)
     }
 
-    /// An option that asks for another database or transport is refused. Version 0.1.0 ignores it, so following it would move the locks
-    /// during an upgrade.
+    /// Refuses an option that asks for another database or transport. Version 0.1.0 ignores such an option, so obeying it would move the
+    /// locks during an upgrade.
     fn read_options(&mut self, options: &str) -> Result<(), String> {
         let is_socket = matches!(self.addresses[..], [Address::Unix(_)]);
         let is_sentinel = matches!(self.kind, Kind::Sentinel(_));
         let mut follows_password = false;
-        // A + is common in passwords, and a space is not.
+        // Keep a + instead of decoding it as a space, because a + is common in passwords and a space is not.
         let options = options.replace('+', "%2B");
         for (name, value) in form_urlencoded::parse(options.as_bytes()) {
             let refuse = |advice: &str| Err(format!("The option {name} is not supported here. {advice}"));
             let is_off = matches!(&*value.to_lowercase(), "false" | "0" | "no" | "off");
-            // Drivers differ in case and separators.
+            // Normalize the name, because drivers differ in case and separators.
             let option = name.to_lowercase().replace(['_', '-'], "");
             match (&*option, &mut self.tls) {
                 // The driver has read these.
@@ -230,11 +230,11 @@ fn tls_address(host: String, port: u16) -> ConnectionAddr {
     }
 }
 
-/// The driver reads hundreds of files for its first TLS connection, even with a private CA, and caches them. On a busy disk, that would block
-/// the thread that renews all locks, and use up the timeout of the connection.
+/// Makes the driver load and cache the system's certificates now. Otherwise it reads hundreds of files for its first TLS connection, even
+/// with a private CA. On a busy disk, that would block the thread that renews all locks, and use up the connection timeout.
 fn preload_system_certificates() {
-    // The driver has no function for this. It reads them, and then rejects the empty host name without opening a socket. If it cannot read
-    // them, the real connection reports that.
+    // The driver has no function for this, so connect to an empty host name. The driver reads the certificates, and then rejects the name
+    // without opening a socket. If it cannot read them, the real connection reports that.
     let _ = Client::open(tls_address(String::new(), 0)).and_then(|client| client.get_connection());
 }
 

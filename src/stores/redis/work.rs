@@ -11,7 +11,7 @@ use crate::{
 #[serde(rename_all = "camelCase")]
 pub(crate) struct WorkField {
     holder: String,
-    /// Lua would round a number.
+    /// A string, because Lua would round a number.
     token: String,
     acquired_at: Option<i64>,
     written_at: Option<i64>,

@@ -18,11 +18,11 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
 /// The outer error is a fault of the file. The inner one is a refusal.
 type Decision = rusqlite::Result<Result<Grant, LockError>>;
 
-/// All that a lock service keeps between transactions.
+/// The state that a lock service keeps between transactions.
 pub(crate) struct Contender {
     /// A random id of this process.
     id: String,
-    /// Its id takes the place of ours in the locks that may be taken over after a crash.
+    /// The id of this lock is written instead of `id` into the records that may be taken over after a crash.
     process_lock: Option<ProcessLock>,
     pub(super) holders: Holders,
     next_clean_up: Instant,
@@ -71,14 +71,14 @@ impl Contender {
         Ok(match table.read(request.stream)? {
             None => Err(LockError::NotHeld(NotHeld::Released)),
             Some(record) if record.holder != request.instance.as_str() => Err(record.held()),
-            // Another process acquired it under the same id.
+            // Another process acquired the lock under the same instance id.
             Some(record) if !self.wrote(&record) && record.is_before(record.expires) => {
                 Ok(table.grant(request, sent, &self.id, None)?)
             }
             Some(record) if record.is_before(record.valid_until) => {
                 Ok(table.grant(request, sent, &record.process, Some(&record))?)
             }
-            // A standby has restored it.
+            // The file had lost this record, and a standby has restored it.
             Some(record) if record.valid_until == record.written => Err(LockError::NotHeld(NotHeld::Deleted)),
             Some(_) => Err(LockError::NotHeld(NotHeld::Expired)),
         })
@@ -92,7 +92,7 @@ impl Contender {
                 .is_some_and(|lock| record.process == lock.id)
     }
 
-    /// Runs in a transaction, so that no other process removes the new file before it is locked.
+    /// Creates our [`ProcessLock`]. Call this in a transaction, so that no other process removes the new file before it is locked.
     fn lock_process(&mut self, table: &Table<'_>) {
         remove_ended(table.file, |process| table.has_lock_of(process).unwrap_or(true));
         match ProcessLock::create(table.file) {

@@ -26,7 +26,7 @@ pub(super) const BUSY_SLEEP: Duration = Duration::from_millis(100);
 
 const BUSY_CAUSE: &str = "Another process keeps reading or writing it, such as a backup, an open sqlite3 shell or a stopped replica";
 
-/// Closing a file drops all POSIX locks that the process has on it. So no other thread may connect until a new file is closed.
+/// Keeps other threads from connecting until a new file is closed, because closing a file drops all POSIX locks of the process on it.
 static CREATING: Mutex<()> = Mutex::new(());
 
 /// Returns the absolute path, because the program may change to another folder later. Fails if other machines may share the file.
@@ -64,7 +64,6 @@ pub(super) fn create_like(file: &Path, model: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens the file, and creates it if it does not exist.
 pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
     let flags =
         OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -72,7 +71,7 @@ pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
     let mut connection = {
         let _creating = lock(&CREATING);
         if !file.exists() {
-            // SQLite would never let the group write, whatever the umask. If this fails, SQLite fails too, and reports it.
+            // Create the file ourselves, because SQLite forbids group writes whatever the umask. If this fails, SQLite reports why.
             let _ = File::options().append(true).create(true).open(file);
         }
         Connection::open_with_flags(file, flags)?
@@ -83,7 +82,7 @@ pub(super) fn connect(file: &Path) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
-/// Waits as SQLite does, for 5 s in all. A leader with a short TTL gives up before that, so the log gets the cause after a second.
+/// Backs off as SQLite does, for 5 s in all. It logs the cause after 1 s, because a leader with a short TTL gives up before 5 s.
 fn wait_while_busy(tries: i32) -> bool {
     const FIRST_MILLIS: [u64; 11] = [1, 2, 5, 10, 15, 20, 25, 25, 25, 50, 50];
     const TRIES_IN_1_S: i32 = 19;
@@ -143,7 +142,7 @@ pub(super) fn explain(file: &Path, error: &rusqlite::Error) -> LockError {
     }
 }
 
-/// A sentence about the first file in the way of this user. SQLite's error does not say which of its files it means.
+/// A sentence about the first file or folder that this user may not use. SQLite's error does not say which of its files it means.
 #[cfg(unix)]
 fn obstacle(file: &Path) -> Option<String> {
     use std::os::unix::fs::MetadataExt;
@@ -186,7 +185,7 @@ fn obstacle(_: &Path) -> Option<String> {
 /// Whether other machines may use this folder, too.
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 fn is_shared(folder: &Path) -> io::Result<bool> {
-    /// From `linux/magic.h` and the sources of those that are not in the kernel. FUSE has both kinds, and does not say which.
+    /// Magic numbers from `linux/magic.h`, or from the file system's own source. FUSE counts as shared, because we cannot tell.
     const SHARED: [u64; 16] = [
         0x6969,      // NFS
         0x517B,      // SMB

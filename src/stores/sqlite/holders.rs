@@ -1,7 +1,7 @@
 //! Remembers the holders that the standbys of this process wait for.
 //!
-//! A row is missing after a release, but also after the file was deleted, emptied or replaced by a backup. Then its holder works on until
-//! its next renewal. So a standby writes the row again, and everybody waits until the holder releases the lock, or until it expires.
+//! A row is missing after a release, but also after the file was deleted, emptied or replaced by a backup. In those cases, the holder keeps
+//! working until its next renewal. So a standby writes the row again, and everybody waits until the lock is released or expires.
 
 use std::collections::HashMap;
 
@@ -10,7 +10,7 @@ use rusqlite::Result;
 use super::table::{Record, Table};
 use crate::lock::StreamName;
 
-/// Tells a file from the one that it has replaced.
+/// Identifies a version of the lock file, to detect that the file was replaced.
 #[derive(Clone, Copy)]
 struct FileVersion {
     /// Random, because a new file often gets the inode of the deleted one.
@@ -55,7 +55,7 @@ impl Holders {
         });
         let mut held = stored.filter(|stored| table.is_held(stored));
         if let Some((lost, _)) = lost.filter(|(lost, _)| table.is_held(lost)) {
-            // If a newcomer has already taken the lock, wait for both.
+            // If another instance has already taken the lock, wait for both it and the holder of the lost record.
             if held.is_some() || !table.restore(stream, lost)? {
                 return Ok(held.or_else(|| Some(lost.clone())));
             }

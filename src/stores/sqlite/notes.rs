@@ -1,4 +1,4 @@
-//! The notes of replicas. They have a file of their own, so that reading them never keeps others from their locks.
+//! Stores the notes of replicas. They have a file of their own, so that reading them never blocks a lock request.
 
 use std::{
     path::{Path, PathBuf},
@@ -18,7 +18,7 @@ use crate::{
     support::runtime::runtime,
 };
 
-/// `written` is in milliseconds since 1970, because the other clock starts again with the machine.
+/// `written` is in milliseconds since 1970, because the monotonic clock restarts with the machine.
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS notes (
     slot INTEGER PRIMARY KEY CHECK (slot BETWEEN 0 AND 4294967295), writer TEXT NOT NULL, written INTEGER NOT NULL, note TEXT NOT NULL
 ) STRICT";
@@ -28,7 +28,7 @@ const READ: &str = "SELECT slot, abs(?1 - written) AS age, note FROM notes WHERE
 const WRITE: &str = "INSERT INTO notes VALUES (?1, ?2, ?3, ?4)
     ON CONFLICT DO UPDATE SET writer = ?2, written = ?3, note = ?4 WHERE writer = ?2 OR abs(?3 - written) >= ?5";
 
-/// Beside the target of a symbolic link, so that all who share the locks share the notes.
+/// The path of the notes. It follows symbolic links, so that all processes that share the locks also share the notes.
 fn notes_file(locks: &Path) -> PathBuf {
     let mut file = locks
         .canonicalize()
@@ -40,7 +40,7 @@ fn notes_file(locks: &Path) -> PathBuf {
 
 fn open(file: &Path) -> rusqlite::Result<Connection> {
     let connection = connect(file)?;
-    // No note is worth anything after a power failure, but the file must survive it.
+    // A power failure may lose the latest notes, which are worthless by then, but it must not corrupt the file.
     connection.pragma_update(None, "synchronous", "NORMAL")?;
     connection.execute_batch(TABLE)?;
     Ok(connection)

@@ -13,7 +13,6 @@ use uuid::Uuid;
 
 use super::file::folder;
 
-/// The file that this process keeps locked.
 pub(super) struct ProcessLock {
     /// `UUID:INODE` of the file, for the column `process`. Every version replaces that column when it takes a lock.
     pub(super) id: String,
@@ -36,7 +35,7 @@ impl ProcessLock {
 }
 
 impl Drop for ProcessLock {
-    /// The process lives on, so nobody may find the file unlocked.
+    /// Deletes the file before it is unlocked. This process is still running, and an unlocked file would tell others that it has ended.
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -50,7 +49,7 @@ pub(super) fn has_ended(lock_file: &Path, process: &str) -> bool {
     let path = path(lock_file, uuid);
     // No other file can get the inode while the holder has it open.
     let is_original = || id(uuid, &path).is_some_and(|id| id == process);
-    // Check before, because opening a named pipe would block. Check after, because the file may have been replaced meanwhile.
+    // Check the file before opening it, because a named pipe would block. Check again afterwards, because it may have been replaced.
     is_original() && File::open(&path).is_ok_and(|file| file.try_lock_shared().is_ok() && is_original())
 }
 
@@ -83,7 +82,7 @@ fn id(uuid: Uuid, path: &Path) -> Option<String> {
 
 #[cfg(unix)]
 fn inheritable(file: &File) -> io::Result<File> {
-    // Shell scripts overwrite the descriptors up to 9, as in `exec 9> FILE`.
+    // Use a descriptor from 10 up, because shell scripts overwrite those up to 9, as in `exec 9> FILE`.
     let copy = rustix::io::fcntl_dupfd_cloexec(file, 10)?;
     rustix::io::fcntl_setfd(&copy, rustix::io::FdFlags::empty())?;
     Ok(copy.into())

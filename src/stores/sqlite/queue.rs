@@ -19,7 +19,6 @@ use super::{
 };
 use crate::lock::{LockError, StreamName};
 
-/// How often standbys check whether their locks are free.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 type Work = Box<dyn FnOnce(&mut Contender, &mut Table<'_>) -> rusqlite::Result<()> + Send>;
@@ -40,7 +39,7 @@ enum Message {
 pub(crate) struct Queue(mpsc::Sender<Message>);
 
 impl Queue {
-    /// Fails if a person must solve a problem with the file.
+    /// Starts the thread. Fails if the file has a problem that only a person can fix.
     pub(super) fn start(file: PathBuf) -> Result<Self, LockError> {
         let tried = connect(&file).and_then(|connection| Table::begin(&file, &connection)?.commit());
         if let Err(error @ LockError::ActionRequired(_)) = tried.map_err(|error| explain(&file, &error)) {
@@ -92,7 +91,7 @@ impl Queue {
 
 struct Worker {
     file: PathBuf,
-    /// If the file was usable at the start, the path and the user are right. Then any fault may pass, and must not end a standby.
+    /// If the file was usable at the start, the path and the user are right. Every error then counts as transient, so no standby gives up.
     was_usable: bool,
     contender: Contender,
     standbys: Vec<Standby>,
@@ -129,7 +128,7 @@ impl Worker {
             let done = self.transaction(calls);
             self.contender.holders.end_transaction(done.is_ok());
             let results = done.unwrap_or_else(|error| {
-                // They try to acquire their locks, and so report the fault.
+                // Wake all standbys. They try to acquire their locks, and so report the error.
                 self.standbys.clear();
                 vec![Err(self.explain(&error)); replies.len()]
             });
@@ -138,7 +137,7 @@ impl Worker {
                 let _ = reply.send(result);
             }
             if next.is_some() {
-                // SQLite has no queue. If we went on at once, other processes would never find the file free.
+                // Sleep, because SQLite does not queue waiting processes. If we went on at once, they would never find the file free.
                 thread::sleep(began.elapsed().min(BUSY_SLEEP));
             }
         }

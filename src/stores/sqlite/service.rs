@@ -41,7 +41,7 @@ impl SqliteLockService {
     /// [`LockError::ActionRequired`] if the file cannot be used. On Linux, that includes files that other machines may share.
     pub fn open(file: impl AsRef<Path>) -> Result<Self, LockError> {
         if !cfg!(unix) {
-            // Each process has a clock of its own there, so it would take the locks of older processes.
+            // On other systems, each process has a clock of its own, so it would take the locks of older processes.
             return Err(LockError::ActionRequired(
                 "locks in a file do not work on this operating system. Use Redis or MongoDB".to_owned(),
             ));
@@ -60,7 +60,7 @@ lock_service!(
             let (stream, instance) = (request.stream.clone(), request.instance.clone());
             let sent = SystemClock.now();
             let answer = self.queue.call(move |contender, table| {
-                // The thread cannot borrow from the caller.
+                // Rebuild the request from owned values, because the thread cannot borrow from the caller.
                 let request = LockRequest {
                     crash_takeover: request.crash_takeover,
                     report: request.report,

@@ -33,15 +33,15 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS locks (
     expires_at INTEGER NOT NULL
 ) STRICT";
 
-/// The [`WorkRecord`] as JSON. Older versions replace the whole row without this column, so it is never about another leadership.
+/// Adds the column for the [`WorkRecord`] as JSON. It never describes another leadership, because older versions replace the whole row.
 const ADD_WORK: &str = "ALTER TABLE locks ADD COLUMN work TEXT";
 
 const READ: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at, work FROM locks WHERE stream = ?1";
 
-/// For a file that only older versions have written to. Its reader may lack the permission to add a column.
+/// The query for a file that only older versions have written to. The reader may lack the permission to add the column `work`.
 const READ_WITHOUT_WORK: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at, NULL FROM locks WHERE stream = ?1";
 
-/// Keeps the row of a released lock for its failures. It has no process, and older versions take it for a lock that has expired.
+/// Keeps the row of a released lock, to preserve its failures. The row has no process, and older versions see it as an expired lock.
 const KEEP_RELEASED: &str = "UPDATE locks SET process = '', written = ?2, valid_until = ?2, expires = ?2, expires_at = ?3, work = ?4 WHERE stream = ?1";
 
 /// If the token is null, SQLite assigns the next one.
@@ -52,13 +52,12 @@ const WRITE: &str = "INSERT OR REPLACE INTO locks
         ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10
     ) RETURNING token";
 
-/// The streams whose row in `locks` may be gone, and the day on which it was last needed. So a job can be paused between its runs.
+/// Lists the streams whose row in `locks` was deleted, and the day of the last deletion. So a job can be paused between its runs.
 const PAST_STREAMS: &str = "CREATE TABLE IF NOT EXISTS past_streams (stream TEXT PRIMARY KEY, day INTEGER NOT NULL) STRICT, WITHOUT ROWID";
 
-/// Long enough for a monthly job.
+/// Forgets a stream after 40 days, which is long enough for a monthly job.
 const FORGET_STREAMS: &str = "DELETE FROM past_streams WHERE day < unixepoch() / 86400 - 40";
 
-/// The row of a lock.
 #[derive(Clone)]
 pub(super) struct Record {
     pub(super) token: i64,
@@ -106,7 +105,7 @@ pub(crate) struct Table<'a> {
     pub(crate) connection: &'a Connection,
     read: Statement<'a>,
     has_work_column: bool,
-    /// Whether a process has ended. One process may hold thousands of locks.
+    /// Caches whether each process has ended, because one process may hold thousands of locks.
     ended: HashMap<String, bool>,
 }
 
@@ -179,7 +178,7 @@ impl<'a> Table<'a> {
         locks.exists((process, micros(SystemClock.now())))
     }
 
-    /// A file lacks it if only older versions have written to it, or if it was made again after a deletion.
+    /// Adds the column `work`. A file lacks it if only older versions have written to it, or if it was created again after a deletion.
     fn add_work_column(&mut self) -> Result<()> {
         if !self.has_work_column {
             self.connection.execute_batch(ADD_WORK)?;
@@ -220,7 +219,7 @@ impl<'a> Table<'a> {
                 request.stream.as_str(),
                 request.instance.as_str(),
                 process,
-                // So that older versions keep a pause after a restart too.
+                // A pause is written with the time 0, so that older versions also keep it after a restart of the machine.
                 pause_reason(request.instance.as_str()).map_or(micros(now), |_| 0),
                 micros(grant.valid_until),
                 micros(now + ttl),
@@ -264,7 +263,7 @@ impl<'a> Table<'a> {
         self.connection.execute_batch(FORGET_STREAMS)
     }
 
-    /// Deletes the rows that meet a condition with one parameter, and remembers their streams. That writes once a day for each.
+    /// Deletes the rows that match `condition` with `value` as `?1`. Records each stream in `past_streams`, at most once a day.
     fn delete(&self, condition: &str, value: impl ToSql) -> Result<()> {
         let remember = format!(
             "INSERT INTO past_streams SELECT stream, unixepoch() / 86400 FROM locks WHERE {condition}

@@ -80,7 +80,7 @@ fn comparable(work: Option<WorkRecord>, holder: Option<&str>) -> Option<WorkReco
         .map(|work| WorkRecord { finished: 0, ..work })
 }
 
-/// Calls again while there is no usable answer, as the election does.
+/// Retries while there is no usable answer, as the election does.
 async fn answer<T>(call: impl AsyncFn() -> Result<T, LockError>) -> Result<T, LockError> {
     eventually("the store answers", async || match call().await {
         Err(LockError::Unknown(why)) => Err(why),
@@ -169,7 +169,6 @@ mod long {
                 0 => Step::Send(Operation::Acquire, INSTANCES[0], None),
                 _ => choose(&mut random, holder, work.as_ref(), number),
             };
-            // A failed test shows this.
             println!("{number}: {step:?}");
             if let Step::Send(operation, name, report) = step {
                 let (instance, ttl) = (InstanceId::new(name).unwrap(), Ttl::new(TTL).unwrap());
@@ -196,7 +195,7 @@ mod long {
                     tokens = std::array::from_fn(|store| answers[store].as_ref().ok()?.as_ref()?.token);
                 }
             } else if !std::mem::replace(&mut has_expired, true) {
-                // Only once. The service forgets a Lease that expired long ago, and the API server's clock would not prove the expiry again.
+                // Expire only once. The service forgets a Lease that expired long ago, and the API server's clock would not prove it again.
                 stores.leases.2.advance(TTL + Duration::from_secs(1));
                 answer(async || stores.move_expiries().await).await.unwrap();
             }

@@ -51,13 +51,13 @@ async fn a_server_that_starts_late_and_sometimes_fails_is_never_stopped() {
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let probe = Probe::new(&format!("http://{}/", socket.local_addr().unwrap()), WATCHDOG).unwrap();
     let progress = Progress::new(Some(WATCHDOG), Some(&probe)).unwrap();
-    // While all tasks wait for a socket, paused time jumps to the next timer. That must not be the timeout of the probe.
+    // Keep a short timer running. While all tasks wait for a socket, paused time jumps to the next timer, such as the probe's timeout.
     tokio::spawn(async {
         loop {
             sleep(Duration::from_millis(2)).await;
         }
     });
-    // It outlives the server, so that no other test gets the port while the probe still asks.
+    // The listener outlives `server`, so that no other test gets the port while the probe still uses it.
     let mut listener = None;
     let server = async {
         sleep(WATCHDOG / 2).await;
