@@ -12,7 +12,7 @@ use tokio::{
 
 use super::{
     labeler::Labeler,
-    marks::{Terms, outdated, shows},
+    marks::{LockTokens, outdated, shows},
     pods::{Error, RETRY},
 };
 use crate::{
@@ -33,20 +33,20 @@ const FORBIDDEN_RETRY: Duration = Duration::from_secs(60);
 /// Decides which label the next round lists.
 #[derive(Default)]
 struct Rounds {
-    terms: Terms,
+    lock_tokens: LockTokens,
     /// The labels that are new, or whose round has failed.
     urgent: VecDeque<String>,
     resyncs: usize,
 }
 
 impl Rounds {
-    fn update(&mut self, terms: Terms) {
-        let is_new = |label: &String| terms.get(label) != self.terms.get(label);
+    fn update(&mut self, lock_tokens: LockTokens) {
+        let is_new = |label: &String| lock_tokens.get(label) != self.lock_tokens.get(label);
         self.urgent.retain(|label| !is_new(label));
-        for label in terms.keys().filter(|label| is_new(label)) {
+        for label in lock_tokens.keys().filter(|label| is_new(label)) {
             self.urgent.push_front(label.clone());
         }
-        self.terms = terms;
+        self.lock_tokens = lock_tokens;
     }
 
     fn next(&mut self, is_resync: bool) -> Option<String> {
@@ -54,31 +54,31 @@ impl Rounds {
             return self.urgent.pop_front();
         }
         self.resyncs += 1;
-        let index = self.resyncs.checked_rem(self.terms.len())?;
-        self.terms.keys().nth(index).cloned()
+        let index = self.resyncs.checked_rem(self.lock_tokens.len())?;
+        self.lock_tokens.keys().nth(index).cloned()
     }
 }
 
 impl Labeler {
     /// Runs the rounds forever.
     pub(super) async fn unlabel_former_leaders(&self) {
-        let mut terms = self.terms.subscribe();
+        let mut lock_tokens = self.lock_tokens.subscribe();
         let mut rounds = Rounds::default();
         let mut resync = interval(RESYNC);
         resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut last_logged = LastLogged::default();
         let mut was_forbidden = false;
         loop {
-            rounds.update(terms.borrow_and_update().clone());
+            rounds.update(lock_tokens.borrow_and_update().clone());
             let is_resync = select! {
-                _ = terms.changed() => continue,
+                _ = lock_tokens.changed() => continue,
                 _ = resync.tick() => true,
                 () = ready(()), if !rounds.urgent.is_empty() => false,
             };
             let Some(label) = rounds.next(is_resync) else {
                 continue;
             };
-            let result = self.round(&label, &rounds.terms, is_resync).await;
+            let result = self.round(&label, &rounds.lock_tokens, is_resync).await;
             let text = || {
                 format!(
                     "cannot remove the label {label} from former leaders, so a frozen one would stay behind its Service"
@@ -109,16 +109,16 @@ impl Labeler {
     }
 
     /// Unlabels the former leaders among the Pods with `label`. If one Pod cannot be patched, the others still are. Returns the last error.
-    async fn round(&self, label: &str, terms: &Terms, is_resync: bool) -> Result<(), Error> {
+    async fn round(&self, label: &str, lock_tokens: &LockTokens, is_resync: bool) -> Result<(), Error> {
         let mut is_labelled = false;
         let mut result = Ok(());
         for pod in self.pods.with_label(label).await? {
             let name = pod.name.clone().unwrap_or_default();
             if name == self.pods.own {
-                is_labelled = shows(&pod, terms);
+                is_labelled = shows(&pod, lock_tokens);
                 continue;
             }
-            let labels = outdated(&pod, terms);
+            let labels = outdated(&pod, lock_tokens);
             if labels.is_empty() {
                 continue;
             }

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
-    marks::{Lead, Names, Terms},
+    marks::{Lead, LockTokens, Names},
     pods::Pods,
 };
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) struct Labeler {
     pub(super) names: Names,
     /// Set if this process can lead only one stream: the label of that stream. The Pod's other labels then belong to other processes.
     pub(super) only_label: Option<String>,
-    pub(super) terms: watch::Sender<Terms>,
+    pub(super) lock_tokens: watch::Sender<LockTokens>,
     /// Notified when a list of Pods shows that our own Pod lacks a label.
     pub(super) label_missing: Notify,
 }
@@ -64,7 +64,7 @@ impl Labeler {
             pods: Pods { api, own },
             only_label: only_stream.map(|stream| names.label(stream.as_str())),
             names,
-            terms: watch::Sender::default(),
+            lock_tokens: watch::Sender::default(),
             label_missing: Notify::new(),
         })
     }

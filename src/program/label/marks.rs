@@ -1,7 +1,7 @@
 //! The label of a stream, and the annotation beside it. All of it is pure.
 //!
-//! The label leaves out the name prefix, so two applications may share it. An annotation with the same key has the [`Term`], which tells a
-//! former leader from the leader of another lock.
+//! The label leaves out the name prefix, so two applications may share it. An annotation with the same key has the [`LockToken`], which
+//! tells a former leader from the leader of another lock.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -28,14 +28,14 @@ pub(crate) struct Lead {
     pub(crate) is_ready: bool,
 }
 
-/// One leadership of one lock. Its annotation is `TOKEN LOCK`.
+/// A lock and a fencing token, which together identify one leadership. Its annotation is `TOKEN LOCK`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Term {
+pub(super) struct LockToken {
     token: i64,
     lock: String,
 }
 
-impl Term {
+impl LockToken {
     fn supersedes(&self, annotation: &str) -> bool {
         annotation.split_once(' ').is_some_and(|(token, lock)| {
             lock == self.lock && token.parse().is_ok_and(|token: i64| token < self.token)
@@ -43,16 +43,16 @@ impl Term {
     }
 }
 
-impl fmt::Display for Term {
+impl fmt::Display for LockToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.token, self.lock)
     }
 }
 
-/// The terms of the services that this process leads, by their labels.
-pub(super) type Terms = BTreeMap<String, Term>;
+/// The lock tokens of the services that this process leads, by their labels.
+pub(super) type LockTokens = BTreeMap<String, LockToken>;
 /// The labels of a Pod, each with its annotation.
-pub(super) type Labels = BTreeMap<String, Option<Term>>;
+pub(super) type Labels = BTreeMap<String, Option<LockToken>>;
 
 /// Derives the names of this process's labels and locks.
 #[derive(Debug)]
@@ -71,46 +71,50 @@ impl Names {
         }
     }
 
-    /// The labels that the own Pod should have, and the terms whose former leaders should have none.
-    pub(super) fn wanted(&self, leads: Vec<Lead>) -> (Labels, Terms) {
+    /// The labels that the own Pod should have, and the lock tokens by which to find former leaders.
+    pub(super) fn wanted(&self, leads: Vec<Lead>) -> (Labels, LockTokens) {
         let mut labels = Labels::new();
-        let mut terms = Terms::new();
+        let mut lock_tokens = LockTokens::new();
         for lead in leads {
             let label = self.label(lead.stream.as_str());
-            let term = lead.token.map(|token| Term {
+            let lock_token = lead.token.map(|token| LockToken {
                 token: token.get(),
                 lock: format!("{}/{}", self.place, self.naming.lease(lead.stream.as_str())),
             });
             if lead.is_service
-                && let Some(term) = &term
+                && let Some(lock_token) = &lock_token
             {
-                terms.insert(label.clone(), term.clone());
+                lock_tokens.insert(label.clone(), lock_token.clone());
             }
             if lead.is_ready {
-                labels.insert(label, term);
+                labels.insert(label, lock_token);
             }
         }
-        (labels, terms)
+        (labels, lock_tokens)
     }
 }
 
-/// The labels that `pod` still has from leaderships older than `terms`. A label without an annotation never counts as outdated.
-pub(super) fn outdated<'a>(pod: &'a ObjectMeta, terms: &Terms) -> Vec<&'a String> {
+/// The labels that `pod` still has from leaderships older than `lock_tokens`. A label without an annotation never counts as outdated.
+pub(super) fn outdated<'a>(pod: &'a ObjectMeta, lock_tokens: &LockTokens) -> Vec<&'a String> {
     let annotations = pod.annotations.iter().flatten();
     annotations
-        .filter(|(label, annotation)| terms.get(*label).is_some_and(|term| term.supersedes(annotation)))
+        .filter(|(label, annotation)| {
+            lock_tokens
+                .get(*label)
+                .is_some_and(|lock_token| lock_token.supersedes(annotation))
+        })
         .map(|(label, _)| label)
         .collect()
 }
 
-/// Whether `pod` has the label and the annotation of each term.
-pub(super) fn shows(pod: &ObjectMeta, terms: &Terms) -> bool {
+/// Whether `pod` has the label and the annotation of each lock token.
+pub(super) fn shows(pod: &ObjectMeta, lock_tokens: &LockTokens) -> bool {
     let (Some(labels), Some(annotations)) = (&pod.labels, &pod.annotations) else {
         return false;
     };
-    terms.iter().all(|(label, term)| {
+    lock_tokens.iter().all(|(label, lock_token)| {
         labels.get(label).is_some_and(|value| value == "true")
-            && annotations.get(label) == Some(&term.to_string())
+            && annotations.get(label) == Some(&lock_token.to_string())
     })
 }
 
@@ -131,12 +135,12 @@ mod tests {
     }
 
     #[test]
-    fn a_term_supersedes_only_lower_tokens_of_its_own_lock() {
-        let term = Term {
+    fn a_lock_token_supersedes_only_lower_tokens_of_its_own_lock() {
+        let lock_token = LockToken {
             token: 10,
             lock: "shop/orders".to_owned(),
         };
-        assert!(term.supersedes("9 shop/orders"));
+        assert!(lock_token.supersedes("9 shop/orders"));
         for kept in [
             "10 shop/orders",
             "11 shop/orders",
@@ -146,7 +150,7 @@ mod tests {
             "9",
             "",
         ] {
-            assert!(!term.supersedes(kept), "{kept}");
+            assert!(!lock_token.supersedes(kept), "{kept}");
         }
     }
 }

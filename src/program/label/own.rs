@@ -32,9 +32,9 @@ impl Labeler {
         let mut needs_repair = false;
         loop {
             let is_stopping = stop.is_cancelled();
-            let (wanted, terms) = self.names.wanted(if is_stopping { Vec::new() } else { leads() });
-            if *self.terms.borrow() != terms {
-                self.terms.send_replace(terms);
+            let (wanted, lock_tokens) = self.names.wanted(if is_stopping { Vec::new() } else { leads() });
+            if *self.lock_tokens.borrow() != lock_tokens {
+                self.lock_tokens.send_replace(lock_tokens);
             }
             if written.as_ref() != Some(&wanted) || (needs_repair && !wanted.is_empty()) {
                 match self.write(written.take(), &wanted).await {

@@ -63,9 +63,9 @@ impl Pods {
     /// Replaces the labels `old` of the own Pod with `new`, and returns the Pod.
     pub(super) async fn relabel_own(&self, old: &Labels, new: &Labels) -> Result<ObjectMeta, Error> {
         let mut metadata = removal(old.keys());
-        for (label, term) in new {
+        for (label, lock_token) in new {
             metadata["labels"][label] = "true".into();
-            metadata["annotations"][label] = term.as_ref().map(ToString::to_string).into();
+            metadata["annotations"][label] = lock_token.as_ref().map(ToString::to_string).into();
         }
         self.patch(&self.own, metadata).await
     }

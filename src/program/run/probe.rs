@@ -100,9 +100,9 @@ impl Probe {
         }
         let request = request.body(String::new()).map_err(|error| chain(&error))?;
         // Time out after half of the watchdog, so that a request that hangs leaves time for another.
-        let patience = self.watchdog / 2;
-        let status = timeout(patience, self.send(request)).await;
-        match status.map_err(|_| format!("no answer within {patience:?}"))?? {
+        let request_timeout = self.watchdog / 2;
+        let status = timeout(request_timeout, self.send(request)).await;
+        match status.map_err(|_| format!("no answer within {request_timeout:?}"))?? {
             status if status.is_success() => Ok(()),
             // A redirect is a failure: it may lead to a login page, which answers even if the command is unhealthy.
             status if status.is_redirection() => Err(format!(

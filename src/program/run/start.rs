@@ -44,7 +44,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// How long the exit waits for a minimum hold to be saved. The wait is limited because our parent process may be waiting for us.
-const HOLD_PATIENCE: Duration = Duration::from_secs(60);
+const HOLD_SAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(args: Args) -> ExitCode {
     let code = start(args).unwrap_or_else(|error| {
@@ -209,14 +209,14 @@ async fn take_turns(
             elector.begin_shutdown();
         }
         // Limit the wait for the release. If the store does not reply, the lock expires by itself.
-        let patience = if code == LOST {
+        let release_timeout = if code == LOST {
             EXIT_TIMEOUT
         } else {
             args.ttl.as_duration()
         };
         select! {
             () = async {
-                let _ = timeout(patience, leadership.release()).await;
+                let _ = timeout(release_timeout, leadership.release()).await;
                 // Do not wait for the hold if the lock was lost: a command that was cut short may as well run again.
                 if let Some(saved) = elector.take_missed_hold().filter(|_| code != LOST) {
                     wait_for_hold(args, saved, stop.has(StopReason::Shutdown)).await;
@@ -260,12 +260,12 @@ async fn take_turns(
 
 /// Waits while the election tries to save a minimum hold. A failure is printed even with `--log off`, so that cron sends mail.
 async fn wait_for_hold(args: &Args, saved: oneshot::Receiver<()>, is_shut_down: bool) {
-    let patience = if is_shut_down {
+    let save_timeout = if is_shut_down {
         Duration::ZERO
     } else {
-        HOLD_PATIENCE
+        HOLD_SAVE_TIMEOUT
     };
-    if !matches!(timeout(patience, saved).await, Ok(Ok(()))) {
+    if !matches!(timeout(save_timeout, saved).await, Ok(Ok(()))) {
         flush().await;
         note(format!(
             "could not save the minimum hold of {}, because the store did not respond in time. The job may run twice",

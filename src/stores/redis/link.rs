@@ -141,7 +141,7 @@ impl Link {
         request: impl Future<Output = Result<T, LockError>>,
     ) -> Result<T, LockError> {
         // A caller with a short TTL gives up on a silent master before the timeout, so dropping the call counts as an error.
-        let mut doubt = Doubt(Some(&self.discovered));
+        let mut invalidate = InvalidateOnDrop(Some(&self.discovered));
         let answer = timeout(CALL_TIMEOUT, async {
             let discovery = self.discovered.get(|| Arc::clone(self).discover(false)).await;
             // Ignore a failed discovery while a master is connected: that master works without the Sentinels.
@@ -152,7 +152,7 @@ impl Link {
         });
         let late = |_| LockError::Unknown(format!("Redis {} {CALL_TIMEOUT:?}", LockError::TIMEOUT));
         let answer = answer.await.map_err(late)??;
-        doubt.0.take();
+        invalidate.0.take();
         Ok(answer)
     }
 
@@ -233,9 +233,9 @@ impl Link {
 }
 
 /// Invalidates the cached discovery when dropped, unless the reference was taken out first.
-struct Doubt<'a>(Option<&'a Cached<()>>);
+struct InvalidateOnDrop<'a>(Option<&'a Cached<()>>);
 
-impl Drop for Doubt<'_> {
+impl Drop for InvalidateOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(discovered) = self.0 {
             discovered.forget_if(|()| true);
