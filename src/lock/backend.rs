@@ -1,4 +1,5 @@
-//! What the lock services of this crate have in common: [`Backend`], which placement and readiness need beyond [`LockService`], and [`lock_service!`].
+//! The parts that this crate's lock services share: [`lock_service!`], and the trait [`Backend`], which extends [`LockService`] for
+//! placement and readiness.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -11,16 +12,16 @@ use super::{
     types::{InstanceId, StreamName},
 };
 
-/// A note counts for this long after it was written. Then anybody may take its slot.
+/// A replica's note expires this long after it was written. Then any replica may take its slot.
 pub(crate) const NOTE_LIFE: Duration = Duration::from_secs(15);
 
-/// A note can be read for this long, so that a process finds that of one which has crashed in its place.
+/// A note stays readable for this long, so that a restarted process finds the note of its crashed predecessor.
 pub(crate) const NOTE_MEMORY: Duration = Duration::from_secs(600);
 
-/// The most replicas that may spread in any store.
+/// The maximum number of replicas that may spread their streams, in any store.
 pub(crate) const REPLICAS_MAX: u32 = 1000;
 
-/// Where replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
+/// The storage through which replicas tell each other which streams they lead and want. [`LockService::notes`] returns it.
 ///
 /// Only the lock services of this crate can create one.
 #[derive(Clone)]
@@ -37,11 +38,10 @@ pub(crate) fn backend_of(locks: &dyn LockService) -> Option<Arc<dyn Backend>> {
     locks.notes().map(|notes| notes.0)
 }
 
-/// The content of a slot.
 #[derive(Debug, Clone)]
 pub(crate) struct StoredNote {
     pub(crate) slot: u32,
-    /// By the store's clock.
+    /// The time since the note was written, by the store's clock.
     pub(crate) age: Duration,
     pub(crate) text: Arc<str>,
 }
@@ -55,14 +55,14 @@ pub(crate) trait Backend: LockService {
     /// The notes that are no older than `max_age`. This changes nothing in the store.
     async fn read_notes(&self, max_age: Duration) -> Result<Vec<StoredNote>, LockError>;
 
-    /// The rest of each note that counts and has `marker`, from there on. With this, a replica finds out whether it needs the notes at
-    /// all. `None` if reading them asks no server.
+    /// For each unexpired note that contains `marker`, returns the text from the marker on. A replica uses this to find out whether it
+    /// needs to read the whole notes. Returns `None` if reading the whole notes needs no request to a server.
     async fn read_note_ends(&self, marker: &str) -> Result<Option<Vec<String>>, LockError> {
         let _ = marker;
         Ok(None)
     }
 
-    /// The most replicas that may spread. Each reads the notes of all others, so their load grows with the square of their number.
+    /// The maximum number of replicas that may spread. Each reads the notes of all others, so the store's load grows quadratically.
     fn replicas_max(&self) -> u32 {
         REPLICAS_MAX
     }
@@ -75,19 +75,19 @@ pub(crate) trait Backend: LockService {
         watch::channel(()).1
     }
 
-    /// Since when the watch of the standbys cannot reach the store. Without such a watch, the channel is closed.
+    /// The time since which the standbys' watch has been unable to reach the store. If the store has no such watch, the channel is closed.
     fn watch_down_since(&self) -> watch::Receiver<Option<tokio::time::Instant>> {
         watch::channel(None).1
     }
 
-    /// Whether it is worth it for `instance` to ask for the lock. It is if the store fails, so that the caller learns why.
+    /// Whether `instance` should try to acquire the lock. Also true if the store fails, so that the attempt shows the caller the error.
     async fn looks_free(&self, stream: &StreamName, instance: &InstanceId) -> bool {
         let _ = instance;
         !matches!(self.lock_state(stream).await, Ok(Some(_)))
     }
 
-    /// Tells who holds the lock, now and after each change, from what a standby's watch brings. It never completes.
-    /// A store without such a watch returns at once.
+    /// Calls `tell` with the lock's holder, now and after each change that the standbys' watch reports. It never completes, unless the
+    /// store has no such watch: then it returns at once.
     async fn watch_holder(&self, stream: &StreamName, tell: &(dyn for<'a> Fn(Option<&'a str>) + Sync)) {
         let _ = (stream, tell);
     }
@@ -116,7 +116,7 @@ pub(crate) trait Backend: LockService {
     }
 }
 
-/// Completes the [`LockService`] of a [`Backend`] that makes each change in `lock_request`.
+/// Implements the remaining methods of [`LockService`] for a [`Backend`] that makes all its changes in `lock_request`.
 ///
 /// A blanket implementation would do the same, but the public documentation would then no longer show that a store is a `LockService`.
 macro_rules! lock_service {

@@ -24,7 +24,6 @@ use crate::support::runtime::{paused, runtime};
 pub struct Moment(Duration);
 
 impl Moment {
-    /// The clock's origin.
     pub(crate) const ORIGIN: Moment = Moment(Duration::ZERO);
     /// A moment that never comes.
     pub const NEVER: Moment = Moment(Duration::MAX);
@@ -73,7 +72,7 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// The wall clock. It may jump. If it is wrong, the takeover of an expired lock may be delayed.
     fn wall(&self) -> SystemTime;
 
-    /// Where the locks with this clock are acquired and renewed. Default: on a thread of this library, which your work cannot block.
+    /// The runtime that acquires and renews this clock's locks. The default is a thread of this library, which your work cannot block.
     fn runtime(&self) -> Handle {
         runtime().handle().clone()
     }
@@ -162,7 +161,7 @@ impl TokioClock {
     }
 
     fn elapsed(&self) -> Duration {
-        // Other threads would read the machine's time.
+        // Enter the runtime first. Otherwise, a call from another thread would read the machine's time instead of the paused time.
         let _inside = self.runtime.enter();
         self.start.elapsed()
     }

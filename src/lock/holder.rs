@@ -1,6 +1,6 @@
 //! Reads the holder of a lock: the id of an instance, or a pause.
 //!
-//! A pause is an ordinary lock, so that every version and every tool obeys it. Only the name of its holder tells it from a leader.
+//! A pause is an ordinary lock, so that every version and every tool obeys it. Only the holder's name distinguishes it from a leadership.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{
 
 const PREFIX: &str = "paused: ";
 
-/// The holder of a pause: `paused: REASON (USER)`. No id that an elector makes ends with a parenthesis.
+/// Builds the holder of a pause: `paused: REASON (USER)`. It differs from any id that an elector makes, because those never end with `)`.
 pub(crate) fn pause_holder(reason: &str, user: &str) -> Result<InstanceId, InvalidInput> {
     let unusable = || {
         InvalidInput(
@@ -30,12 +30,12 @@ pub(crate) fn pause_reason(holder: &str) -> Option<&str> {
     holder.strip_prefix(PREFIX).filter(|rest| rest.ends_with(')'))
 }
 
-/// Whether this holder is a pause without an end, if its lock lasts for `length`. Such a pause begins with the longest TTL.
+/// Whether `holder` is a pause without an end, given that its lock lasts for `length`. Such a pause begins with the longest TTL.
 pub(crate) fn is_endless_pause(holder: &str, length: Duration) -> bool {
     pause_reason(holder).is_some() && length > Ttl::MAX.as_duration() / 2
 }
 
-/// The operator pauses in the name of this user.
+/// The user name that the operator writes into the holder of its pauses.
 pub(crate) const DECLARED: &str = "spec.paused";
 
 /// Whether this holder is a pause that the operator holds for a `ChangeStreamLeader`.
@@ -44,7 +44,7 @@ pub(crate) fn is_declared_pause(holder: &str) -> bool {
     user.is_some_and(|(_, user)| user == DECLARED)
 }
 
-/// If this holder is a pause, says why `stream` is paused, and how a person ends that.
+/// If `holder` is a pause, returns a message that says why `stream` is paused and how to resume it.
 pub(crate) fn explain_pause(stream: &str, holder: &str) -> Option<String> {
     let advice = if is_declared_pause(holder) {
         "To end the pause, remove spec.paused from its ChangeStreamLeader"

@@ -53,7 +53,6 @@ pub struct InMemoryLockService {
 struct Store {
     clock: Arc<dyn Clock>,
     locks: Mutex<Locks>,
-    /// Sent after every change.
     changes: watch::Sender<()>,
 }
 

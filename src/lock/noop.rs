@@ -54,7 +54,8 @@ impl LockService for NoopLockService {
     }
 }
 
-/// No lock expires, so any time will do. But a test on paused time cannot wait for another thread.
+/// The system clock, which is enough because no lock expires. On paused time it uses the test's runtime, since such a test cannot wait for
+/// another thread.
 #[derive(Debug)]
 struct AnyTime;
 

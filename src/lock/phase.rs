@@ -7,22 +7,22 @@ use super::{
     work::{Outcome, WorkRecord},
 };
 
-/// The activity of the holder of a lock, or the reason why it has none.
+/// The activity of a lock's holder, or the reason why the lock has no holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// An instance leads, as far as anybody can tell. Unless it `renews`, its silence means nothing.
+    /// An instance leads, as far as anybody can tell. If `renews` is false, missing renewals are no sign of trouble.
     Working {
         renews: bool,
     },
-    /// The watchdog has ended the work, which may still run. A minimum hold may follow, and [flag](Self::is_flagged_hold) it.
+    /// The watchdog has ended the work, which may still run. [`is_flagged`](Self::is_flagged_hold) is set if a minimum hold has followed.
     Stalled {
         is_flagged: bool,
     },
-    /// The work has ended, and the lock is left to run out. Without the [flag](Self::is_flagged_hold), only the outcome tells that.
+    /// The work has ended, and the lock is left to expire. [`is_flagged`](Self::is_flagged_hold) is set if the holder says so itself.
     Hold {
         is_flagged: bool,
     },
-    /// The operator holds a pause that `is_declared` in a `ChangeStreamLeader`.
+    /// The stream is paused. `is_declared` is set if the operator holds the pause for `spec.paused` of a `ChangeStreamLeader`.
     Paused {
         is_declared: bool,
     },
@@ -37,7 +37,7 @@ pub(crate) enum Vacancy {
     /// The record names no last holder. Other tools release a lock like that.
     Unused,
     Released,
-    /// Nothing has gone wrong if a minimum hold or a pause runs out.
+    /// A minimum hold has expired. Like the expiry of a pause, this is not a failure.
     HoldOver,
     PauseOver,
     Expired,
@@ -54,14 +54,14 @@ impl Default for Phase {
 }
 
 impl Phase {
-    /// The phase while this holder has the lock. Only some stores tell its exact `ttl`.
+    /// The phase while `holder` has the lock. `ttl` is the holder's exact TTL, which only some stores report.
     pub(crate) fn of(holder: &str, work: Option<&WorkRecord>, ttl: Option<Duration>) -> Self {
         if pause_reason(holder).is_some() {
             let is_declared = is_declared_pause(holder);
             return Self::Paused { is_declared };
         }
         let Some(work) = work else {
-            // Older replicas do not mark a minimum hold. Its TTL is the time that was left, which is hardly ever whole seconds.
+            // Older replicas do not flag a minimum hold, so detect it by its TTL: the remaining time, which is rarely whole seconds.
             let renews = ttl.is_none_or(|ttl| ttl.subsec_nanos() == 0);
             return Self::Working { renews };
         };

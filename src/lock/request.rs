@@ -46,8 +46,8 @@ pub struct LockRequest<'a> {
     pub crash_takeover: bool,
     /// How the work is doing. A store that cannot keep it with the same write ignores it.
     pub(crate) report: Option<WorkReport>,
-    /// An acquisition also succeeds while the holder with this token has the lock. That holder must do no work: it is a pause or a
-    /// minimum hold. A release before the acquisition would let a standby start in between.
+    /// Lets an acquisition replace the holder with this token. That holder must be a pause or a minimum hold, which does no work. Releasing
+    /// the lock first instead would let a standby start in between.
     pub(crate) replaces: Option<FencingToken>,
     /// Whether the caller waits for the lock without a limit, as a service does. A busy store may hold back only such an acquisition.
     pub(crate) may_wait: bool,
@@ -97,7 +97,7 @@ pub(crate) fn send<'a>(
     ))
 }
 
-/// The answer to an acquisition or a renewal, which must have a grant.
+/// Extracts the grant from the answer to an acquisition or a renewal. A success without a grant becomes an error.
 pub(crate) fn granted(answer: Result<Option<Grant>, LockError>) -> Result<Grant, LockError> {
     answer?.ok_or_else(|| {
         LockError::ActionRequired(

@@ -99,9 +99,9 @@ pub trait LockService: Send + Sync {
     /// Acquires, renews or releases a lock, and tells the store more than the methods above can. Returns the grant, or `None` after a
     /// release.
     ///
-    /// [`LeaderElector::lead`](crate::LeaderElector::lead) uses only this method for that. By default, it calls the method for the
-    /// request's operation, so you need it only to use the hints. If your service wraps another one, pass the call on, and do here
-    /// whatever you add to the methods above.
+    /// [`LeaderElector::lead`](crate::LeaderElector::lead) changes locks only through this method. By default, it calls the method for the
+    /// request's operation, so implement it only if you use the hints. If your service wraps another one, forward this call, and repeat
+    /// here any behaviour that you add to the methods above.
     ///
     /// # Errors
     /// As for the method of the operation.
@@ -125,7 +125,7 @@ pub trait LockService: Send + Sync {
 
     /// Whether a call of this process may have acquired the lock for `instance`, or may still do so. This sends no request.
     ///
-    /// A standby that gives up after a call without an answer calls [`release`](Self::release) only if this is true, which is the default.
+    /// If a standby gives up after an unanswered call, it calls [`release`](Self::release) only if this returns true. The default is true.
     async fn may_hold(&self, stream: &StreamName, instance: &InstanceId) -> bool {
         let _ = (stream, instance);
         true
@@ -163,10 +163,10 @@ pub trait LockService: Send + Sync {
         &SystemClock
     }
 
-    /// Where replicas leave notes for each other. [Spreading, transfers and
-    /// pauses](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) need that. If your service wraps another one, pass the
-    /// call on, **unless it changes the names of streams**: this library also reads locks through the result, by the names that it knows. The
-    /// default is `None`, and leader election works without notes.
+    /// The storage in which replicas leave notes for each other. [Spreading, transfers and
+    /// pauses](https://github.com/leasewarden/leasewarden/blob/main/docs/spread.md) need it. If your service wraps another one, forward
+    /// this call, **unless your service renames streams**: this library also reads locks through the result, and would use the original
+    /// names. The default is `None`, and leader election works without notes.
     fn notes(&self) -> Option<Notes> {
         None
     }

@@ -189,7 +189,7 @@ impl Ttl {
         Duration::from_micros(self.0 * 1000 / 21 * 19)
     }
 
-    /// The time that the last try of a renewal has for its reply, before the work must stop.
+    /// The time reserved for the reply to the last renewal attempt, before the work must stop.
     pub(crate) fn last_reply_margin(self) -> Duration {
         self.as_duration() / 30
     }

@@ -1,7 +1,7 @@
 //! The reports of a leader about its work, and the record that a store keeps of them. All of it is pure.
 //!
-//! A [`WorkReport`] rides on the requests that a leader sends anyway. A store folds it into the [`WorkRecord`] that it keeps with the
-//! lock. The record outlives a leadership, because observers miss short ones. It never takes a lock from work that runs.
+//! A leader attaches a [`WorkReport`] to the requests that it sends anyway. The store merges it into the [`WorkRecord`] that it keeps with
+//! the lock. The record outlives a leadership, because observers miss short ones. It never causes running work to lose its lock.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,7 +10,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::holder::{pause_reason, replica_name};
 use crate::support::text::{printable, shorten};
 
-/// The most bytes of a [`Message`].
 const MESSAGE_MAX: usize = 256;
 
 /// Text about the work that everybody who may read the lock can see. It is short, and safe to print.
@@ -20,7 +19,7 @@ pub(crate) struct Message(Arc<str>);
 
 impl Message {
     pub(crate) fn new(text: &str) -> Self {
-        // Cut first, because escaping a megabyte would take six.
+        // Truncate before escaping, because escaping can make a huge text six times as long.
         let text = printable(&shorten(text.trim(), MESSAGE_MAX));
         let text = if text.is_empty() { "no message" } else { &text };
         Self(shorten(text, MESSAGE_MAX).into())
@@ -60,13 +59,13 @@ pub(crate) enum Outcome {
     Failed,
     /// The watchdog saw no progress. The work may still run, so the lock may be left to expire.
     Stalled,
-    /// A newer version wrote it.
+    /// An outcome that a newer version wrote, and this version does not know.
     #[serde(other)]
     Unknown,
 }
 
 impl Outcome {
-    /// Its name in a status and in tables. Operators read that back, so it never changes.
+    /// The name shown in a status and in tables. It must never change, because the operator parses it when it reads a status back.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Finished => "Finished",
@@ -113,11 +112,11 @@ impl WorkProblem {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Skips {
-    /// In this leadership. Each request has the whole count, so one that is lost or repeated does no harm.
+    /// The skips of this leadership. Each request carries the whole count, so a lost or repeated request does no harm.
     pub(crate) count: u64,
-    /// In the leaderships before it. Only a record knows that.
+    /// The skips of earlier leaderships. Only a [`WorkRecord`] sets this, and a report does not.
     pub(crate) earlier: u64,
-    /// The time of the last one, in seconds since 1970, by the clock of its leader.
+    /// The time of the last skip, in seconds since 1970, by the clock of the leader that skipped.
     pub(crate) last_at: i64,
 }
 
@@ -127,14 +126,14 @@ impl Skips {
     }
 }
 
-/// A leader's account of its own work. With a report, it announces that it will tell how the work ends.
+/// A leader's report on its own work. By sending any report, the leader promises that it will also report how the work ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WorkReport {
     /// Set once the work has ended. A release has none if the program did not say why it gave up the lock.
     pub(crate) outcome: Option<Outcome>,
     /// Why the work has failed, or else what is wrong while it runs.
     pub(crate) problem: Option<Message>,
-    /// Whether the work has gone well for long enough to end the failures before it.
+    /// Whether the work has gone well for long enough to reset the failure count.
     pub(crate) has_recovered: bool,
     pub(crate) watchdog: Option<Duration>,
     /// How far the work is behind its input.
@@ -151,17 +150,17 @@ pub(crate) struct WorkReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct WorkRecord {
-    /// How the work of this leadership ended. With a lock that is still held, that is a minimum hold, or a stall. A pause has
-    /// `Finished` if the work before it had, and otherwise `Stopped`.
+    /// How the work of this leadership ended. If this is set while the lock is held, the lock is in a minimum hold, or the work has
+    /// stalled. A pause has `Finished` if the work before it finished, and otherwise `Stopped`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<Outcome>,
     /// How many leaderships in a row have failed, this one included.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) failures: u32,
-    /// Why the last of them did.
+    /// Why the last failed leadership failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<Message>,
-    /// How many leaderships have finished their work. It tells a job from a leader that flaps.
+    /// How many leaderships have finished their work. This distinguishes a recurring job from a leader that flaps.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) finished: u32,
     /// The problem of work that still runs.
@@ -185,10 +184,10 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl WorkRecord {
-    /// The record that `holder` begins with. `last` is that of the leadership before, and `expired` is its holder if that never released
-    /// the lock.
+    /// Creates the first record of `holder`. `last` is the record of the previous leadership, and `expired` is the previous holder if it
+    /// never released the lock.
     ///
-    /// A holder without a report gets none, because it could never end a failure. But a pause keeps it for the next leader.
+    /// A holder without a report gets no record, because it could never reset the failure count. A pause carries the counts over.
     pub(crate) fn begin(
         last: Option<&Self>,
         expired: Option<&str>,
@@ -196,7 +195,7 @@ impl WorkRecord {
         report: Option<&WorkReport>,
     ) -> Option<Self> {
         let mut last = last.cloned();
-        // An instance acquires again if the reply to its first try was lost.
+        // An expired lock is a failure, unless `holder` itself held it: an instance acquires again if the reply to its first try was lost.
         if let Some((last, expired)) = last.as_mut().zip(expired.filter(|expired| *expired != holder)) {
             last.fail(&format!(
                 "{} did not renew the lock in time",
@@ -235,7 +234,7 @@ impl WorkRecord {
         Some(record)
     }
 
-    /// Somebody else ends a leadership whose holder is gone. That is a failure, unless the holder has left an outcome.
+    /// Records a failure on behalf of a holder that is gone. Does nothing if the holder has already reported an outcome.
     pub(crate) fn fail(&mut self, why: &str) {
         self.update(&WorkReport {
             outcome: Some(Outcome::Failed),
@@ -283,7 +282,7 @@ impl WorkRecord {
         self.never_renews = report.never_renews;
     }
 
-    /// Reads a record inside other JSON. One that is unreadable counts as none, so that it never costs the lock around it.
+    /// Deserializes a record inside other JSON. An unreadable record becomes `None`, so that the lock that contains it can still be read.
     pub(crate) fn or_none<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Box<Self>>, D::Error> {
         let value = serde_json::Value::deserialize(json)?;
         Ok(value

@@ -1,4 +1,4 @@
-//! Sends the requests of those who observe Leases, each with a time limit, and learns the API server's time from the replies.
+//! Sends the requests of Lease observers, each with a timeout, and learns the API server's time from the replies.
 
 use std::{
     sync::{Arc, Mutex},
@@ -23,7 +23,7 @@ use crate::{
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// How long to wait for the beginning of a reply.
 const REPLY_LIMIT: Duration = Duration::from_secs(10);
-/// How long a reply may pause. A watch ends earlier.
+/// The timeout between two reads of a reply. An idle watch ends before this has passed.
 const READ_LIMIT: Duration = Duration::from_secs(75);
 
 pub(crate) struct Connection {
@@ -42,7 +42,7 @@ impl Connection {
         }))
     }
 
-    /// A client that calls `send` for each request, after the pause that the API server has asked for.
+    /// A client that calls `send` for each request. It first waits for any `Retry-After` that the API server has sent.
     pub(crate) fn client<F>(
         self: &Arc<Self>,
         send: impl Fn(Arc<Self>, Request<Body>) -> F + Send + 'static,
@@ -67,8 +67,8 @@ impl Connection {
         Ok(reply)
     }
 
-    /// A `Date` has whole seconds, so an estimate stays as long as it agrees with them. If each reply replaced it, the time of a busy
-    /// operator would move in steps, and all that is due within a second would be due at once.
+    /// Keeps the estimate of the server's time while it agrees with the `Date` header, which has only whole seconds. If each reply replaced
+    /// the estimate, a busy operator's time would move in steps, and all work that is due within a second would start at once.
     fn learn_time(&self, date: Timestamp, round_trip: Duration) {
         let mut known = lock(&self.server_time);
         let estimate = known.and_then(|(time, at)| time.checked_add(at.elapsed()).ok());
@@ -90,7 +90,7 @@ impl Connection {
 
 /// Reads an object. `None` if the API server says that it does not exist.
 ///
-/// From kube 5.2, `get_opt` also returns `None` for the 404 page of a proxy. A stream would then seem to have no leader.
+/// This avoids `get_opt`, which from kube 5.2 also returns `None` for a proxy's 404 page. A stream would then seem to have no leader.
 pub(crate) async fn get_if_exists<K>(api: &Api<K>, name: &str) -> kube::Result<Option<K>>
 where
     K: Clone + DeserializeOwned + std::fmt::Debug,

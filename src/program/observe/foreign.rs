@@ -1,17 +1,17 @@
-//! Tells the elections of other tools from our Leases, and from heartbeats. We only read such Leases.
+//! Distinguishes the elections of other tools from our Leases, and from heartbeats. We never write to the Leases of other tools.
 
 use crate::lease::protocol::wire;
 
 /// With [`ELECTION_LABELS`], this selects the Leases for `--all-leases`. It leaves out the heartbeats of nodes, which may be hundreds a second.
 pub(crate) const ELECTION_FIELDS: &str = "metadata.namespace!=kube-node-lease";
-/// Leaves out the identities of API servers. Kubernetes 1.26 gave them the second label.
+/// Leaves out the identity Leases of API servers. The second label is the one that they have in Kubernetes 1.26.
 pub(crate) const ELECTION_LABELS: &str = "!apiserver.kubernetes.io/identity,k8s.io/component!=kube-apiserver";
 
 /// The use that another tool makes of a Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Foreign {
     Election,
-    /// It is only ever renewed. Many agents show in this way that they are alive.
+    /// The Lease is only renewed, and never acquired. Many agents show in this way that they are alive.
     Heartbeat,
 }
 

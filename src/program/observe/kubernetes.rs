@@ -1,5 +1,5 @@
-//! Reads the streams of a cluster from their Leases, so it works without the operator. If there is one, its `ChangeStreamLeader` objects
-//! add the past leaders.
+//! Reads the streams of a cluster from their Leases, so it works without the operator. If the operator is installed, its
+//! `ChangeStreamLeader` objects add the past leaders.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -36,7 +36,6 @@ use crate::{
     lock::Phase,
 };
 
-/// How many objects a page has.
 const PAGE: u32 = 250;
 /// How many Pods to read at the same time.
 const PODS: usize = 16;
@@ -44,7 +43,6 @@ const PODS: usize = 16;
 /// The node of each Pod, by the Pod's namespace and name.
 pub(crate) type Nodes<'a> = HashMap<(&'a str, &'a str), Option<String>>;
 
-/// The streams of a cluster.
 pub(crate) struct LeaseReader {
     pub(crate) client: Client,
     pub(crate) namespace: String,
@@ -67,15 +65,15 @@ impl LeaseReader {
         })
     }
 
-    /// Changes to exact names if the replicas of `stream` use them. So people need not repeat that option, nor must our advice.
+    /// Switches to exact names if the replicas of `stream` use them, so that neither users nor our suggested commands need `--exact-name`.
     ///
-    /// If the stream has both Leases, the one that is held counts, or else the one that was written last.
+    /// If the stream has a Lease under both the exact and the derived name, the held one wins, or else the one that was written last.
     pub(crate) async fn following(mut self, stream: Option<&StreamName>) -> Result<Self, LockError> {
         let stream = stream.filter(|stream| self.naming.has_exact_twin(stream.as_str()));
         let Some(stream) = stream else { return Ok(self) };
         let leases = self.api::<ObservedLease>(false);
         let read = async |name: &str| match get_if_exists(&leases, name).await {
-            // A Role may list only one of them.
+            // Treat a forbidden Lease as missing, because a Role may allow only one of the two names.
             Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
             found => found.map_err(explain),
         };
@@ -96,7 +94,7 @@ impl LeaseReader {
     /// commands that do not write.
     pub(crate) async fn or_foreign(mut self, stream: Option<&StreamName>) -> Self {
         if let Some(stream) = stream.filter(|stream| self.naming.has_exact_twin(stream.as_str())) {
-            // The command itself reports a read that fails.
+            // Ignore a failed read here, because the command reports its own read errors.
             let exact = self.api::<ObservedLease>(false).get(stream.as_str()).await;
             if exact.is_ok_and(|exact| exact.foreign == Some(Foreign::Election))
                 && self.get(stream).await.is_ok_and(|own| !own.exists())
@@ -116,7 +114,6 @@ impl LeaseReader {
         self.naming.lease(stream.as_str())
     }
 
-    /// The objects of this namespace, or of all.
     pub(crate) fn api<K>(&self, everywhere: bool) -> Api<K>
     where
         K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
@@ -189,7 +186,7 @@ impl LeaseReader {
         }
         let (mut rows, mut now) = (Vec::new(), None);
         let add = |lease: ObservedLease| {
-            // All pages show the moment of the first one. By a later time, locks would only seem to have expired.
+            // Judge all pages at the time of the first, because they are one snapshot. At a later time, locks would wrongly seem expired.
             let now = *now.get_or_insert_with(|| self.now());
             if selection.shows(&lease) {
                 rows.extend(self.stream(Arc::new(lease), now));
@@ -206,7 +203,7 @@ impl LeaseReader {
         Ok(rows)
     }
 
-    /// Why the API server cannot parse the labels of this selection. Other failures are left to the list.
+    /// Returns the API server's message if it cannot parse the label selector. Other errors are ignored, because the list reports them.
     pub(crate) async fn selector_problem(&self, selection: &Selection) -> Option<String> {
         let params = ListParams::default().labels(selection.labels.as_ref()?).limit(1);
         match self
@@ -232,7 +229,7 @@ impl LeaseReader {
         }
     }
 
-    /// `None` if the Lease is not for users, or is named in another way than the chosen one.
+    /// The stream of this Lease. `None` if the Lease is hidden, or if it is ours and its name does not follow the chosen naming.
     pub(crate) fn stream(&self, lease: Arc<ObservedLease>, now: Timestamp) -> Option<ObservedStream> {
         let name = lease.name_any();
         let (stream, namespace) = (lease.stream().to_owned(), lease.namespace()?);
@@ -240,7 +237,7 @@ impl LeaseReader {
             .then(|| ObservedStream::of_lease(&stream, &namespace, &name, Some(lease), now))
     }
 
-    /// Whether this Lease of a stream is named as the options say. Without options, all are.
+    /// Whether the Lease's name follows the naming options. Without such options, every name does.
     fn is_chosen(&self, stream: &str, lease_name: &str) -> bool {
         self.naming == Naming::Derived || self.naming.lease(stream) == lease_name
     }
@@ -301,9 +298,9 @@ impl LeaseReader {
         Some(Standbys::of_leases(&notes, self.now()))
     }
 
-    /// The Pods of the leaders. One is missing if that leader runs elsewhere, or if this user has no permission to read Pods.
+    /// The nodes of the leaders' Pods. A leader is left out if it does not run in such a Pod, or if this user may not read Pods.
     pub(crate) async fn nodes<'a>(&self, rows: &'a [ObservedStream]) -> Nodes<'a> {
-        // A holder can be any text, which must not become a part of the request's path.
+        // Request only plausible Pod names. A holder can be any text, which must not become part of the request's path.
         let is_name = |name: &str| {
             name.chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))

@@ -48,13 +48,12 @@ pub(crate) struct ObservedLease {
     pub(crate) duration: Option<Duration>,
     /// The stored token, or the annotation's text if that is not a usable token.
     pub(crate) token: Result<Option<FencingToken>, String>,
-    /// Until when standbys wait, if a holder makes them wait for more than [`LONGEST_TTL`], and that is no pause or minimum hold.
+    /// The time until which standbys must wait, if the TTL is above [`LONGEST_TTL`]. `None` for a pause or a minimum hold.
     pub(crate) blocked_until: Option<Timestamp>,
-    /// When a standby that first saw this version together with us could take the lock. No wall clock has a part in it.
+    /// When a standby could take the lock, if it first saw this version at the same time as we did. This depends on no wall clock.
     pub(crate) certainly_free_at: Option<Instant>,
     /// Whether the Lease has the labels by which the operator watches Leases.
     pub(crate) is_labelled: bool,
-    /// `Some` if the Lease belongs to another tool.
     pub(crate) foreign: Option<Foreign>,
     pub(crate) is_hidden: bool,
     pub(crate) is_kept: bool,
@@ -119,7 +118,7 @@ fn observation(lease: &wire::Lease, takeover: Option<Timestamp>) -> Observation 
     let released = lease.term().filter(|term| term.released);
     let acting = lease.holder_who_may_act();
     let holder = acting.or(released.map(|term| term.holder.as_str()));
-    // The leader's own clock may be ahead. Then the API server's time of the write is right.
+    // Take the earlier of `acquireTime` and the API server's time of the write, because the leader's clock may be ahead.
     let acquired = lease
         .acquire_time()
         .into_iter()
@@ -145,7 +144,7 @@ fn observation(lease: &wire::Lease, takeover: Option<Timestamp>) -> Observation 
             .expires_at()
             .and_then(timestamp)
             .or(takeover.filter(|_| acting.is_some())),
-        // Some tools renew only just before the expiry. They would be overdue each time.
+        // Ignore the TTL of other tools. Some renew only just before the expiry, and would seem overdue before each renewal.
         ttl: lease.shown_ttl().filter(|_| Foreign::of(lease).is_none()),
         written: lease.metadata.written.and_then(timestamp),
         crash_reason: crash_reason.map(|reason| shorten(&printable(reason), HOLDER_MAX)),
@@ -192,7 +191,7 @@ impl ObservedLease {
         let transitions = self.transitions.filter(|_| self.lock.term.is_none());
         let times = (transitions, self.duration, self.lock.ttl);
         let names = (&self.metadata.uid, &self.named_stream, &self.container);
-        // The lag and the skips may differ with each renewal.
+        // Ignore the values of the lag and the skips, because they may change with each renewal.
         let work = self.lock.work.as_deref().map(|work| WorkRecord {
             lag_s: work.lag_s.map(|_| 0),
             skips: work.skips.map(|_| Skips::default()),
@@ -224,12 +223,11 @@ pub(crate) mod tests {
         )
     }
 
-    /// The same after another tool removed the holder `a`.
+    /// Like [`lease`], after another tool removed the holder `a`.
     pub(crate) fn wiped(transitions: i64, written: i64) -> ObservedLease {
         with(&annotations("a", transitions, false), "", transitions, written)
     }
 
-    /// The same with this record of its work.
     pub(crate) fn reporting(mut lease: ObservedLease, work: Value) -> ObservedLease {
         lease.lock.work = serde_json::from_value(work).unwrap();
         lease
@@ -243,7 +241,7 @@ pub(crate) mod tests {
         })
     }
 
-    /// The same, as another tool writes it.
+    /// Like [`lease`], as another tool writes it.
     pub(crate) fn foreign(holder: &str, transitions: i64, written: i64) -> ObservedLease {
         with(&json!({}), holder, transitions, written)
     }
@@ -290,7 +288,7 @@ pub(crate) mod tests {
             (302_399_975, 302_400, hold("finished"), false),
             (302_400_000, 302_400, hold("failed"), false),
             (302_399_975, 302_400, hold("stalled"), false),
-            // As 0.1.0 and 0.1.1 write a hold.
+            // Versions 0.1.0 and 0.1.1 write a minimum hold like this.
             (302_399_975, 302_400, Value::Null, false),
             (302_400_000, 302_400, Value::Null, true),
             (302_400_000, 302_400, json!({}), true),

@@ -1,4 +1,4 @@
-//! The one watch of Leases. It keeps the latest version of each, together with how the leadership before it ended.
+//! The watch of Leases that all observers use. It caches the latest version of each Lease, and how the previous leadership ended.
 
 use std::{collections::HashMap, future::ready, sync::Mutex};
 
@@ -31,10 +31,9 @@ pub(crate) struct LeaseCache {
     notes: Mutex<HashMap<Option<String>, Notes>>,
 }
 
-/// The notes of one namespace.
 #[derive(Default)]
 struct Notes {
-    /// Those that did not fit have no text.
+    /// A note that did not fit into [`NOTES_MAX`] is kept without its text.
     by_name: HashMap<String, ObservedLease>,
     bytes: usize,
 }
@@ -75,9 +74,8 @@ impl Notes {
     }
 }
 
-/// A change in the cache.
 pub(crate) enum LeaseEvent {
-    /// It has a new list, in which anything may have changed.
+    /// The Leases were listed again, so any of them may have changed.
     Listed,
     Renewed(ObjectRef<ObservedLease>),
     /// A lock was created or deleted, or has changed in another way than by a renewal.
@@ -97,7 +95,7 @@ impl LeaseCache {
         )
     }
 
-    /// This leaves out each namespace whose notes do not fit, because a part of them would show too few standbys.
+    /// Returns the notes. Omits each namespace whose notes did not all fit, because an incomplete set would show too few standbys.
     pub(crate) fn notes(&self) -> Vec<ObservedLease> {
         let notes = lock(&self.notes);
         let complete = notes.values().filter(|notes| notes.is_complete());

@@ -1,4 +1,4 @@
-//! Reports the streams whose leadership changes in the [`LeaseCache`], or by the time that passes.
+//! Reports the streams whose leadership changes, either through an update of the [`LeaseCache`] or because time passes.
 
 use std::{collections::HashSet, pin::pin, time::Duration};
 
@@ -15,7 +15,6 @@ use super::{
 };
 use crate::LockError;
 
-/// How often to look for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn watch<E>(
@@ -46,17 +45,17 @@ pub(super) async fn watch<E>(
                 Ok(LeaseEvent::Listed) => is_listed = true,
                 Ok(_) => continue,
                 Err(error) => {
-                    // Until the new list is there, locks would only seem to expire.
+                    // Report no changes until the next list. The cache is stale, so locks would wrongly seem to expire.
                     is_listed = false;
                     report(Err(error)).await?;
                     continue;
                 }
             },
-            // Not only after an event, because there is none when a lock expires.
+            // Also check on a timer, because no event is sent when a lock expires.
             _ = ticks.tick(), if is_listed => {}
         }
         report(Ok(changes(leases, &cache, &mut known, selection))).await?;
-        // With many streams, that takes a while. The events need their turn.
+        // Restart the timer. With many streams, finding the changes takes a while, and back-to-back ticks would starve the events.
         ticks.reset();
     }
 }
@@ -90,7 +89,7 @@ fn changes(
     changed
 }
 
-/// Everything whose change is reported.
+/// The values to compare. A stream is reported when any of them changes.
 fn news(stream: &ObservedStream, renewals: bool) -> impl PartialEq + use<> {
     let conditions = stream.details.as_ref().map(|details| {
         (

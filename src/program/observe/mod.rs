@@ -1,5 +1,5 @@
-//! The one model of a stream. Each store yields observations, and a timeline turns them into leaderships and their ends. The status of a
-//! `ChangeStreamLeader`, the tables, the JSON and the dashboard only render that.
+//! The model of a stream that all observers share. Each store yields observations, and a timeline turns them into leaderships and their
+//! ends. The status of a `ChangeStreamLeader`, the tables, the JSON and the dashboard only render this model.
 //!
 //! | file | what it does |
 //! |---|---|

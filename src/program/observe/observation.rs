@@ -1,4 +1,4 @@
-//! What one read of a store says about a lock, in the same form for all stores. [`timeline`](super::timeline) draws the conclusions.
+//! The result of one read of a lock, in the same form for all stores. [`timeline`](super::timeline) derives the leaderships from it.
 
 use std::{
     fmt,
@@ -27,7 +27,7 @@ pub(crate) struct Observation {
     pub(crate) holding: Holding,
     /// When the lock expires unless it is renewed.
     pub(crate) expiry: Option<Timestamp>,
-    /// Whether the store has judged that the lock is not held. The API server does not judge that.
+    /// Whether the store itself reports the lock as expired or released. Always false for a Lease: the API server does not judge expiry.
     pub(crate) is_over: bool,
     /// The holder's exact TTL. Without it, the holder is never overdue.
     pub(crate) ttl: Option<Duration>,
@@ -55,13 +55,13 @@ pub(crate) enum Holding {
 /// A leadership, or a pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Term {
-    /// As others wrote it, so escape it for your output.
+    /// The holder's id, as another process wrote it. Escape it before you print it.
     pub(crate) holder: String,
     /// How often the lock had been acquired. Only Leases count that.
     pub(crate) transitions: Option<i32>,
     pub(crate) token: Option<i64>,
     pub(crate) from: Option<Timestamp>,
-    /// `None` while it lasts.
+    /// `None` while the leadership lasts.
     pub(crate) end: Option<End>,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct End {
 }
 
 impl Observation {
-    /// A lock of Redis, MongoDB or a file. One that is not held counts as none, unless a report tells how it has ended.
+    /// Converts a lock of Redis, MongoDB or a file. A lock that is not held counts as missing, unless a work record tells how it ended.
     pub(super) fn of_record(lock: Option<StoredLock>) -> Self {
         let Some(lock) = lock.filter(|lock| !lock.state.expired || lock.work.is_some()) else {
             return Self::default();
@@ -100,7 +100,7 @@ impl Observation {
             },
             written: expiry.filter(|_| lock.is_released),
             is_over: record.expired,
-            // These stores forget a finished run with its release, so a count would be wrong.
+            // Drop the count of finished runs. It would be wrong, because these stores forget a finished run when its lock is released.
             work: lock.work.map(|work| Box::new(WorkRecord { finished: 0, ..work })),
             ..Self::held(term, expiry)
         }
@@ -123,7 +123,7 @@ impl Observation {
         }
     }
 
-    /// Whether the last holder has left the lock to run out on purpose. Older replicas do not say so, and then the TTL suggests it.
+    /// Whether the last holder left the lock to expire on purpose. Older replicas do not flag that, so for them it is guessed from the TTL.
     pub(crate) fn may_be_minimum_hold(&self) -> bool {
         match self.last_phase() {
             Phase::Working { renews } => !renews && self.work.is_none(),
@@ -143,13 +143,12 @@ impl Observation {
         }
     }
 
-    /// How the holder's work has ended. A pause does no work: its record only passes that of the last leader on.
+    /// How the holder's work ended. `None` for a pause, which does no work: its record only carries over the last leader's outcome.
     pub(crate) fn outcome(&self) -> Option<Outcome> {
         let is_pause = matches!(self.last_phase(), Phase::Paused { .. });
         self.work.as_ref()?.outcome.filter(|_| !is_pause)
     }
 
-    /// Whether the lock was not renewed in time.
     pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
         self.expiry.is_some_and(|expiry| expiry <= now)
     }
@@ -166,7 +165,6 @@ impl Term {
         self.pause().is_none().then(|| replica_name(&self.holder))
     }
 
-    /// When it ended, if that is known.
     pub(crate) fn to(&self) -> Option<Timestamp> {
         self.end.as_ref()?.at
     }
@@ -183,10 +181,10 @@ impl Term {
             (Some(own), Some(others), ..) => own == others && self.token == other.token,
             // Other stores than Kubernetes count no transitions, and older operators wrote none into the history.
             (.., Some(own), Some(others)) => own == others,
-            // Other tools have no token. MongoDB gets it with a later write than the holder.
+            // Without tokens, compare the start times. Other tools write no token, and MongoDB stores it in a later write than the holder.
             _ => self.from == other.from,
         };
-        // One may come from a Lease, and the other from a status.
+        // Also compare the escaped ids, because one term may come from a Lease (unescaped), and the other from a status (escaped).
         let same_holder =
             || self.holder == other.holder || escaped_holder(&self.holder) == escaped_holder(&other.holder);
         same_acquisition && same_holder()
@@ -219,7 +217,7 @@ pub(crate) fn escaped_holder(holder: &str) -> String {
     shorten(&printable(holder), HOLDER_MAX)
 }
 
-/// The API server stores times in statuses without fractions of a second.
+/// Rounds down to whole seconds, because the API server stores the times in a status without fractions.
 pub(super) fn whole_seconds(at: Timestamp) -> Timestamp {
     let seconds = at.as_second() - i64::from(at.subsec_nanosecond() < 0);
     Timestamp::from_second(seconds).unwrap_or(at)

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::{LockError, StreamName, program::admin::Admin};
 
-/// The streams of a store.
 pub(crate) enum Reader {
     Leases(LeaseReader),
     /// Redis, MongoDB or a file.
@@ -28,7 +27,7 @@ impl Reader {
         }
     }
 
-    /// The store's time, because the clock of this machine may be wrong. That clock counts only if the store does not answer.
+    /// Returns the store's time, because the local clock may be wrong. Falls back to the local clock if the store does not answer.
     pub(crate) async fn now(&self) -> Timestamp {
         match self {
             Self::Leases(leases) => leases.now(),
@@ -75,7 +74,6 @@ impl Reader {
         standbys.unwrap_or_default()
     }
 
-    /// Adds the standbys to these rows.
     pub(crate) async fn standbys(&self, rows: &mut [ObservedStream]) {
         if rows.is_empty() {
             return;
@@ -89,7 +87,6 @@ impl Reader {
         }
     }
 
-    /// Says why nobody leads this stream.
     pub(crate) async fn why_no_leader(&self, row: &ObservedStream) -> String {
         self.why_missing(row).await.unwrap_or_else(|| row.summary())
     }
@@ -102,7 +99,7 @@ impl Reader {
         }
     }
 
-    /// Says so if no program has created the lock file yet.
+    /// Returns a message for the user if no program has created the lock file yet.
     pub(crate) fn unused(&self) -> Option<String> {
         match self {
             Self::Leases(_) => None,
@@ -110,7 +107,7 @@ impl Reader {
         }
     }
 
-    /// If the stream is missing because its namespace or its lock file is, this says so.
+    /// Returns a message for the user if the stream is missing because its namespace or its lock file is missing.
     pub(crate) async fn why_missing(&self, row: &ObservedStream) -> Option<String> {
         match self {
             _ if row.exists() => None,

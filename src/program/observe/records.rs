@@ -13,10 +13,9 @@ use super::{
 use crate::{LockError, StreamName, program::admin::Admin, stores::StoredLock, support::backoff::backoff};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest pause after failures.
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
-/// The store's time. The clock of this machine counts only if the store does not answer.
+/// Returns the store's time. Falls back to this machine's clock if the store does not answer.
 pub(super) async fn now(store: &dyn Admin) -> Timestamp {
     store
         .now()
@@ -44,7 +43,7 @@ async fn read(store: &dyn Admin, stream: &StreamName) -> Result<Observation, Loc
     Ok(Observation::of_record(store.stored(stream).await?.filter(counts)))
 }
 
-/// A released lock counts only for its failures, so that all stores look alike.
+/// Whether to show this lock. A released lock is shown only if it records failures, so that all stores look alike.
 fn counts(lock: &StoredLock) -> bool {
     !lock.is_released || lock.has_failures()
 }
@@ -99,7 +98,7 @@ async fn changes(
             stream.token(),
             // These stores do not tell a TTL, so no state depends on the time.
             stream.state_without_skips(Timestamp::MIN),
-            // The store's time would cost a request.
+            // Use this machine's clock, because reading the store's time would cost a request.
             stream.recent_skips(Timestamp::now()).is_some(),
             stream.expires_at.filter(|_| renewals),
         )

@@ -27,7 +27,7 @@ use crate::{
 
 /// The label of objects that the operator created.
 pub(crate) const DISCOVERED: (&str, &str) = ("leasewarden.dev/discovered", "true");
-/// Their second label.
+/// The second label of objects that the operator created.
 pub(crate) const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "leasewarden");
 
 /// Below this TTL, a status has no `expirationTime`. It would have to be written every second or two.
@@ -42,8 +42,8 @@ pub(crate) fn has_label(object: &ChangeStreamLeader, (key, value): (&str, &str))
     object.labels().get(key).is_some_and(|found| found == value)
 }
 
-/// Whether somebody has changed the spec of an object or has applied one, even the same. The operator does neither. Labels, annotations and
-/// finalizers alone do not count, because some controllers add them to all objects.
+/// Whether somebody has changed the object's spec, or has applied a spec, even an identical one. The operator does neither. Labels,
+/// annotations and finalizers alone do not count, because some controllers add them to all objects.
 fn is_adopted(object: &ChangeStreamLeader) -> bool {
     let metadata = &object.metadata;
     // A deletion that waits for a finalizer counts as a generation too.
@@ -56,17 +56,16 @@ fn is_adopted(object: &ChangeStreamLeader) -> bool {
     let is_applied_by_client = object
         .annotations()
         .contains_key("kubectl.kubernetes.io/last-applied-configuration");
-    // Helm 3 applies in neither way.
+    // Helm 3 uses neither server-side nor client-side apply, so detect it by the `managed-by` label.
     let has_other_manager = object
         .labels()
         .get(MANAGED_BY.0)
         .is_some_and(|manager| manager != MANAGED_BY.1);
-    // A copy of a discovered object has its labels, also in a rebuilt cluster.
+    // `spec.paused` counts too, because a copy of a discovered object, as in a rebuilt cluster, keeps the operator's labels.
     let is_paused = object.spec.paused.is_some();
     is_changed || is_paused || is_applied_by_server || is_applied_by_client || has_other_manager
 }
 
-/// The name of the Lease that an object is about.
 pub(crate) fn lease_name_of(spec: &ChangeStreamLeaderSpec) -> String {
     spec.lease_name
         .clone()
@@ -79,14 +78,14 @@ pub(crate) fn of_stream(name: &str) -> ListParams {
     ListParams::default().fields(&format!("spec.streamName={name}"))
 }
 
-/// The stream as the status of its object shows it. Let it [observe](ObservedStream::observe_lease) the Lease next.
+/// Reads a stream back from the status of its object. Call [`observe_lease`](ObservedStream::observe_lease) next, to bring it up to date.
 pub(crate) fn recorded(object: &ChangeStreamLeader) -> ObservedStream {
     let none = ChangeStreamLeaderStatus::default();
     let status = object.status.as_ref().unwrap_or(&none);
     recorded_in(object.namespace(), &object.spec, status, !is_discovered(object))
 }
 
-/// The same from the parts of an object.
+/// Like [`recorded`], but takes the parts of an object.
 pub(crate) fn recorded_in(
     namespace: Option<String>,
     spec: &ChangeStreamLeaderSpec,
@@ -110,7 +109,7 @@ pub(crate) fn recorded_in(
             past: status.history.iter().map(term).collect(),
             record: status.lease_uid.clone(),
         },
-        // Only the counts, because they may prove how a leadership ended that the operator has missed.
+        // Restore only the counts. They may prove the outcome of a leadership whose end the operator missed.
         work: status.work.as_ref().map(|work| {
             Box::new(WorkRecord {
                 failures: work.failures.try_into().unwrap_or(u32::MAX),
@@ -137,7 +136,6 @@ pub(crate) fn version(status: &ChangeStreamLeaderStatus) -> Option<u64> {
     status.lease_resource_version.as_ref()?.parse().ok()
 }
 
-/// The reason of the condition with this type.
 pub(crate) fn reason(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<Reason> {
     Reason::deserialize(StrDeserializer::<Error>::new(&status.condition(type_)?.reason)).ok()
 }
@@ -175,7 +173,6 @@ fn term(past: &PastLeader) -> Term {
     }
 }
 
-/// Reads the `outcome` of a past leadership.
 fn outcome(name: &str) -> Outcome {
     Outcome::deserialize(StrDeserializer::<Error>::new(&name.to_lowercase())).unwrap_or(Outcome::Unknown)
 }
@@ -277,14 +274,14 @@ fn within(ttl: Option<Duration>) -> String {
     format!("within {}", format!("{ttl:#}").replace(' ', ""))
 }
 
-/// For what the Lease alone does not show. WHY gets the message too, because the table has no column for `Ready`.
+/// Replaces `Ready` with a problem that the Lease alone does not show. Also appends it to WHY, because the table has no `Ready` column.
 pub(crate) fn replace_ready(status: &mut ChangeStreamLeaderStatus, ready: &Condition) {
     if let Some(why) = why_mut(status) {
         *why = format!("{why} {}", ready.message);
     }
     status.conditions.retain(|condition| condition.type_ != READY);
     add_condition(status, READY, ready);
-    // It stays the first one.
+    // Move `Ready` back to the front.
     status.conditions.rotate_right(1);
 }
 

@@ -8,7 +8,7 @@ use crate::{
     support::{shell::quote, text::shorten},
 };
 
-/// For this long after its last skip, a stream shows it and alerts.
+/// A stream shows its skipped events, and alerts about them, for this long after the last skip.
 const RECENT: SignedDuration = SignedDuration::from_mins(15);
 
 impl Skips {
@@ -26,7 +26,7 @@ impl ObservedStream {
         self.work.as_ref()?.skips.filter(|skips| skips.are_recent(now))
     }
 
-    /// The sentences for the end of WHY, or nothing. Without the count, they do not change with a renewal.
+    /// The text about recent skips for the column WHY, or an empty string. Without `shows_count`, renewals do not change it.
     pub(super) fn skips_note(&self, now: Timestamp, shows_count: bool) -> String {
         let Some(skips) = self.recent_skips(now) else {
             return String::new();

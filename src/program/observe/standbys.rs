@@ -13,8 +13,8 @@ use crate::{
     program::admin::Admin,
 };
 
-/// The notes by namespace and name prefix. Both are empty outside Kubernetes. Notes that cannot be read are left out: the replicas warn of
-/// them.
+/// The replicas' notes, keyed by namespace and name prefix. Both parts of the key are empty outside Kubernetes. Unreadable notes are
+/// skipped silently, because the replicas already warn about them.
 #[derive(Default)]
 pub(crate) struct Standbys(HashMap<(String, String), View>);
 
@@ -57,7 +57,7 @@ impl Standbys {
         stream.standbys = self.of(namespace, lease, &stream.name);
     }
 
-    /// Their names. `None` if no replica of the stream spreads.
+    /// The names of the stream's standbys. `None` if no replica of the stream spreads.
     pub(crate) fn of(&self, namespace: &str, lease: &str, stream: &str) -> Option<Vec<String>> {
         let naming = Naming::of(lease, stream);
         let prefix = naming.as_ref().and_then(Naming::prefix).unwrap_or_default();

@@ -24,7 +24,7 @@ pub(crate) enum Reason {
     TTLTooLong,
     LeaseNotLabelled,
     FencingTokenUnusable,
-    // Of `Ready`, for `spec.paused`. It also has `RequestRefused`.
+    // Of `Ready`, for `spec.paused`. A pause can also have the reason `RequestRefused`.
     Pausing,
     LeaderDoesNotStop,
     PauseNotEnabled,
@@ -59,16 +59,15 @@ impl fmt::Display for Reason {
     }
 }
 
-/// A condition, as Kubernetes has them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Condition {
-    /// `None` if that is unknown.
+    /// `None` stands for the status `Unknown`.
     pub(crate) is_true: Option<bool>,
     /// `None` if a newer operator has written a reason that this version does not know.
     pub(crate) reason: Option<Reason>,
-    /// Only for people.
+    /// A text for people. Programs should read `reason`.
     pub(crate) message: Cow<'static, str>,
-    /// Since when `is_true` has been the same.
+    /// The time at which `is_true` last changed.
     pub(crate) since: Timestamp,
 }
 
@@ -86,7 +85,6 @@ impl Condition {
         }
     }
 
-    /// The condition `Working`.
     pub(super) fn working((state, why): (State, String), now: Timestamp) -> Self {
         let reason = match state {
             State::Paused => Reason::Paused,
@@ -102,7 +100,7 @@ impl Condition {
         }
     }
 
-    /// The same, as the successor of the condition `before`.
+    /// Returns this condition, with the transition time of `before` if `is_true` has not changed.
     pub(crate) fn after(self, before: Option<&Self>) -> Self {
         let same = before.filter(|before| before.is_true == self.is_true);
         Self {
@@ -197,7 +195,7 @@ fn ready(lease: &ObservedLease, lease_name: &str, is_declared: bool, now: Timest
     up_to_date()
 }
 
-// The messages have nothing that changes while the reason stays the same. Otherwise, the status would be written again and again.
+// Each message is constant, without times or counts. Otherwise, the status would be written again and again.
 fn held(lease: &ObservedLease, now: Timestamp, overdue_by: Timestamp) -> (Reason, &'static str) {
     let lock = &lease.lock;
     match lock.phase(now) {

@@ -35,7 +35,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// The API server cannot leave out all Leases that are no elections.
+    /// Whether to show this Lease. The client must check that, because no selector excludes all Leases that are not elections.
     pub(super) fn shows(&self, lease: &ObservedLease) -> bool {
         self.stream.is_some() || lease.is_election()
     }
@@ -48,7 +48,7 @@ pub(crate) struct ObservedStream {
     pub(crate) timeline: Timeline,
     /// When the lock of the present leader expires, on the store's clock.
     pub(crate) expires_at: Option<Timestamp>,
-    /// From when on the present leader has missed its renewals. `None` if none is expected.
+    /// The time at which the present leader becomes overdue. `None` if no renewal is expected.
     pub(crate) overdue_at: Option<Timestamp>,
     /// The report of the present or the last holder. `None` for older replicas and other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
@@ -56,7 +56,7 @@ pub(crate) struct ObservedStream {
     pub(crate) phase: Phase,
     /// Whether a person has written a `ChangeStreamLeader` for it, so that it should have a leader.
     pub(crate) is_declared: bool,
-    /// Their names. `None` if no replica of the stream spreads, and until [`Reader::standbys`](super::Reader::standbys) was called.
+    /// The standbys' names. `None` if no replica of the stream spreads, and until [`Reader::standbys`](super::Reader::standbys) is called.
     pub(crate) standbys: Option<Vec<String>>,
     /// `None` outside Kubernetes.
     pub(crate) details: Option<Box<LeaseDetails>>,
@@ -75,7 +75,7 @@ pub(crate) struct LeaseDetails {
     pub(super) held: Option<Condition>,
     pub(super) working: Option<Condition>,
     pub(super) observed_at: Timestamp,
-    /// The stream's `ChangeStreamLeader` without its status, as JSON. Parsed, it needs more memory than all the rest.
+    /// The stream's `ChangeStreamLeader` without its status. It is kept as JSON, because parsed it needs more memory than all other fields.
     pub(super) object: Option<Box<str>>,
 }
 
@@ -87,7 +87,6 @@ impl LeaseDetails {
 }
 
 impl ObservedStream {
-    /// A stream outside Kubernetes.
     pub(super) fn of_record(name: &str, seen: &Observation) -> Self {
         let mut stream = Self {
             name: name.to_owned(),
@@ -97,7 +96,6 @@ impl ObservedStream {
         stream
     }
 
-    /// A stream on Kubernetes.
     pub(crate) fn of_lease(
         name: &str,
         namespace: &str,
@@ -128,7 +126,7 @@ impl ObservedStream {
         };
         self.observe(None, seen, now);
         if seen.term.is_none() {
-            // The record has gone with its holder, so only a watch can know why.
+            // The record is gone, so take the reason from the timeline. The timeline has one only if a watch saw the leadership end.
             self.phase = Phase::Free(match self.timeline.past.first().and_then(Term::ended) {
                 Some(Ended::Released) => Vacancy::Released,
                 Some(Ended::Expired) => Vacancy::Expired,
@@ -137,7 +135,7 @@ impl ObservedStream {
         }
     }
 
-    /// Takes the latest version of the lock, which is in the record with this id.
+    /// Updates the stream from `seen`, the latest version of the lock. `record` is the id of the record that holds it.
     fn observe(&mut self, record: Option<&str>, seen: &Observation, now: Timestamp) {
         let before = self
             .work
@@ -154,7 +152,7 @@ impl ObservedStream {
         self.expires_at = seen.expiry.filter(|_| is_held);
         self.overdue_at = seen.overdue_at().filter(|_| is_held);
         self.work.clone_from(&seen.work);
-        // These are about work that runs. They stay in the record of a leader that has died.
+        // Clear the problem and the lag. They describe running work, but stay in the record after the leader has died.
         if let Some(work) = self.work.as_mut().filter(|_| !is_held) {
             (work.problem, work.lag_s) = (None, None);
         }
@@ -164,20 +162,19 @@ impl ObservedStream {
         };
     }
 
-    /// The lock can no longer be observed.
     pub(crate) fn lose_track(&mut self, why: Vacancy) {
         self.timeline.lose_track();
         (self.expires_at, self.overdue_at, self.work) = (None, None, None);
         self.phase = Phase::Free(why);
     }
 
-    /// Takes the Lease as it is now, or `None` if there is none.
+    /// Updates the stream from its current Lease. `lease` is `None` if there is none.
     pub(crate) fn observe_lease(&mut self, lease: Option<Arc<ObservedLease>>, now: Timestamp) {
         let Some(mut details) = self.details.take() else {
             return;
         };
         let version = lease.as_ref().map(|lease| lease.version);
-        // Another replica may have found this version expired. It must not come back to life by our clock.
+        // Another operator replica may have found this version expired. If so, allow for clock skew, so that our clock does not revive it.
         let was_free = details.version == version
             && details
                 .held
@@ -193,7 +190,7 @@ impl ObservedStream {
             }
             Some(_) => self.lose_track(Vacancy::Conflict),
         }
-        // An end is the same time whether it was seen here, or was read back from a status.
+        // Round to whole seconds, so that an end has the same time whether it was observed here or read back from a status.
         for end in self.timeline.past.iter_mut().filter_map(|term| term.end.as_mut()) {
             end.at = end.at.map(whole_seconds);
         }
@@ -209,7 +206,7 @@ impl ObservedStream {
         details.ready = Some(ready.after(details.ready.as_ref()));
         details.held = Some(held.after(details.held.as_ref()));
         (details.lease, details.version, details.observed_at) = (lease, version, now);
-        // The condition of an earlier version must play no part in the state.
+        // Remove the old `Working` condition first, so that it does not affect the new state.
         let earlier = details.working.take();
         self.details = Some(details);
         let working = Condition::working(self.state_without_skips(overdue_by), now).after(earlier.as_ref());
@@ -264,7 +261,6 @@ impl ObservedStream {
         self.details.as_ref()?.lease.as_deref()
     }
 
-    /// Whether its Lease belongs to another tool.
     pub(crate) fn is_foreign(&self) -> bool {
         self.lease().is_some_and(|lease| lease.foreign.is_some())
     }

@@ -1,7 +1,7 @@
 //! Turns observations into leaderships and their ends. Nothing else decides how a leadership ended. All of it is pure.
 //!
-//! A watch passes each version of a record to [`Observation::follow`], so that an end is not lost if the next version replaces it. A
-//! [`Timeline`] may then look at the latest version whenever it likes.
+//! A watch passes each version of a record to [`Observation::follow`], so that the end of a leadership is not lost when the next version
+//! overwrites it. A [`Timeline`] then needs only the latest version, and can read it at any time.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -19,11 +19,11 @@ const POLL_DELAY_MAX: Duration = Duration::from_secs(3);
 /// The changes that may have been missed between two observations of a lock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Gap {
-    /// Nothing: a watch has reported one right after the other.
+    /// Nothing was missed: a watch reported the two versions one right after the other.
     None,
-    /// A release: the store is polled, and keeps no trace of one. This is the time of the later poll.
+    /// A release may have been missed, because the store is polled and keeps no trace of releases. Holds the time of the later poll.
     Poll(Timestamp),
-    /// Anything.
+    /// Any change may have been missed.
     Unknown,
 }
 
@@ -73,7 +73,7 @@ impl Observation {
         end
     }
 
-    /// Learns how the leadership of an earlier version ended.
+    /// Sets `previous` to the leadership of the `earlier` version and its end. If that leadership goes on, copies `earlier.previous`.
     pub(crate) fn follow(&mut self, earlier: &Self, gap: Gap) {
         let Some(last) = earlier.term.as_ref().filter(|last| !self.shows(last)) else {
             self.previous.clone_from(&earlier.previous);
@@ -107,16 +107,16 @@ impl Observation {
 /// The leaderships of one stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Timeline {
-    /// It may be a pause.
+    /// The present leadership or pause.
     pub(crate) leader: Option<Term>,
-    /// The latest first. Each has an end, and is here only once.
+    /// The past leaderships, the latest first. Each has an end, and appears only once.
     pub(crate) past: Vec<Term>,
     /// The id of the record that was observed last. A Lease gets a new one if it is deleted and created again.
     pub(crate) record: Option<String>,
 }
 
 impl Timeline {
-    /// Takes the latest version of the lock, which is in the record with this id.
+    /// Updates the timeline from `seen`, the latest version of the lock. `record` is the id of the record that holds it.
     pub(crate) fn observe(&mut self, record: Option<&str>, seen: &Observation, now: Timestamp) {
         let is_deleted = self.record.as_deref() != record;
         if is_deleted {
@@ -147,22 +147,22 @@ impl Timeline {
         match seen.end(now) {
             Some(end) => self.remember(ended(term, end)),
             None => {
-                // It was believed to be over, but the leader renewed the lock late.
+                // Remove the term from the past ones. It is there if it seemed to have expired, and the leader then renewed the lock late.
                 self.past.retain(|past| !past.is_same(&term));
                 self.leader = Some(term);
             }
         }
     }
 
-    /// Names the outcome of the past leadership `last`, if the counts that later holders have carried on prove it. `before` is the last
-    /// record that was seen of it.
+    /// Sets the outcome of the past leadership `last`, if the counts of failed and finished runs in `seen` prove it. `before` is the last
+    /// work record that was seen during `last`.
     pub(super) fn infer_outcome(&mut self, last: &Term, before: &WorkRecord, seen: &Observation) {
         let Some((next, after)) = seen.term.as_ref().zip(seen.work.as_ref()) else {
             return;
         };
         let acquisitions = match (last.transitions.zip(next.transitions), last.token.zip(next.token)) {
             (Some((last, next)), _) => i64::from(next) - i64::from(last),
-            // Tokens may skip numbers. Then this is too high, and proves nothing.
+            // Tokens may skip numbers. The difference is then too high, so no count matches it and no outcome is inferred.
             (None, Some((last, next))) => next.saturating_sub(last),
             (None, None) => return,
         };
@@ -173,7 +173,7 @@ impl Timeline {
         else {
             return;
         };
-        // Each leadership adds at most one to a count. So if a count has risen by the number of ends, all of them were alike.
+        // Each leadership adds at most one to a count. So if a count rose by the number of ended leaderships, they all had that outcome.
         let ends = acquisitions.saturating_add(i64::from(seen.outcome().is_some()));
         let rose = |before: u32, after: u32| i64::from(after) - i64::from(before) == ends;
         if rose(before.failures, after.failures) {
@@ -184,7 +184,7 @@ impl Timeline {
         }
     }
 
-    /// Adds what another observer has seen before. Where both know an end, this timeline's counts.
+    /// Merges in the `earlier` timeline of another observer. If both know how a leadership ended, this timeline wins.
     pub(crate) fn merge(&mut self, earlier: Self) {
         let last = earlier
             .leader
@@ -203,14 +203,13 @@ impl Timeline {
         self.past.truncate(HISTORY_MAX);
     }
 
-    /// The lock can no longer be observed, so nobody is known to lead.
+    /// Ends the present leadership as `Unknown`, because the lock can no longer be observed.
     pub(crate) fn lose_track(&mut self) {
         if let Some(last) = self.leader.take() {
             self.remember(ended(last, End::new(Ended::Unknown, None)));
         }
     }
 
-    /// The present term, and then the past ones.
     pub(crate) fn terms(&self) -> impl Iterator<Item = &Term> {
         self.leader.iter().chain(&self.past)
     }
@@ -224,7 +223,7 @@ impl Timeline {
             .then_some(previous)
     }
 
-    /// Since when this instance leads, or nobody does.
+    /// The time since which the present leader has led, or since which nobody has.
     pub(crate) fn since(&self) -> Option<Timestamp> {
         match &self.leader {
             Some(leader) => leader.from,
@@ -245,7 +244,7 @@ impl Timeline {
     }
 }
 
-/// `term`, with the outcome that `other` knows of the same leadership, unless it has one.
+/// Returns `term`. If it has no outcome, copies the outcome from `other`, which describes the same leadership.
 fn completed(mut term: Term, other: &Term) -> Term {
     if let (Some(end @ End { outcome: None, .. }), Some(other)) = (&mut term.end, &other.end) {
         (end.outcome, end.failure) = (other.outcome, other.failure.clone());

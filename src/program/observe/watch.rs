@@ -27,9 +27,9 @@ use crate::{
 /// How long a watch lasts before it is renewed. If its connection dies silently, that is noticed 5 s later.
 const WATCH_SECONDS: u32 = 30;
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// After an outage, all statuses may be late by this much.
+/// The longest backoff for [`Recovery::Resume`]. After an outage, all statuses may be late by this much.
 const LONGEST_PAUSE: Duration = Duration::from_secs(8);
-/// For [`Recovery::List`], whose user may be allowed to list, but never to watch.
+/// The longest backoff for [`Recovery::List`]. It is longer because the user may have permission to list, but not to watch.
 const LONGEST_LIST_PAUSE: Duration = Duration::from_secs(30);
 
 /// How a watch goes on after an error.
@@ -80,7 +80,7 @@ where
 #[derive(Default)]
 struct Retries {
     failures: u32,
-    /// The pause before the next try, after a failure.
+    /// The backoff before the next retry.
     pause: Option<Duration>,
     last_try: Option<Instant>,
     logged: LastLogged,
@@ -88,7 +88,7 @@ struct Retries {
 
 impl Retries {
     fn failed(&mut self, resource: &str, error: &Error, recovery: Recovery) {
-        // A list that succeeds does not show that the watch after it works. Only time does.
+        // Reset the backoff only after a whole watch period without an error. A successful list does not show that the watch works.
         if self
             .last_try
             .is_some_and(|at| at.elapsed().as_secs() >= WATCH_SECONDS.into())
@@ -125,7 +125,7 @@ fn problem(error: Error) -> LockError {
     }
 }
 
-/// Whether the watch can go on without a new list. kube would ask for the same version for ever, even if that causes the error.
+/// Whether the watch can resume without a new list. Left alone, kube retries the same resourceVersion even if that causes the error.
 fn can_resume(error: &Error) -> bool {
     match error {
         // A list would add to the load of a busy API server.
@@ -145,7 +145,7 @@ fn is_unexpected(error: &Error) -> bool {
     }
 }
 
-/// The pause that an ERROR event asks for. The client obeys the header of a reply.
+/// The delay that a watch's ERROR event asks for. The client handles the `Retry-After` header of a reply by itself.
 fn retry_after(error: &Error) -> Duration {
     let Error::WatchError(status) = error else {
         return Duration::ZERO;

@@ -12,12 +12,12 @@ use super::{
 };
 use crate::lock::{Outcome, Phase, Vacancy, WorkRecord};
 
-/// A shorter silence never makes a leader overdue, because observers know the store's time only to a second.
+/// A leader is overdue only after at least this long without a renewal, because observers know the store's time only to a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
 /// Uninstalling a controller leaves its Lease behind. This long after its expiry, a new leader is no longer expected.
 const ABANDONED_AFTER: SignedDuration = SignedDuration::from_hours(1);
 
-/// The state of a stream. The first one that applies counts. Users read these names in a status, so they never change.
+/// The state of a stream. If several apply, the first one wins. Users read these names in a status, so they must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum State {
     Paused,
@@ -27,7 +27,7 @@ pub(crate) enum State {
     Failing,
     /// An instance leads, and its work has not ended.
     Leading,
-    /// The last work finished. Or it was stopped or abandoned, and nobody has declared the stream.
+    /// The last work finished. A stream that nobody has declared is also idle if its work was stopped or its Lease was abandoned.
     Idle,
     NoLeader,
 }
@@ -50,7 +50,7 @@ impl fmt::Display for State {
 }
 
 impl Observation {
-    /// From when on the holder has missed its renewals: after two thirds of the TTL. `None` if no renewal is expected.
+    /// The time at which the holder becomes overdue: two thirds of the TTL after its last renewal. `None` if no renewal is expected.
     pub(crate) fn overdue_at(&self) -> Option<Timestamp> {
         let ttl = self.ttl?;
         if self.phase(Timestamp::MIN) != (Phase::Working { renews: true }) {
@@ -73,12 +73,12 @@ impl ObservedStream {
         (state, why + &self.skips_note(now, true))
     }
 
-    /// The same with a text that does not change with a renewal.
+    /// Like [`Self::state`], but leaves out the skipped events, so that a renewal does not change the text.
     pub(super) fn state_without_skips(&self, now: Timestamp) -> (State, String) {
         let work = self.work.as_deref();
         let trouble = work.and_then(trouble);
         let outcome = work.and_then(|work| work.outcome);
-        // The store's time is only known to a second, so `now` may be before the time at which the leader was found overdue.
+        // A leader that was found overdue stays so, because the store's time is only known to a second, and `now` may step back.
         let is_overdue = self.details.as_deref().is_some_and(LeaseDetails::is_overdue)
             || self.overdue_at.is_some_and(|at| at <= now);
         let sequel = match self.phase {
@@ -131,14 +131,14 @@ impl ObservedStream {
         (state, why.to_owned())
     }
 
-    /// As with a Pod, one crash is history once the work runs again. Only a crash loop is a state.
+    /// Whether the work runs again after a single failure. As with a Pod, only a crash loop counts as failing.
     pub(crate) fn runs_after_one_failure(&self) -> bool {
         let is_first =
             |work: &WorkRecord| work.failures == 1 && work.outcome.is_none() && work.problem.is_none();
         matches!(self.phase, Phase::Working { .. }) && self.work.as_deref().is_some_and(is_first)
     }
 
-    /// A token shows that the Lease is ours, and only looks foreign, as after `kubectl replace`.
+    /// Whether another tool has abandoned its Lease. A Lease with a token is ours, even if `kubectl replace` made it look foreign.
     fn is_abandoned(&self, now: Timestamp) -> bool {
         let expiry = self.lease().and_then(|lease| lease.lock.expiry);
         self.is_foreign()
@@ -147,8 +147,9 @@ impl ObservedStream {
             && expiry.is_some_and(|at| now.duration_since(at) >= ABANDONED_AFTER)
     }
 
-    /// Whether the last leader was stopped while its work ran, and released the lock. No leader may ever come to end earlier failures, so
-    /// they only count again with the next one. A job still owes a finished run, and the end of a pause says nothing about the work.
+    /// Whether the last leader was stopped while its work ran, and released the lock. Earlier failures are then hidden until the next
+    /// leader starts, because none may ever come to reset them. This excludes a job, which still has to finish a run, and the end of a
+    /// pause, which says nothing about the work.
     fn was_shut_down(&self) -> bool {
         let is_stopped = |work: &WorkRecord| work.outcome == Some(Outcome::Stopped) && work.finished == 0;
         self.phase == Phase::Free(Vacancy::Released)
@@ -161,7 +162,6 @@ impl ObservedStream {
     }
 }
 
-/// Says what is wrong with the work, if anything is.
 pub(crate) fn trouble(work: &WorkRecord) -> Option<String> {
     let problem = work.problem.as_ref();
     let problem = problem.map(|problem| format!("The leader reports a problem ({problem})."));

@@ -15,7 +15,6 @@ fn over(holder: &str, from: i64, how: Ended, to: Option<i64>) -> Term {
     ended(term(holder, from), End::new(how, to.map(second)))
 }
 
-/// A timeline that knows only its leader.
 pub(crate) fn led_by(holder: &str, from: i64) -> Timeline {
     Timeline {
         leader: Some(term(holder, from)),
@@ -71,9 +70,9 @@ fn in_a_store_that_is_polled_the_last_expiry_tells_how_a_leadership_ended() {
         ("a", false, Some(term("b", 9)), 10, Ended::Released, Some(9)),
         ("a", true, Some(term("b", 21)), 21, Ended::Expired, Some(20)),
         ("paused: why (kim)", false, None, 21, Ended::Released, Some(20)),
-        // It may have been a minimum hold.
+        // The end is unknown, because a holder without reports may have left a minimum hold.
         ("a", false, None, 21, Ended::Unknown, Some(20)),
-        // It may have been renewed and released while the store could not be read.
+        // The lock may have been renewed and released while the store could not be read.
         ("a", true, None, 60, Ended::Unknown, None),
     ] {
         let mut timeline = led_by(holder, 1);
