@@ -147,8 +147,8 @@ impl Board {
 
     /// Writes the note if it has changed, or if it would soon stop counting. An empty one is written only to withdraw an earlier one.
     pub(super) async fn write(&mut self, note: &Note) -> Result<(), LockError> {
-        // A process in reserve holds back the others of its host, also while it waits to restart its work.
-        let is_empty = !note.has_streams() && note.claims.is_empty() && !note.reserve;
+        // A process in backoff holds back the others of its host, also while it waits to restart its work.
+        let is_empty = !note.has_streams() && note.claims.is_empty() && !note.in_backoff;
         let is_fresh = |(last, at): &(Note, Instant)| last == note && at.elapsed() < HEARTBEAT;
         if (is_empty && !self.is_shown())
             || self.full_until.is_some()
@@ -156,7 +156,7 @@ impl Board {
         {
             return Ok(());
         }
-        let is_replica = note.has_streams() || note.reserve;
+        let is_replica = note.has_streams() || note.in_backoff;
         let limit = if is_replica {
             self.store.replicas_max()
         } else {

@@ -26,14 +26,14 @@ const PROOF: Duration = Duration::from_secs(10);
 const KEEP: Duration = Duration::from_secs(600);
 /// The most kept streams in a note, which must not grow too long.
 const KEPT_MAX: usize = 1000;
-/// The time in reserve after one failure. It doubles with each further one.
-const RESERVE: Duration = Duration::from_secs(60);
-const RESERVE_MAX: Duration = Duration::from_secs(600);
+/// The backoff after one failure. It doubles with each further one.
+const BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Claims {
     /// For how long the replica must lack its share before it claims.
-    pub(super) patience: Duration,
+    pub(super) claim_delay: Duration,
     had_its_share: Option<Instant>,
     /// How many streams the replica has led, back to [`PROOF`] ago.
     loads: VecDeque<(Instant, usize)>,
@@ -43,9 +43,9 @@ pub(super) struct Claims {
     /// When each transferred stream arrived.
     kept: BTreeMap<Key, Instant>,
     failures: u32,
-    /// The most of any process of the host, before its present time in reserve.
+    /// The most of any process of the host, before its present backoff.
     failures_of_host: u32,
-    reserve_until: Option<Instant>,
+    backoff_until: Option<Instant>,
 }
 
 struct Open {
@@ -60,12 +60,12 @@ impl Claims {
     /// claims.
     pub(super) fn update(&mut self, view: &View, own: &mut Note, is_settled: bool, now: Instant) {
         self.end_decided(view, own, now);
-        own.reserve = self.is_in_reserve(now);
+        own.in_backoff = self.is_in_backoff(now);
         own.failures = self.failures;
         self.kept
             .retain(|stream, at| now - *at < KEEP && own.leads.contains_key(stream));
         own.keeps = self.kept.keys().copied().take(KEPT_MAX).collect();
-        if view.unit(&own.id).any(|note| note.reserve) {
+        if view.unit(&own.id).any(|note| note.in_backoff) {
             self.open.clear();
         } else {
             self.failures_of_host = view.unit(&own.id).map(|note| note.failures).max().unwrap_or(0);
@@ -74,13 +74,13 @@ impl Claims {
             self.had_its_share = Some(now);
         }
         // A stream that fails everywhere goes from one replica to the next. Healthy ones must not move each time to make up for it.
-        let is_due = is_settled && self.had_its_share.is_none_or(|at| now - at >= self.patience);
+        let is_due = is_settled && self.had_its_share.is_none_or(|at| now - at >= self.claim_delay);
         let room = self.room(view, &own.id, now);
         // Otherwise it would overlook the streams that it has just claimed or taken over.
         let is_current = view
             .note(&own.id)
             .is_some_and(|shown| shown.leads == own.leads && shown.claims.iter().eq(self.claims()));
-        if is_due && is_current && !own.reserve {
+        if is_due && is_current && !own.in_backoff {
             for (claim, giver) in view.moves(&own.id, room) {
                 let open = Open {
                     claim,
@@ -148,9 +148,9 @@ impl Claims {
         }
     }
 
-    /// Goes into reserve. `inherited` are the failures of a process that has crashed in this place.
+    /// Starts a backoff. `inherited` are the failures of a process that has crashed in this place.
     pub(super) fn fail(&mut self, inherited: u32, now: Instant) {
-        if self.is_in_reserve(now) {
+        if self.is_in_backoff(now) {
             return;
         }
         self.failures = self
@@ -158,19 +158,19 @@ impl Claims {
             .max(self.failures_of_host)
             .max(inherited)
             .saturating_add(1);
-        let reserve = RESERVE.saturating_mul(2_u32.saturating_pow(self.failures - 1));
-        self.reserve_until = Some(now + reserve.min(RESERVE_MAX));
+        let backoff = BACKOFF.saturating_mul(2_u32.saturating_pow(self.failures - 1));
+        self.backoff_until = Some(now + backoff.min(BACKOFF_MAX));
         self.open.clear();
     }
 
-    fn is_in_reserve(&mut self, now: Instant) -> bool {
+    fn is_in_backoff(&mut self, now: Instant) -> bool {
         if self
-            .reserve_until
-            .take_if(|until| now > *until + RESERVE_MAX)
+            .backoff_until
+            .take_if(|until| now > *until + BACKOFF_MAX)
             .is_some()
         {
             self.failures = 0;
         }
-        self.reserve_until.is_some_and(|until| now < until)
+        self.backoff_until.is_some_and(|until| now < until)
     }
 }

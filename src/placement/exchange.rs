@@ -49,9 +49,9 @@ impl Exchange {
     pub(super) async fn run(&self) {
         let mut board = Board::new(self.store.clone());
         self.left.run_until_cancelled(self.exchange(&mut board)).await;
-        let farewell = lock(&self.state).identity.clone();
+        let final_note = lock(&self.state).identity.clone();
         // If this fails, the note soon stops counting by itself.
-        if board.is_shown() && board.write(&farewell).await.is_ok() {
+        if board.is_shown() && board.write(&final_note).await.is_ok() {
             // Until the others have read it, they would deal out the streams of replicas that leave together to the same standby.
             sleep(GATHER * 2).await;
         }

@@ -21,7 +21,7 @@ pub(super) fn key(stream: &str) -> Key {
     u64::from_be_bytes(std::array::from_fn(|byte| hash[byte]))
 }
 
-/// A note without streams and claims says that its writer has left, unless it is in reserve.
+/// A note without streams and claims says that its writer has left, unless it is in backoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Note {
@@ -32,9 +32,10 @@ pub(crate) struct Note {
     pub(super) started: u64,
     /// Whether all replicas with this name count as one. `leasewarden run` is one process for each stream.
     pub(super) shares_load: bool,
-    /// A replica in reserve claims nothing, and is last in line.
-    pub(super) reserve: bool,
-    /// How often it has gone into reserve lately. After a crash, the next process goes on counting.
+    /// A replica in backoff claims nothing, and is last in line.
+    #[serde(rename = "reserve")]
+    pub(super) in_backoff: bool,
+    /// How often it has gone into backoff lately. After a crash, the next process goes on counting.
     pub(super) failures: u32,
     /// With their fencing tokens.
     #[serde(serialize_with = "pack_leads", deserialize_with = "unpack_leads")]

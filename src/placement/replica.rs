@@ -52,8 +52,8 @@ impl Replica {
     /// With `shares_load`, all such replicas with this name count as one.
     pub(crate) fn spread(&self, ttl: Ttl, shares_load: bool) {
         let mut state = self.state();
-        state.claims.patience = SETTLE.min(ttl.as_duration() * 2);
-        state.settled_at = Some(Instant::now() + state.claims.patience);
+        state.claims.claim_delay = SETTLE.min(ttl.as_duration() * 2);
+        state.settled_at = Some(Instant::now() + state.claims.claim_delay);
         state.identity.shares_load = shares_load;
     }
 

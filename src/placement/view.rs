@@ -19,8 +19,8 @@ pub(crate) struct View {
     notes: Vec<Arc<Note>>,
     /// For each note, the note under which its load is counted.
     units: Vec<Index>,
-    /// The units of which any note is in reserve.
-    reserves: HashSet<Index>,
+    /// The units of which any note is in backoff.
+    in_backoff: HashSet<Index>,
     /// With the token. If two notes lead a stream, the higher token is the later one.
     leaders: BTreeMap<Key, (Index, i64)>,
     /// The claim that counts for each stream, and its target.
@@ -33,13 +33,13 @@ impl View {
     /// `notes` are sorted by id, and have each id once.
     pub(crate) fn new(notes: Vec<Arc<Note>>) -> Self {
         let (mut units, mut shared) = (Vec::new(), HashMap::new());
-        let (mut reserves, mut leaders) = (HashSet::new(), BTreeMap::new());
+        let (mut in_backoff, mut leaders) = (HashSet::new(), BTreeMap::new());
         for (index, note) in notes.iter().enumerate() {
             let unit = note
                 .shares_load
                 .then(|| *shared.entry(&note.name).or_insert(index));
             units.push(unit.unwrap_or(index));
-            reserves.extend(note.reserve.then_some(units[index]));
+            in_backoff.extend(note.in_backoff.then_some(units[index]));
             for (&stream, &token) in &note.leads {
                 if leaders.get(&stream).is_none_or(|&(_, other)| other < token) {
                     leaders.insert(stream, (index, token));
@@ -70,7 +70,7 @@ impl View {
         Self {
             notes,
             units,
-            reserves,
+            in_backoff,
             leaders,
             claims,
             line: OnceLock::new(),
@@ -169,7 +169,7 @@ impl View {
             streams.sort_unstable();
         }
         let mut takers: Vec<_> = (0..self.notes.len())
-            .filter(|&index| !self.is_in_reserve(index))
+            .filter(|&index| !self.is_in_backoff(index))
             .collect();
         let (mut loads, mut moves, mut dealt) = (self.loads(), Vec::new(), HashSet::new());
         // Each taker keeps its place in each giver's streams, so it looks at no stream twice.
@@ -210,8 +210,8 @@ impl View {
         loads[self.units[giver]] >= loads[self.units[taker]] + 2
     }
 
-    fn is_in_reserve(&self, index: Index) -> bool {
-        self.reserves.contains(&self.units[index])
+    fn is_in_backoff(&self, index: Index) -> bool {
+        self.in_backoff.contains(&self.units[index])
     }
 
     /// The lowest rank gets the next stream. Failures count, because a host would otherwise try its one broken process again and again.
@@ -219,7 +219,7 @@ impl View {
     fn rank(&self, index: Index, loads: &[usize]) -> impl Ord + use<> {
         let note = &self.notes[index];
         (
-            self.is_in_reserve(index),
+            self.is_in_backoff(index),
             loads[self.units[index]],
             note.failures,
             Reverse(note.started),

@@ -81,12 +81,12 @@ impl Command {
             }
             // If the other is a pause, this makes the standbys let us go first when it ends.
             self.claim(&other, Some(self.note.id.clone())).await?;
-            let patience = if pause_reason(&other.holder).is_some() {
+            let retry_delay = if pause_reason(&other.holder).is_some() {
                 NOTE_LIFE / 4
             } else {
                 POLL_INTERVAL * 4
             };
-            let _ = timeout(patience, self.locks.changed(&stream, holder, false)).await;
+            let _ = timeout(retry_delay, self.locks.changed(&stream, holder, false)).await;
         }
     }
 

@@ -289,7 +289,7 @@ async fn after_random_events_with_false_and_late_notes_all_is_led_even_and_still
         {
             pod.leave().await;
         }
-        // The longest time in reserve.
+        // The longest backoff.
         world.run(620.0).await;
         world.rest().await;
         assert!(world.is_even(), "seed {seed}: {:?}", world.loads());
