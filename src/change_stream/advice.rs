@@ -1,7 +1,7 @@
 //! The command that an error advises, with the name of its stream.
 //!
-//! Most variants of [`FollowError`](super::FollowError) are released without room for a name. So their text can have one only while
-//! all followers of the process have had the same stream. Otherwise, the follower adds it for the log and the checkpoint.
+//! Most variants of [`FollowError`](super::FollowError) are public without a field for the stream. So their text names the stream only
+//! while the process has followed just one. Otherwise, the follower adds the name for the log and the checkpoint.
 
 use std::sync::{
     OnceLock,
@@ -15,7 +15,7 @@ const UNNAMED: &str = "leasewarden checkpoint STREAM";
 static FIRST: OnceLock<StreamName> = OnceLock::new();
 static HAS_OTHERS: AtomicBool = AtomicBool::new(false);
 
-/// Call this before a follower of `stream` can fail.
+/// Records that this process follows `stream`. Call this before the follower can fail.
 pub(super) fn note_stream(stream: &StreamName) {
     HAS_OTHERS.fetch_or(FIRST.get_or_init(|| stream.clone()) != stream, Relaxed);
 }
@@ -25,7 +25,7 @@ pub(super) fn command() -> String {
     only.map_or(UNNAMED.to_owned(), |stream| naming(stream, UNNAMED))
 }
 
-/// The text of an error, with the name of its stream in each [`command`].
+/// Inserts the name of `stream` into each [`command`] in the text of an error.
 pub(super) fn naming(stream: &StreamName, text: &str) -> String {
     text.replace(
         UNNAMED,

@@ -1,4 +1,4 @@
-//! The fenced document that holds a stream's position. Its format is a promise: see `docs/checkpoints.md`.
+//! The fenced document that holds a stream's position. Its format must stay compatible: see `docs/checkpoints.md`.
 
 use std::time::{Duration, Instant};
 
@@ -24,9 +24,9 @@ use crate::{
 
 pub(crate) const CHECKPOINTS: &str = "_leasewarden_checkpoints";
 
-/// A save after each event would limit the rate to that of majority writes. A crash repeats the events of this long.
+/// Saving after each event would limit throughput to that of majority writes. A crash repeats the events of about one interval.
 pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest time by which [`Checkpoint::pass_filtered_events`] delays a hand-over. The next leader would have to do the same search.
+/// How long [`Checkpoint::pass_filtered_events`] may delay a hand-over. Without its search, the next leader would have to do the same one.
 const LAST_SEARCH_LIMIT: Duration = Duration::from_secs(5);
 /// A claim that waits for this long is taken to be blocked by a transaction.
 const CLAIM_LIMIT: Duration = Duration::from_secs(2);
@@ -41,7 +41,6 @@ pub(super) fn own_collection(database: &Database, name: &str) -> Collection<Docu
     database.collection_with_options(name, options.build())
 }
 
-/// A checkpoint that this follower has claimed.
 pub(super) struct Checkpoint {
     pub(super) collection: Collection<Document>,
     /// Matches the document until another follower claims it, or the command line changes it.
@@ -54,7 +53,7 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Shuts out all earlier followers, and returns the document as they have left it.
+    /// Fences off all earlier followers, and returns the document as they have left it.
     pub(super) async fn claim(
         database: &Database,
         leadership: &Leadership,
@@ -66,7 +65,7 @@ impl Checkpoint {
         let fence = doc! { "_id": stream, "token": token, "session": session.id() };
 
         let not_newer = doc! { "_id": stream, "token": { "$lte": token } };
-        // The time makes this a write even if the claim is already ours. So it waits for a commit whose reply was lost.
+        // Setting the time forces a write even if the claim is already ours. A write waits for any commit whose reply was lost.
         let update = doc! { "$set": &fence, "$currentDate": { "time": true } };
         let stored = loop {
             let claim = collection.find_one_and_update(not_newer.clone(), update.clone());
@@ -79,7 +78,7 @@ impl Checkpoint {
                     Some(MAX_TIME_EXPIRED) => {
                         within(WRITE_DEADLINE, abort_transaction(&collection, not_newer.clone())).await?;
                     }
-                    // The limit also ends the wait for slow secondaries.
+                    // `CLAIM_LIMIT` can also expire while the write waits for slow secondaries. Retry in that case too.
                     _ if is_unconfirmed(&error) => {
                         tracing::warn!(target: CHANGE_STREAM, %stream, "no majority of MongoDB has confirmed the checkpoint of {stream} yet");
                     }
@@ -112,7 +111,7 @@ impl Checkpoint {
         }
     }
 
-    /// After [`FollowError::Fenced`]: whether that was the command line, and no other follower.
+    /// Whether the command line, and not another follower, has caused a [`FollowError::Fenced`].
     pub(super) async fn was_edited(&self) -> bool {
         let mut filter = self.fence.clone();
         filter.insert("session", doc! { "$exists": false });
@@ -147,8 +146,8 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// At a stop, moves the saved position past the events that the pipeline has left out. Other parts have handled those, so a stream
-    /// that continues all parts would repeat them. If this fails, no event is lost.
+    /// At a stop, moves the saved position past the events that the pipeline has filtered out. If the stream is one of several parts, the
+    /// others have handled those events, and a stream that continues all parts would repeat them. If this fails, no event is lost.
     pub(super) async fn pass_filtered_events(&mut self, source: &Source) {
         let saved = self
             .saved
@@ -172,7 +171,7 @@ impl Checkpoint {
         (self.saved, self.saved_at) = (Some(position.token().into()), Instant::now());
     }
 
-    /// Saves what was handled, and then why the stream does not get on. `skip_to` is the position after the obstacle.
+    /// Saves the position, and then the error that blocks the stream. `skip_to` is the position to which `--skip` would move.
     pub(super) async fn record(
         &mut self,
         message: String,
@@ -194,10 +193,10 @@ impl Checkpoint {
         self.update(doc! { "$set": { "lastError": error } }).await
     }
 
-    /// Starts a transaction that saves `position`. That is its first write, so a former leader never gets to its handler, and a
-    /// transaction that stays open always blocks the next claim, which then aborts it.
+    /// Starts a transaction whose first write saves `position`. So a former leader fails before it calls its handler. And a transaction
+    /// that stays open always blocks the next claim, which then aborts it.
     pub(super) async fn start_transaction(&mut self, position: &Position) -> Result<(), FollowError> {
-        // After a commit with an unknown result, a late save would move the position back.
+        // Save any pending position now. If it were saved after a commit with an unknown result, it could move the checkpoint back.
         self.save().await?;
         let start = self.session.start_transaction().selection_criteria(PRIMARY);
         within(WRITE_DEADLINE, start.write_concern(WriteConcern::majority())).await?;
@@ -205,13 +204,14 @@ impl Checkpoint {
             .await
     }
 
-    /// The inner error says that the transaction has had no effect. After the outer one, only a new claim can tell.
+    /// Commits. An inner error means that the transaction had no effect. After an outer error, the result is unknown until the next claim.
     pub(super) async fn commit(&mut self, position: &Position) -> Result<Result<(), Error>, FollowError> {
         match within(WRITE_DEADLINE, self.session.commit_transaction()).await {
             Err(FollowError::Mongo(error))
                 if code(&error).is_some() && !error.contains_label(UNKNOWN_TRANSACTION_COMMIT_RESULT) =>
             {
-                // The error may be that of the driver's second try, or of a `mongos` that was interrupted while its shards commit.
+                // Check whether the commit succeeded anyway. The error may come from the driver's retry, or from a `mongos` that was
+                // interrupted while its shards committed.
                 if !self.is_at(position).await? {
                     return Ok(Err(error));
                 }
@@ -223,7 +223,7 @@ impl Checkpoint {
     }
 
     async fn is_at(&mut self, position: &Position) -> Result<bool, FollowError> {
-        // Unlike a read, a write waits for the end of the transaction.
+        // Write first, because a write waits for the transaction to end, and a read does not.
         self.update(Document::new()).await?;
         let filter = doc! { "_id": self.fence.get("_id"), "resumeToken": position.token() };
         let stored = within(WRITE_DEADLINE, self.collection.find_one(filter)).await?;
@@ -240,7 +240,7 @@ fn is_unconfirmed(error: &Error) -> bool {
     matches!(&*error.kind, ErrorKind::Write(WriteFailure::WriteConcernError(error)) if error.code == MAX_TIME_EXPIRED)
 }
 
-/// A leader that is killed or paused leaves its transaction open, and MongoDB would keep its locks for a minute or more.
+/// Aborts the open transaction of a killed or frozen leader. Otherwise, MongoDB would keep its locks for a minute or more.
 pub(crate) async fn abort_transaction(
     collection: &Collection<Document>,
     filter: Document,
@@ -256,8 +256,8 @@ pub(crate) async fn abort_transaction(
     Ok(())
 }
 
-/// The UUID of the collection of checkpoints. A copy has another, unless it is one of the server's files, which has the oplog too.
-/// `None` if the user may not list collections.
+/// The UUID of the collection of checkpoints, or `None` if the user may not list collections. A copy of the collection has another UUID. A
+/// copy of the server's files keeps the UUID, which is safe, because it includes the oplog.
 pub(crate) async fn origin(collection: &Collection<Document>) -> Result<Option<Bson>, Error> {
     let database = collection.client().database(&collection.namespace().db);
     let list = doc! { "listCollections": 1, "filter": { "name": collection.name() } };

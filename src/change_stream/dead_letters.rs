@@ -1,4 +1,4 @@
-//! [`DeadLetters`]: events that have failed, kept in a collection. Their format is a promise: see `docs/checkpoints.md`.
+//! [`DeadLetters`]: failed events, kept in a collection. Their format must stay compatible: see `docs/checkpoints.md`.
 
 use std::panic::AssertUnwindSafe;
 
@@ -24,11 +24,11 @@ use crate::support::{
 
 pub(crate) const DEAD_LETTERS: &str = "_leasewarden_dead_letters";
 
-/// The most bytes of a position in the log. It contains the key, which can be long.
+/// The log shows at most this many bytes of a position. A position contains the document's key, which can be long.
 const POSITION_MAX: usize = 300;
-/// An event can be larger than a document may be.
+/// Events are stored in parts of this many bytes, because an event can exceed MongoDB's limit for a document.
 const PART_SIZE: usize = 8_000_000;
-/// A larger key might be too large or too deeply nested for the letter. Its event has it anyway.
+/// A letter omits a larger `ns` or `documentKey`, which might exceed MongoDB's size or nesting limit. The stored event still has it.
 const FIELD_MAX: usize = 1000;
 
 /// Failed events, in the collection `_leasewarden_dead_letters` of a database. Pass this to
@@ -53,7 +53,7 @@ impl DeadLetters {
         let (event, stream) = (&failure.event, failure.stream.as_str());
         let parts: Vec<_> = (0_i32..).zip(event.raw.as_bytes().chunks(PART_SIZE)).collect();
         let count = parts.last().map_or(0, |(part, _)| part + 1);
-        // The first part is the letter, so it is written last.
+        // Write part 0 last. Readers find a letter by that part, so they never see an incomplete one.
         for (part, bytes) in parts.into_iter().rev() {
             let mut letter = Document::new();
             if part == 0 {
@@ -114,7 +114,7 @@ impl DeadLetters {
                 continue;
             }
             let bytes = self.bytes(stream, &position, letter.parts).await?;
-            // A panic may be why this is a letter, and must not keep the later ones from their turn.
+            // Catch panics, so that later letters are still replayed. A panic may be the reason that this event became a letter.
             let attempt = async { handler(decode(&RawDocumentBuf::from_bytes(bytes)?)?).await };
             let result = AssertUnwindSafe(attempt).catch_unwind().await;
             if let Err(error) = result.unwrap_or_else(|panic| Err(panicked("the handler", &*panic))) {
@@ -142,7 +142,7 @@ impl DeadLetters {
         Ok(left)
     }
 
-    /// Tells a stream without letters from a misspelt one. False also if the user may not read checkpoints.
+    /// Distinguishes a stream without letters from a misspelt name. Also returns false if the user may not read checkpoints.
     async fn has_checkpoint(&self, stream: &str) -> bool {
         let database = self.collection.client().database(&self.collection.namespace().db);
         let checkpoints = own_collection(&database, CHECKPOINTS);
@@ -150,7 +150,7 @@ impl DeadLetters {
         matches!(found, Ok(Some(_)))
     }
 
-    /// One query for each letter, because a cursor would expire under a slow handler.
+    /// Finds the next letter. Each letter takes a query of its own, because a cursor would expire under a slow handler.
     async fn next(&self, stream: &str, after: &str) -> Result<Option<Letter>, FollowError> {
         let letters = self.collection.clone_with_type::<Letter>();
         let fields = doc! { "position": "$_id.position", "parts": true, "complete": true };
@@ -167,7 +167,7 @@ impl DeadLetters {
                 .collection
                 .find_one(doc! { "_id": id(stream, position, part) });
             let stored = within(WRITE_DEADLINE, find.projection(doc! { "event": true })).await?;
-            // Without a part, the length is wrong, and that becomes the letter's error.
+            // If a part is missing, the BSON has the wrong length. The parse error then becomes the letter's error.
             bytes.extend(
                 stored
                     .unwrap_or_default()
@@ -188,9 +188,9 @@ struct Letter {
     is_complete: bool,
 }
 
-/// Matches the letters of `stream` after a position, without their further parts. All are after the empty position.
+/// A filter for part 0 of each letter of `stream` after `position`. An empty position matches all letters.
 pub(crate) fn letters_after(stream: &str, position: &str) -> Document {
-    // Positions are hexadecimal.
+    // Positions are hexadecimal, so `~` sorts after all of them.
     let later = doc! { "$gt": id(stream, position, i32::MAX), "$lt": id(stream, "~", 0) };
     doc! { "_id": later, "_id.part": 0 }
 }

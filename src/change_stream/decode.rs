@@ -1,6 +1,6 @@
 //! Turns a raw event into the driver's type.
 //!
-//! Serde alone cannot do that. It takes a stored key such as `$date` for extended JSON, and it demands fields that a `$project` removes.
+//! Serde alone cannot do that. It mistakes a key such as `$date` for extended JSON, and requires fields that a `$project` removes.
 
 use std::any::TypeId;
 
@@ -14,7 +14,7 @@ use mongodb::{
 use serde::de::DeserializeOwned;
 
 pub(super) fn decode<T: DeserializeOwned>(raw: &RawDocument) -> Result<ChangeStreamEvent<T>, Error> {
-    // The envelope has all but the user's data.
+    // The envelope is the event without the user's data, so serde can decode it.
     let mut envelope = RawDocumentBuf::new();
     let (mut key, mut after, mut before, mut update) = (None, None, None, None);
     for field in raw {
@@ -55,7 +55,7 @@ pub(super) fn decode<T: DeserializeOwned>(raw: &RawDocument) -> Result<ChangeStr
     Ok(event)
 }
 
-/// An update's description with only the names of fields. A part that the pipeline has removed is empty.
+/// Copies an update's description without the values of its fields. A part that the pipeline has removed becomes empty.
 fn without_values(update: &RawDocument) -> Result<RawDocumentBuf, Error> {
     let mut names = rawdoc! { "updatedFields": {} };
     match update.get("removedFields")? {
@@ -68,7 +68,7 @@ fn without_values(update: &RawDocument) -> Result<RawDocumentBuf, Error> {
     Ok(names)
 }
 
-/// `Any` would do this safely, but needs `T: 'static`. That bound would break generic code that calls a released `Follower`.
+/// Downcasts `target` if `T` is `Document`. `Any` would need the bound `T: 'static`, which would break generic callers of `Follower`.
 #[allow(unsafe_code)]
 fn as_document<T>(target: &mut Option<T>) -> Option<&mut Option<Document>> {
     // SAFETY: `typeid::of` ignores only lifetimes, and `Document` has none. So `T` is `Document`.

@@ -31,11 +31,11 @@ use super::{
 };
 use crate::{Leadership, lock::WorkProblem, support::telemetry::CHANGE_STREAM};
 
-/// Keeps the position of a quiet stream inside the oplog.
+/// How often a quiet stream saves its position, so that the position does not fall out of the oplog.
 const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Larger batches gain little, and a transaction must end within a minute.
 const LARGEST_BATCH: usize = 1000;
-/// A hook that skips every event keeps the stream moving, although no work gets done.
+/// This many skips in a row are reported as a problem. A hook that skips every event keeps the stream moving, but no work gets done.
 const SKIPS_AS_PROBLEM: u32 = 10;
 
 pub(super) struct Delivery<'a, T, H> {
@@ -54,7 +54,7 @@ pub(super) struct Delivery<'a, T, H> {
 /// How following ends before a stop is requested.
 enum End {
     Error(FollowError),
-    /// An error that the checkpoint has already, with its event.
+    /// An error that is already recorded in the checkpoint, with its event.
     Recorded(FollowError),
 }
 
@@ -119,7 +119,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             error,
             FollowError::HistoryLost(_) | FollowError::ForeignCheckpoint
         );
-        // If a new position is lost before its first use, another rebuild would not help.
+        // Rebuild only once in a row. If the new position is lost before its first use, another rebuild would not help.
         if is_lost && self.settings.rebuilds_when_lost() && !self.streak.has_requested_rebuild {
             tracing::warn!(target: CHANGE_STREAM, %stream, "{stream} has lost its position, and will be rebuilt");
             request_rebuild(&mut checkpoint, &error).await?;
@@ -130,10 +130,10 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             FollowError::Invalidated { resume_token } => Some(resume_token),
             _ => None,
         };
-        // If these writes fail too, some events are only repeated.
+        // If these writes fail too, some events are repeated, but none is lost.
         let saved = match &error {
             FollowError::Fenced => Err(FollowError::Fenced),
-            // Another search for a server would keep the lock from a replica that may reach one.
+            // Do not record these errors. If no server is reachable, that write would keep the lock from a replica that may reach one.
             _ if error.is_transient() || error.is_unreachable() => checkpoint.save().await,
             _ => {
                 checkpoint
@@ -187,7 +187,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         Ok(())
     }
 
-    /// Returns early if a stop is requested. Events come without a wait, so nothing else would check that between them.
+    /// Passes a batch to the handler. Checks for a stop request before each attempt, because nothing else does between buffered events.
     async fn deliver(
         &mut self,
         batch: &[Event],
@@ -219,7 +219,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
                 if is_skipped && event.unreadable.is_some() {
                     reader.skip(event);
                 }
-                // To try an unreadable event again is to read again.
+                // Leave an unreadable event to the reader, whose next read retries it.
                 if is_skipped || event.unreadable.is_some() {
                     break;
                 }
@@ -228,7 +228,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         Ok(())
     }
 
-    /// Calls the handler once, and moves the checkpoint if it succeeds. The outer error is not the fault of these events.
+    /// Calls the handler once, and moves the checkpoint if it succeeds. An outer error is one that these events have not caused.
     async fn attempt(
         &mut self,
         events: &[Event],
@@ -241,7 +241,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         if let Some(error) = &first.unreadable {
             return Ok(Err(Fault::of_server(error)));
         }
-        // The user's `Deserialize` can panic on a document as a handler can.
+        // Catch panics here too, because the user's `Deserialize` can panic on a document.
         let decoded = match catch_unwind(AssertUnwindSafe(|| {
             events.iter().map(|event| decode(&event.raw)).collect()
         })) {
@@ -282,7 +282,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         Ok(result)
     }
 
-    /// Asks the failure hook, unless the fault is transient. Then it waits, moves the checkpoint, or fails.
+    /// Asks the failure hook, unless the fault is transient, and carries out the decision: waits for a retry, skips the event, or fails.
     async fn decide(
         &mut self,
         event: &Event,
@@ -298,7 +298,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         let (attempt, is_transient) = (used.saturating_add(1), fault.is_transient());
         self.failing = Some((event.position.clone(), if is_transient { used } else { attempt }));
         leadership.set_problem(Some(WorkProblem::FailingEvents));
-        // The next leader would count from 1. So the watchdog limits each call of the handler or the hook, and not their sum.
+        // Report progress, so that the watchdog limits each call and not all attempts together. A new leader would restart the count.
         leadership.progress();
 
         let (name, error, cause) = (event.name(), summarize(&*fault.error), Arc::new(fault.error));
@@ -309,7 +309,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             attempt,
         };
         let decision = match &self.settings.on_failure {
-            // The handler may have failed because of the stop. That must not cost the event.
+            // Do not ask the hook after a stop request. The stop may have caused the failure, and the hook might skip a good event.
             _ if leadership.is_stop_requested() => Ok(Decision::Retry(Duration::ZERO)),
             _ if is_transient => Ok(Decision::Retry(self.streak.next_backoff())),
             Some(hook) => match hook.call(failure).await {
@@ -337,7 +337,7 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
             }
             Ok(Decision::Skip) => {
                 tracing::error!(target: CHANGE_STREAM, %stream, %error, attempt, "{stream} failed on the {name}, and skips it");
-                // Before the save, because that may move the checkpoint even if its reply is lost.
+                // Count the skip before the save, which may move the checkpoint even if its reply is lost.
                 leadership.add_skips(1);
                 checkpoint.record(error, Some(event), None).await?;
                 checkpoint.mark_handled(&event.position);
@@ -353,11 +353,11 @@ impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, 
         let message = end
             .as_ref()
             .map_or(error, |error| naming(stream, &summarize(error)));
-        // Any other error of this write would hide the one that matters.
+        // Ignore other errors of this write, because they would hide the event's error.
         if let Err(fenced @ FollowError::Fenced) = checkpoint.record(message, Some(event), skip_to).await {
             return Err(fenced.into());
         }
-        // The hook may have kept its `Failure`.
+        // If the hook has kept its `Failure`, the error is still shared, so only its text can be returned.
         let error = Arc::try_unwrap(cause).unwrap_or_else(|error| describe(&**error).into());
         Err(End::Recorded(end.unwrap_or_else(|| {
             Fault {

@@ -15,13 +15,13 @@ use crate::{
     support::text::{printable, shorten},
 };
 
-/// The deadline of a write. It is longer than the driver's search for a server, whose error says more.
+/// The deadline of a write. It exceeds the driver's server selection timeout, because the driver's error is more informative.
 pub(super) const WRITE_DEADLINE: Duration = Duration::from_secs(40);
 const MESSAGE_MAX: usize = 1000;
 
 const CAPPED_POSITION_LOST: i32 = 136;
 const CHANGE_STREAM_HISTORY_LOST: i32 = 286;
-/// Somebody has ended the cursor or the request, or the server is between two roles. These do not always have a label.
+/// Transient error codes that do not always have a label: the cursor or request was killed, or the server is changing its role.
 const INTERRUPTIONS: [i32; 12] = [
     43, 50, 91, 175, 189, 237, 10107, 11600, 11601, 11602, 13435, 13436,
 ];
@@ -31,8 +31,8 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a [`Follower`](super::Follower) has ended. The checkpoint is never past an event that was not handled.
 ///
-/// Some texts advise a command. If this process follows several streams, that has `STREAM` in place of the name. The follower then logs
-/// the text with the name.
+/// Some messages suggest a command. If this process follows several streams, the command has `STREAM` in place of the stream's name. The
+/// follower then also logs the message with the real name.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FollowError {
@@ -126,7 +126,7 @@ pub enum FollowError {
         /// The position just after the drop.
         resume_token: Document,
     },
-    /// MongoDB has not answered a request in time. A follower tries again, unless it should stop.
+    /// MongoDB has not answered a request in time. The follower retries, unless it was asked to stop.
     #[error("MongoDB did not answer in time. Check the network and the load of the server")]
     Timeout,
     /// MongoDB cannot be reached or refuses a request, or an event does not fit your type.
@@ -144,7 +144,7 @@ impl From<Error> for FollowError {
     }
 }
 
-/// The server may quote a document in its error. If that text is invalid, the driver reports only that it cannot read the reply.
+/// Recovers a server error that quotes a document with invalid UTF-8. The driver reports only that it cannot read such a reply.
 fn with_valid_text(error: &Error) -> Option<Error> {
     let ErrorKind::InvalidResponse { .. } = *error.kind else {
         return None;
@@ -177,7 +177,7 @@ impl FollowError {
         matches!(self, Self::Mongo(error) if matches!(*error.kind, ErrorKind::ServerSelection { .. }))
     }
 
-    /// False if the driver finds no server in time: then the leader should make way for a replica that may reach one.
+    /// Whether to retry. A server selection timeout is not retried, so that the leader makes way for a replica that may reach a server.
     pub(super) fn is_transient(&self) -> bool {
         let error = match self {
             Self::Mongo(error) => error,
@@ -185,7 +185,7 @@ impl FollowError {
             _ => return matches!(self, Self::Timeout),
         };
         let labels = [
-            // Older drivers have no constant for it.
+            // Older drivers have no constant for this label.
             "ResumableChangeStreamError",
             driver::RETRYABLE_WRITE_ERROR,
             driver::TRANSIENT_TRANSACTION_ERROR,
@@ -210,14 +210,14 @@ pub(super) async fn within<T, E: Into<FollowError>>(
     result.or(Err(FollowError::Timeout))?.map_err(Into::into)
 }
 
-/// The text of an error. That of the driver would include the bytes of the server's reply.
+/// The text of an error. For a driver error, this is only its kind, because the full text includes the bytes of the server's reply.
 pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     error
         .downcast_ref::<Error>()
         .map_or_else(|| error.to_string(), |error| error.kind.to_string())
 }
 
-/// The text of an error for the log and the database. It may quote a whole document.
+/// The text of an error for the log and the database. It is shortened, because an error may quote a whole document.
 pub(super) fn summarize(error: &(dyn std::error::Error + 'static)) -> String {
     shorten(&printable(&shorten(&describe(error), MESSAGE_MAX)), MESSAGE_MAX)
 }

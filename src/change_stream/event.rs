@@ -1,4 +1,4 @@
-//! An event as the server has sent it. Nothing here fails on a user's data, because an event that is not valid still needs a name.
+//! An event as the server has sent it. Nothing here fails on a user's data, because messages must be able to name an invalid event.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,7 +17,7 @@ const KEY_MAX: usize = 200;
 pub(super) struct Event {
     pub(super) position: Position,
     pub(super) raw: RawDocumentBuf,
-    /// Why the server cannot send the event. Then `raw` only says which one it is.
+    /// The reason why the server cannot send the event. If this is set, `raw` has only the fields that identify the event.
     pub(super) unreadable: Option<Error>,
 }
 
@@ -26,7 +26,7 @@ impl Event {
         self.raw.get_str("operationType").ok()
     }
 
-    /// Invalid text in the field is replaced.
+    /// The document in `field`, with invalid UTF-8 replaced.
     pub(super) fn document(&self, field: &str) -> Option<Document> {
         let lossy = Utf8Lossy::<Document>::try_from(self.raw.get_document(field).ok()?);
         Some(lossy.ok()?.0)
@@ -56,7 +56,7 @@ pub(super) fn age(position: &Position) -> Duration {
     made.elapsed().unwrap_or_default()
 }
 
-/// Joins what `$changeStreamSplitLargeEvent` has split. Each fragment has some of the event's fields.
+/// Joins the fragments that `$changeStreamSplitLargeEvent` makes of a large event. Each fragment has some of the event's fields.
 #[derive(Debug, Default)]
 pub(super) struct Fragments {
     /// The encoded fields so far. They are copied as bytes, because their text may be invalid.

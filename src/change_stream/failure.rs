@@ -8,16 +8,16 @@ use tokio::time::timeout;
 use super::{error::HandlerError, event::Event};
 use crate::{Leadership, StreamName};
 
-/// The default's pauses between attempts. Most faults pass at once, and a pause at each of them would cost most of the rate.
+/// The default hook's backoff. The first retry is immediate: most errors are transient, and waiting would cut throughput.
 const PAUSES_MS: [u64; 4] = [0, 100, 500, 2000];
-/// How often a pause shows progress. A watchdog must allow more anyway, because a quiet stream shows it once a second.
+/// How often a backoff reports progress. This is enough for any watchdog, because a quiet stream reports it only once a second.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The answer of a failure hook to a [`Failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Decision {
-    /// Tries the event again after this pause. A request to stop ends the pause, and a watchdog does not.
+    /// Retries the event after this delay. A request to stop ends the delay early. The watchdog does not fire during it.
     Retry(Duration),
     /// Moves the checkpoint past the event. It never comes again.
     Skip,
@@ -45,7 +45,7 @@ impl Failure {
         &**self.error
     }
 
-    /// How often this event has failed alone, from 1. Transient errors of MongoDB do not count. A new leader counts again.
+    /// How often this event has failed, from 1. Failed batches and transient MongoDB errors do not count. A new leader restarts the count.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
@@ -78,7 +78,7 @@ impl Failure {
     }
 }
 
-/// Waits for the next attempt, or for a request to stop. Nothing hangs meanwhile, so the watchdog must not end the leadership.
+/// Sleeps for `time`, or until a stop is requested. Reports progress meanwhile, so that the watchdog does not take the backoff for a hang.
 pub(super) async fn pause(leadership: &Leadership, time: Duration) {
     let show_progress = async {
         while !leadership.is_stop_requested() {

@@ -29,7 +29,7 @@ pub(super) enum Stage {
     Panic(Box<dyn Any + Send>),
 }
 
-/// An error of the server whose own text does not tell its cause.
+/// Adds a hint to a server error whose own text does not tell its cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{hint} ({})", source.kind)]
 struct Explained {
@@ -55,9 +55,8 @@ pub(super) fn is_overload(error: &(dyn StdError + 'static)) -> bool {
         || successors(Some(error), |&error| error.source()).any(|error| hides_server(error.to_string()))
 }
 
-/// Whether an error of the user's code was caused by one of the driver that has `label`, and not by `NoSuchTransaction`.
-///
-/// `NoSuchTransaction` has the label of a transient error. But it comes at each attempt if the handler swallows an error, or takes too long.
+/// Whether an error of the user's code was caused by a driver error with `label`. `NoSuchTransaction` is excluded: it is labelled as
+/// transient, but recurs at each attempt if the handler swallows an error or takes too long.
 fn has_label(error: &(dyn StdError + 'static), label: &str) -> bool {
     let chain = || successors(Some(error), |&error| error.source());
     let causes = || {
@@ -74,9 +73,9 @@ fn has_label(error: &(dyn StdError + 'static), label: &str) -> bool {
         && causes().all(|error| code(error) != Some(NO_SUCH_TRANSACTION))
 }
 
-/// `anyhow`, `#[error(transparent)]` and `to_string` hide the type of the driver's error, and leave only its text.
+/// Looks for `label` in an error's text, because `anyhow`, `#[error(transparent)]` and `to_string` hide the type of the driver's error.
 fn text_has_label(text: &str, label: &str) -> bool {
-    // The labels follow the server's message, which may quote a document.
+    // Search from the end, because the labels follow the server's message, which may quote a document.
     let Some((kind, rest)) = text.rsplit_once(", labels: {") else {
         return false;
     };
@@ -86,7 +85,6 @@ fn text_has_label(text: &str, label: &str) -> bool {
         && !kind.contains(&format!("Error code {NO_SUCH_TRANSACTION} "))
 }
 
-/// A panic of the user's code, as an error.
 pub(super) fn panicked(who: &str, panic: &(dyn Any + Send)) -> HandlerError {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text
@@ -125,7 +123,7 @@ impl Fault {
         is_overload(&*self.error) || has_label(&*self.error, TRANSIENT_TRANSACTION_ERROR)
     }
 
-    /// A panic goes on instead, as it would without a failure hook.
+    /// Returns the error that ends the follower. If the fault is a panic, this resumes the panic, as if there were no failure hook.
     pub(super) fn into_error(self, event: String) -> FollowError {
         match self.stage {
             Stage::Server => FollowError::Unreadable {
@@ -140,7 +138,7 @@ impl Fault {
                 );
                 FollowError::Mongo(bson::error::Error::custom(text).into())
             }
-            // It stays as it is, so that the caller can downcast it.
+            // Keep the handler's error unchanged, so that the caller can downcast it.
             Stage::Handler => FollowError::Handler(self.error),
             Stage::Panic(panic) => resume_unwind(panic),
         }

@@ -115,7 +115,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
         self.checkpoint_in(&database)
     }
 
-    /// Keeps the checkpoint in a database of any client, so that you only need to read the source. The session of a transaction then
+    /// Keeps the checkpoint in a database of any client, so that you only need read access to the source. The session of a transaction then
     /// belongs to that client.
     pub fn checkpoint_in(mut self, database: &Database) -> Self {
         self.settings.checkpoints = database.clone();
@@ -140,7 +140,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// The default tries an event five times within three seconds, and then stops. It never skips.
     /// [Transient transaction errors](Self::run_in_transactions) do not reach the hook. Nor do errors with the label
     /// `SystemOverloadedError`, which are also retried if a hook returns them. A watchdog limits each call of the handler and of the
-    /// hook, but not the number of attempts or the pauses between them.
+    /// hook, but not the number of attempts or the backoff between them.
     ///
     /// Each call gets a clone of the closure, so keep state that changes in an `Arc`.
     ///
@@ -200,7 +200,7 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
     /// that `Send` is not general enough. Give it a clone or an `Arc` instead.
     ///
     /// # Errors
-    /// [`FollowError`]. Passing faults of MongoDB, such as a new primary, are logged and retried. An error or a panic of the handler goes
+    /// [`FollowError`]. Transient MongoDB errors, such as a new primary, are logged and retried. An error or a panic of the handler goes
     /// to the [failure hook](Self::on_failure) first.
     ///
     /// # Cancellation

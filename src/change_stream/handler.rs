@@ -1,4 +1,4 @@
-//! One shape for the closures that users pass, so that one loop serves all of them.
+//! A common interface for the closures that users pass, so that one loop serves all of them.
 
 use std::{fmt, panic::AssertUnwindSafe, sync::Arc};
 
@@ -9,18 +9,16 @@ use super::{error::HandlerError, fault::panicked};
 
 type Events<T> = Vec<ChangeStreamEvent<T>>;
 
-/// This is a trait and no closure, because the compiler cannot prove that nested async closures are `Send`.
+/// This is a trait rather than a closure, because the compiler cannot prove that nested async closures are `Send`.
 pub(super) trait Handler<T> {
-    /// Always [`HandlerError`]. If the implementations said so, its lifetime would keep the compiler from proving `Send`.
+    /// Always [`HandlerError`]. If the implementations named that type, its lifetime would keep the compiler from proving `Send`.
     type Error;
-    /// Whether it takes more than one event at a time.
     const TAKES_BATCHES: bool = false;
     const NEEDS_TRANSACTION: bool = false;
 
     async fn handle(&mut self, events: Events<T>, session: &mut ClientSession) -> Result<(), Self::Error>;
 }
 
-/// A plain closure that returns a future.
 pub(super) struct Plain<H>(pub(super) H);
 pub(super) struct Each<H>(pub(super) H);
 pub(super) struct EachInTransaction<H>(pub(super) H);
@@ -82,7 +80,7 @@ impl<T, E, H: AsyncFnMut(Events<T>, &mut ClientSession) -> Result<(), E>> Handle
     }
 }
 
-/// A closure that a follower keeps. Each call uses up a clone, which is the only way to store an async closure whose future is `Send`.
+/// A stored callback. Each call consumes a clone of it, which is the only way to store an async closure whose future is `Send`.
 pub(super) struct Hook<A, R>(Arc<dyn Fn(A) -> BoxFuture<'static, Result<R, HandlerError>> + Send + Sync>);
 
 impl<A: Send + 'static, R: 'static> Hook<A, R> {

@@ -1,4 +1,4 @@
-//! A resume token, and the little that we read from it. MongoDB encodes one so that its text sorts in the order of the stream.
+//! A resume token, and the few fields that we read from it. The text of resume tokens sorts in the order of the stream.
 
 use jiff::SignedDuration;
 use mongodb::bson::{Document, RawDocument, Timestamp};
@@ -11,7 +11,6 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// `None` if `token` is no resume token.
     pub(crate) fn new(token: Document) -> Option<Self> {
         let data = token.get_str("_data").ok()?.strip_prefix("82")?;
         let number = |digits| u32::from_str_radix(data.get(digits)?, 16).ok();
@@ -22,7 +21,6 @@ impl Position {
         Some(Self { token, time })
     }
 
-    /// The position in a field of `document`.
     pub(super) fn in_field(document: &RawDocument, field: &str) -> Option<Self> {
         Self::new(document.get_document(field).ok()?.try_into().ok()?)
     }
@@ -49,15 +47,15 @@ impl Position {
         self.data() > other.data()
     }
 
-    /// False if it only says how far the server has searched.
+    /// Whether this is the position of an event. Otherwise it only marks how far the server has searched.
     pub(super) fn is_event(&self) -> bool {
         // The type comes after the time and the version.
         self.data().get(22..28) == Some("2C0100")
     }
 
-    /// The earliest cluster time that a later event can have. A stream that included an `invalidate` event would end there again.
+    /// The earliest cluster time of a later event. This skips the time of an `invalidate` event, which would end the new stream again.
     pub(super) fn next_time(&self) -> Timestamp {
-        // After the time and the version: "an event", "the first of its transaction", "an invalidation".
+        // These bytes follow the time and the version. They mean "an event", "the first of its transaction" and "an invalidation".
         let is_invalidation = self.data().get(22..32) == Some("2C0100296F");
         Timestamp {
             increment: self.time.increment.saturating_add(is_invalidation.into()),

@@ -1,8 +1,8 @@
 //! Reads the events after a position: whole, in order, and each once.
 //!
-//! The server fails a whole batch if it fails on one event, and does not say on which. Then the reader goes on in *windows*: it runs the
-//! user's stream on only the next few events. A window doubles after each success, and shrinks after each failure. An event is blamed
-//! only if a window fails that has no other, and a cursor without events works.
+//! If the server fails on one event, it fails the whole batch, and does not name the event. The reader then continues in *windows*: it runs
+//! the user's stream on only the next few events. A window doubles after each success, and shrinks after each failure. An event is blamed
+//! only if it fails alone in its window, and a cursor without events works.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::{Leadership, stores::mongodb::error::code};
 /// The server does not find the position, or the pipeline changes `_id`.
 const CHANGE_STREAM_FATAL_ERROR: i32 = 280;
 const LARGEST_WINDOW: u32 = 1 << 14;
-/// The position moves even on a quiet stream, because an idle primary writes to its oplog about every 10 seconds.
+/// The cursor is reopened if the position has not moved for this long. Even an idle primary writes to its oplog about every 10 seconds.
 const LONGEST_STANDSTILL: Duration = Duration::from_secs(15);
 
 /// How the next cursor finds its start.
@@ -44,7 +44,7 @@ struct Standstill {
 
 pub(super) struct Reader<'a> {
     source: &'a Source,
-    /// Each step of a search is progress, because the next leader would have to begin it again.
+    /// Each step of a search is reported as progress. If the watchdog ended the search, the next leader would have to start it again.
     leadership: &'a Leadership,
     deadline: Duration,
     /// All events up to here have been returned.
@@ -54,7 +54,7 @@ pub(super) struct Reader<'a> {
     fragments: Fragments,
     window: Option<Window>,
     standstill: Option<Standstill>,
-    /// The position after a drop or a rename, once it is the next thing to report.
+    /// The position after a drop or a rename. Once this is set, the next read fails with `Invalidated`.
     invalidated: Option<Position>,
 }
 
@@ -83,7 +83,6 @@ impl<'a> Reader<'a> {
         &self.position
     }
 
-    /// For each request from now on.
     pub(super) fn set_deadline(&mut self, deadline: Duration) {
         self.deadline = deadline;
     }
@@ -107,7 +106,7 @@ impl<'a> Reader<'a> {
                 }
             }
             if self.cursor.is_none() && self.window.is_some() {
-                // No event can cause this error, so none may be blamed for it.
+                // Open the cursor here, so that an error bypasses `recover`. No event can make the opening fail, so none may be blamed.
                 self.cursor = Some(self.open().await?);
             }
             let events = match self.next_batch().await {
@@ -123,12 +122,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A cursor stays on its server, also if that has stepped down and no longer replicates. A new one follows the read preference.
+    /// Drops the cursor if the position is stuck. A cursor stays on its server, even if that has stepped down and no longer replicates. A
+    /// new cursor follows the read preference.
     fn leave_a_stale_server(&mut self) {
         match &mut self.standstill {
             Some(standstill) if standstill.position == self.position => {
                 if standstill.since.elapsed() >= standstill.limit {
-                    // `mongos` looks the same while a shard searches its oplog. That search must be able to end.
+                    // Double the limit, so that a long search can finish. The position also stands still while a shard searches its oplog.
                     (standstill.since, standstill.limit) = (Instant::now(), standstill.limit * 2);
                     self.cursor = None;
                 }
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
         Ok(batch)
     }
 
-    /// Moves past a batch. `None` if it has no news: neither an event, nor that the stream is quiet.
+    /// Moves past a batch, and returns its new events, which are empty if the stream is quiet. `None` tells the caller to read on.
     fn take(&mut self, batch: &Batch) -> Result<Option<Vec<Event>>, FollowError> {
         let (mut events, raws) = (Vec::new(), batch.events()?);
         for raw in &raws {
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
         let end = invalidation.map_or_else(|| batch.end(), |event| Ok(event.position))?;
         let last = self.window.as_ref().map(|window| &window.last.position);
         match last.filter(|last| end.is_after(last)) {
-            // The server has searched further, but has left out the events there.
+            // Stop at the end of the window. The server has searched further, but has filtered out the events there.
             Some(last) => self.advance(last.clone()),
             None if batch.is_last() => self.invalidated = Some(end),
             None => self.advance(end),
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Prepares another way to read on. Returns the event on which the server fails, once that is known.
+    /// Switches to resuming by time, or to a smaller window. Returns the event on which the server fails, once that is known.
     async fn recover(&mut self, error: FollowError) -> Result<Option<Event>, FollowError> {
         let (code, cause) = match &error {
             FollowError::Mongo(cause) if !error.is_transient() => (code(cause), cause),
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
             (Some(CHANGE_STREAM_FATAL_ERROR), _)
                 if self.resume == Resume::ByToken && self.position.is_event() =>
             {
-                // In another cluster's oplog, the same time would mean other events.
+                // Before resuming by time, check that this oplog has an event at that time. Otherwise the position is from another cluster.
                 let time = self.position.time();
                 let first = self.source.stubs(Span::From(time), 1, self.deadline).await?;
                 if first.first().is_none_or(|event| event.position.time() != time) {
@@ -224,7 +224,7 @@ impl<'a> Reader<'a> {
                 }
             }
             (None | Some(CHANGE_STREAM_FATAL_ERROR), _) => return Err(error),
-            // The server may have failed on the event at the position, which is behind us.
+            // First resume by time, because the server may have failed on the event at the position, which is already handled.
             _ if self.resume != Resume::ByTime => {}
             (_, Some(Window { last, size: 1 })) => {
                 self.source.probe(self.deadline).await?;

@@ -1,7 +1,7 @@
 //! The source of a follower, and the server's cursors on it.
 //!
-//! They are plain aggregations, not the driver's `watch`. That hides where a batch ends, decodes before we can see an event, and resumes
-//! by itself without a deadline.
+//! The cursors are plain aggregations. We avoid the driver's `watch`, because it hides where a batch ends, decodes an event before we can
+//! see it, and resumes by itself without a deadline.
 
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ use crate::{
 
 const OWN_COLLECTIONS: [&str; 4] = [CHECKPOINTS, DEAD_LETTERS, TOKENS, LOCKS];
 const STARTING_POINTS: [&str; 3] = ["startAfter", "resumeAfter", "startAtOperationTime"];
-/// With a longer wait for events, a dead connection would look like a quiet stream, and the checkpoint would not be saved.
+/// Caps the server's wait for events. With a longer wait, a dead connection would look like a quiet stream, and saves would stall.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
-/// For cursors that look for events which exist already.
+/// The server's wait for cursors that only look for existing events.
 const SHORT_WAIT: Duration = Duration::from_millis(50);
 const API_STRICT_ERROR: i32 = 323;
 
@@ -49,9 +49,9 @@ pub(super) struct Source {
 /// Which part of the stream a cursor reads.
 #[derive(Clone, Copy)]
 pub(super) enum Span<'a> {
-    /// The server insists that the event at the position passes the pipeline.
+    /// The events after a position. The server fails if the event at that position does not pass the pipeline.
     After(&'a Position),
-    /// The same events, without that demand. With a second position, only those up to it.
+    /// Like `After`, but the event at the position need not pass the pipeline. A second position is the inclusive end of the span.
     Between(&'a Position, Option<&'a Position>),
     From(Timestamp),
 }
@@ -72,7 +72,7 @@ impl Span<'_> {
         }
     }
 
-    /// An expression that is true for the events inside the span, if its start does not say that.
+    /// An expression that is true only for the events inside the span. `None` if the start option alone selects them.
     fn bounds(self) -> Option<Document> {
         let Self::Between(first, last) = self else {
             return None;
@@ -85,8 +85,9 @@ impl Span<'_> {
     }
 }
 
-/// The server applies an expression on a field such as `documentKey` to the oplog, ahead of all stages. There it would fail on events
-/// outside the `bounds`, and another one would be blamed. A stage in between would stop that too, but then images are looked up first.
+/// Makes each `$expr` of `filter` apply only inside `bounds`. The server evaluates an expression on a field such as `documentKey` on the
+/// oplog, ahead of all stages. There it could fail on an event outside the bounds, and we would blame the wrong event. A stage in between
+/// would also prevent that, but then the server would look up images first.
 fn confine_expressions(filter: &mut Document, bounds: &Document) {
     for (name, value) in filter.iter_mut() {
         match (name.as_str(), value) {
@@ -114,7 +115,7 @@ impl Source {
         })
     }
 
-    /// Whether the server says that the source does not exist. It opens a stream for any name, also a misspelt one.
+    /// Whether the server says that the source does not exist. We have to ask, because it opens a stream for any name, even a misspelt one.
     pub(super) async fn is_missing(&self, deadline: Duration) -> Result<bool, FollowError> {
         let (name, inherited) = match &self.collection {
             Some(collection) => (doc! { "$eq": collection.name() }, collection.selection_criteria()),
@@ -140,7 +141,7 @@ impl Source {
         Ok(found.is_ok_and(Vec::is_empty))
     }
 
-    /// The current position, or else the starting point of the options if `as_configured`.
+    /// Returns the starting point in the options if `as_configured` is set and they have one. Otherwise returns the current position.
     pub(super) async fn first_position(
         &self,
         as_configured: bool,
@@ -158,10 +159,10 @@ impl Source {
         cursor.next(deadline).await?.end()
     }
 
-    /// The events as the user has asked for them.
+    /// Opens a cursor with the user's pipeline and options.
     pub(super) async fn events(&self, span: Span<'_>, deadline: Duration) -> Result<Cursor, FollowError> {
         let options = match span {
-            // With an empty first batch, an error of this call is never that of an event.
+            // Ask for an empty first batch, so that no event can make this call fail.
             Span::Between(_, Some(_)) => self.aggregate_options(Some(0), Some(SHORT_WAIT)),
             _ => self.aggregate_options(self.options.batch_size, self.options.max_await_time),
         };
@@ -184,7 +185,7 @@ impl Source {
         Ok(Some(batch.end()?).filter(|end| is_quiet && end.is_after(position)))
     }
 
-    /// Up to `count` events without the pipeline and their documents, so that the server cannot fail on them. Empty if there are none.
+    /// Reads up to `count` events without their documents and without the user's pipeline, so that the server cannot fail on them.
     pub(super) async fn stubs(
         &self,
         span: Span<'_>,
@@ -197,7 +198,7 @@ impl Source {
         let options = self.aggregate_options(Some(count), Some(SHORT_WAIT));
         let open = |spec| self.open(spec, Some(span), vec![stub.clone()], options.clone(), deadline);
         let mut expanded = spec.clone();
-        // The position may be that of such an event, from before the options were changed.
+        // Include expanded events, because the position may be that of one, saved before the user changed the options.
         expanded.insert("showExpandedEvents", true);
         let mut cursor = match open(expanded).await {
             Err(FollowError::Mongo(error)) if code(&error) == Some(API_STRICT_ERROR) => open(spec).await?,
@@ -224,7 +225,7 @@ impl Source {
         within(deadline, search).await
     }
 
-    /// Fails if the server refuses to go on with any cursor, even one that has no events.
+    /// Reads from a cursor that matches no event. If even that fails, an earlier error was not caused by an event.
     pub(super) async fn probe(&self, deadline: Duration) -> Result<(), FollowError> {
         let options = self.aggregate_options(Some(0), Some(SHORT_WAIT));
         let nothing = doc! { "$match": { "_id": 0 } };
@@ -246,7 +247,7 @@ impl Source {
         AggregateOptions::builder()
             .batch_size(batch_size)
             .max_await_time(wait.map(|wait| wait.min(LONGEST_WAIT)))
-            // The server refuses any other level, which the client may have for its queries.
+            // Default to `majority`, not to the client's read concern, because the server refuses any other level.
             .read_concern(options.read_concern.unwrap_or_else(ReadConcern::majority))
             .selection_criteria(options.selection_criteria)
             .collation(options.collation)
@@ -287,7 +288,7 @@ impl Source {
                 self.database.aggregate([pipeline, stages].concat())
             }
         };
-        // The cluster's `defaultMaxTimeMS` would end each long search. Our deadline comes before this limit, and grows.
+        // Override the cluster's `defaultMaxTimeMS`, which would end each long search. Our own deadline expires first, and grows on retry.
         options.max_time = Some(deadline * 2);
         let batches = within(deadline, aggregate.with_options(options).batch()).await?;
         Ok(Cursor(batches))
@@ -333,7 +334,7 @@ impl Batch {
             .collect::<Result<_, _>>()?)
     }
 
-    /// How far the server has searched.
+    /// The position up to which the server has searched.
     pub(super) fn end(&self) -> Result<Position, FollowError> {
         let end = self
             .cursor()

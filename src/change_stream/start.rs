@@ -32,7 +32,7 @@ pub(super) async fn log_source(
     Ok(())
 }
 
-/// Returns the position after which events are due, or `None` if the work should stop. `stored` is the checkpoint's document.
+/// Returns the position after which the follower reads, or `None` if the work should stop. `stored` is the checkpoint's document.
 pub(super) async fn start(
     settings: &Settings,
     leadership: &Leadership,
@@ -43,7 +43,7 @@ pub(super) async fn start(
     let stream = leadership.stream();
     let rebuild = stored.get_document("rebuild").ok();
     let planned = rebuild.map(position_in).transpose()?.flatten();
-    // A rebuild also replaces a position that is not valid.
+    // Do not fail on an invalid position yet, because a rebuild would replace it.
     let saved = position_in(stored);
     let is_new = matches!(saved, Ok(None));
     let hook = settings.rebuild.as_ref().filter(|_| rebuild.is_some() || is_new);
@@ -103,7 +103,7 @@ pub(super) async fn start(
                 .await?
         }
     };
-    // A later position would miss the deletion of a document that an interrupted rebuild has copied.
+    // Save the position first, so that a retry reuses it. A later one would miss the deletion of a document that this attempt has copied.
     checkpoint
         .update(doc! { "$set": { "rebuild": { "resumeToken": first.token() } } })
         .await?;
@@ -174,7 +174,7 @@ fn usable_position(stored: &Document, here: Option<&Bson>) -> Result<Position, &
     position_in(stored).ok().flatten().ok_or("no position")
 }
 
-/// Makes the next [`start`] run the rebuild hook, with a new position. `why` has made the old one useless.
+/// Makes the next [`start`] run the rebuild hook, with a new position. `why` is the error that has made the old position useless.
 pub(super) async fn request_rebuild(
     checkpoint: &mut Checkpoint,
     why: &FollowError,

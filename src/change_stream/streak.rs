@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::support::backoff::backoff;
 
-/// It doubles after each timeout in a row, because the server does not answer while it searches a long oplog for a rare event.
+/// The first deadline of a read. It doubles after each timeout in a row, because the server is silent while it searches a long oplog.
 const READ_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The faults since the stream last got on.
+/// The failures since the stream last made progress.
 #[derive(Default)]
 pub(super) struct Streak {
     retries: u32,

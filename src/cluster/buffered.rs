@@ -1,7 +1,7 @@
 //! Sends the HTTP/2 preface together with the first SETTINGS frame, as Go's client does.
 //!
-//! hyper writes them separately, and an API server closes the connection if 2 s pass between them. Without this buffer, a process
-//! that stands still at that moment would lose its first request.
+//! hyper writes them separately, and an API server closes the connection if 2 s pass between them. Without this buffer, a process that
+//! stalls at that moment would lose its first request.
 
 use std::{
     io::{IoSlice, Result},
@@ -18,7 +18,6 @@ use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 /// Enough for the first frames. Larger writes bypass the buffer.
 const CAPACITY: usize = 1024;
 
-/// A [`BufWriter`] that is also a [`Connection`].
 pub(super) struct Buffered<T>(BufWriter<T>);
 
 pub(super) fn buffered<T: AsyncWrite>(stream: T) -> TokioIo<Buffered<T>> {

@@ -1,7 +1,7 @@
 //! The HTTP client.
 //!
-//! It differs from kube's own client because a lock needs quick replies: it uses HTTP/2 and sends a ping every 3 s. So even an idle
-//! standby finds a dead connection within 6 s, and not after minutes. `pool` finds one that is alive, but leads to a broken server.
+//! It differs from kube's own client because a lock needs quick replies: it uses HTTP/2 and sends a ping every 3 s. So even an idle standby
+//! detects a dead connection within 6 s, not after minutes. `pool` detects connections that are alive, but lead to a broken server.
 
 use std::{
     sync::{Arc, Mutex},
@@ -44,13 +44,12 @@ use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
 
 const PING: Duration = Duration::from_secs(3);
 
-/// How long a handshake may take before one more request begins another.
+/// If a handshake takes longer than this, the next waiting request may open another connection.
 const HANDSHAKE: Duration = Duration::from_secs(1);
 
 /// A client for `config`. Call it inside the runtime that drives the connections.
 ///
-/// It never repeats a request, whatever `config` says. If the credentials come from a plugin that has not run yet, this blocks until
-/// it answers.
+/// The client never retries, whatever `config` says. If a credential plugin has not run yet, this call blocks until it answers.
 pub(crate) fn client(config: &Config) -> Result<Client, ClusterError> {
     let [client] = clients(config, &Handle::current())?;
     Ok(client)
@@ -63,7 +62,7 @@ pub(crate) fn clients<const N: usize>(
     runtime: &Handle,
 ) -> Result<[Client; N], ClusterError> {
     if config.cluster_url.scheme().is_none() {
-        // kube would panic.
+        // Report this ourselves, because kube would panic.
         let server = &config.cluster_url;
         return Err(ClusterError(format!(
             "the server {server} has no scheme: write https://{server}"
@@ -74,7 +73,7 @@ pub(crate) fn clients<const N: usize>(
     let current = credentials(user)?;
     // Connections belong to the runtime in which they are created.
     let _entered = runtime.enter();
-    // kube would read these again, run the plugin, or panic at a line break in the token.
+    // Hide the credentials from kube, which would read them again, run the plugin, or panic at a line break in the token.
     (user.exec, user.auth_provider, user.token, user.token_file) = (None, None, None, None);
     let invalid =
         |error: kube::Error| ClusterError(format!("cannot use the credentials: {}", causes(&error)));
@@ -92,7 +91,7 @@ pub(crate) fn clients<const N: usize>(
     }))
 }
 
-/// One HTTP/2 connection, which is opened again if it ends. With HTTP/1.1, it is one for each request that is under way.
+/// One HTTP/2 connection, which is reopened if it ends. With HTTP/1.1, this holds one connection for each request in flight.
 struct Connection {
     client: HttpClient<Connector, Body>,
     /// One permit to open the connection. The semaphore is closed after the first handshake.
@@ -116,7 +115,7 @@ impl Connection {
     }
 
     async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
-        // hyper knows only after a handshake that one connection is enough. Until then, it would begin another one for each request.
+        // Let only one request connect. Until a handshake has negotiated HTTP/2, hyper would open a connection for each request.
         let Ok(permit) = self.opening.acquire().await else {
             return self.client.request(request).await;
         };
@@ -146,7 +145,6 @@ impl Connection {
 struct State {
     config: Config,
     current: Current,
-    /// The credentials that requests use now.
     credentials: Credentials,
     connector: Connector,
 }
@@ -162,14 +160,13 @@ impl State {
         })
     }
 
-    /// Uses new credentials if there are any.
     fn update(&mut self, pool: &mut Pool<Connection>) {
         if !self.current.now.has_changed().unwrap_or(false) {
             return;
         }
         let new = self.current.now.borrow_and_update().clone();
         if new.certificate != self.credentials.certificate {
-            // The API server checks the certificate of the connection for each request.
+            // Reconnect, because the API server checks the connection's certificate on each request, and the old one will expire.
             match connector(&self.config, &new) {
                 Ok(connector) => {
                     self.connector = connector;

@@ -26,11 +26,10 @@ use crate::support::{
     telemetry::LEASE,
 };
 
-/// How often files are read again.
 const READ_AGAIN: Duration = Duration::from_secs(60);
 /// Credentials are replaced this long before they expire, or when a quarter of their time is left.
 const BEFORE_EXPIRY: Duration = Duration::from_secs(300);
-/// The shortest time between two attempts to replace them.
+/// The minimum time between two attempts to replace credentials.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Credentials that may change, and a way to say that the API server has refused them.
@@ -42,7 +41,7 @@ pub(super) struct Current {
     _shared: Option<Arc<OnceCell<Current>>>,
 }
 
-/// Gets the token of a user of a kubeconfig, and the certificate if it may change.
+/// Gets the token of a kubeconfig's user, and also the client certificate if that can change.
 ///
 /// If they come from a plugin, this runs it and blocks until it answers. All clients of the process share the result.
 pub(super) fn credentials(user: &AuthInfo) -> Result<Current, ClusterError> {
@@ -86,7 +85,6 @@ fn key(user: &AuthInfo) -> String {
     key.to_string()
 }
 
-/// A source of credentials that may change.
 enum Source {
     Files(Files),
     Plugin(Box<ExecConfig>),
@@ -96,19 +94,19 @@ enum Source {
 #[derive(Clone)]
 struct Files {
     token: Option<String>,
-    /// The token of the kubeconfig itself. That of a file takes precedence.
+    /// The token in the kubeconfig itself. A token file takes precedence.
     fixed_token: Option<String>,
     /// A client certificate and its key.
     certificate: Option<(String, String)>,
 }
 
 impl Source {
-    /// `None` if the user has none.
+    /// Returns `None` if the user has no credentials that can change.
     fn of(user: &AuthInfo) -> Result<Option<Self>, ClusterError> {
         if let Some(provider) = &user.auth_provider
             && provider.name != "oidc"
         {
-            // kube would still run its command.
+            // Refuse other providers, as kubectl does. kube would still run their command.
             return Err(ClusterError(format!(
                 "the kubeconfig uses the auth provider {:?}, which Kubernetes has removed. Use a credential plugin, such as \
                  gke-gcloud-auth-plugin or kubelogin",
@@ -151,11 +149,10 @@ impl Source {
     }
 }
 
-/// How long to use credentials that are valid for this long.
+/// How long to wait before replacing credentials that expire after `valid`.
 fn replace_after(valid: Duration) -> Duration {
     let early = BEFORE_EXPIRY.min(valid / 4);
-    // Some plugins return the same credentials until they expire. Then the last attempt must come right at that time, and not a
-    // pause later.
+    // Some plugins return the same credentials until they expire. So the last attempt must come right at the expiry, not a `PAUSE` later.
     if early < 2 * PAUSE {
         valid
     } else {
@@ -189,7 +186,7 @@ async fn replace(
             let left = again.unwrap_or(Duration::MAX).saturating_sub(PAUSE);
             let _ = timeout(left, refused.notified()).await;
         };
-        // It ends only here. In the middle of a refresh, a rotated OIDC token would be lost.
+        // The task ends only between refreshes. If it were cancelled during one, a rotated OIDC token would be lost.
         tokio::select! {
             biased;
             () = sender.closed() => return,
@@ -252,7 +249,7 @@ mod tests {
         };
         let (first, second) = (client("old"), client("old"));
         assert!(first.now.same_channel(&second.now));
-        // Besides the clients, only the task that replaces the credentials has this.
+        // Only the clients and the task that replaces the credentials hold this `Arc`.
         let task = Arc::downgrade(&first.refused);
         drop((first, second));
         let ended = async {

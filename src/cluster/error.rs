@@ -9,12 +9,11 @@ use crate::lock::chain_of;
 #[error("{0}")]
 pub struct ClusterError(pub(super) String);
 
-/// The first line of the error, and of each of its causes.
 pub(super) fn causes(error: &dyn Error) -> String {
     chain_of(error, first_line)
 }
 
-/// After the first line, a parser's error shows a part of the file, and a kubeconfig has secrets.
+/// Keeps only the first line, because the rest of a parser's error quotes the kubeconfig, which has secrets.
 pub(super) fn first_line(error: &dyn Error) -> String {
     error.to_string().lines().next().unwrap_or_default().to_owned()
 }

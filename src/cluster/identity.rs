@@ -15,7 +15,6 @@ use secrecy::ExposeSecret;
 pub(super) const PRODUCT: HeaderValue =
     HeaderValue::from_static(concat!("leasewarden/", env!("CARGO_PKG_VERSION")));
 
-/// The credentials that a client sends to the API server.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Credentials {
     pub(super) authorization: Option<HeaderValue>,
@@ -40,7 +39,7 @@ impl Credentials {
 
     /// The client certificate of these credentials, or else that of the user.
     ///
-    /// kube refuses certificates of X.509 version 1. `openssl x509 -req` writes those, and the API server accepts them.
+    /// We load it ourselves, because kube refuses X.509 version 1. `openssl x509 -req` writes that version, and the API server accepts it.
     pub(super) fn certified_key(
         &self,
         user: &AuthInfo,
@@ -69,7 +68,6 @@ impl Credentials {
     }
 }
 
-/// Reads a setting that a kubeconfig has either in base64 or in a file.
 pub(super) fn data_or_file(data: Option<&str>, file: Option<&str>) -> Result<Option<Vec<u8>>, String> {
     let decode = |data: &str| {
         BASE64

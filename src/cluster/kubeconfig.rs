@@ -20,7 +20,7 @@ use super::{
 };
 use crate::support::{runtime::runtime, telemetry::LEASE};
 
-/// How long credentials are kept without a client.
+/// How long [`log_in`] keeps the credentials cached for the first client.
 const FIRST_CLIENT: Duration = Duration::from_secs(60);
 
 /// Finds the cluster that kubectl would use: in the files of `$KUBECONFIG`, in `~/.kube/config`, or with the Pod's service account.
@@ -38,7 +38,7 @@ pub async fn config() -> Result<Config, ClusterError> {
 
 /// Like [`config`], with kubectl's options `--kubeconfig` and `--context`. `None` keeps the default.
 ///
-/// You name no type of kube, so this also works if your program uses another version of it.
+/// The arguments are not kube types, so this also works if your program uses another version of kube.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -80,7 +80,7 @@ pub(crate) async fn find(
             let config = Config::from_custom_kubeconfig(kubeconfig, &options).await;
             let config = config.map_err(|error| unusable(&from, &causes(&error)))?;
             if config.accept_invalid_certs && config.root_cert.is_some() {
-                // kube would ignore the CA.
+                // Refuse this combination, because kube would ignore the CA.
                 return Err(unusable(
                     &from,
                     "it has both a certificate-authority and insecure-skip-tls-verify. Remove one of them",
@@ -89,7 +89,7 @@ pub(crate) async fn find(
             config
         }
         None if is_in_a_pod() => {
-            // kubectl falls back in the same way, so programs may rely on it. But the file may be meant for another cluster.
+            // Fall back as kubectl does, because programs may rely on that. Warn, because the file may be meant for another cluster.
             if !files.is_empty() {
                 warn(&format!(
                     "{from} is empty or has no current context, so this program uses the cluster of its Pod. To use another cluster, \
@@ -126,7 +126,7 @@ pub(crate) async fn log_in(config: Config) -> Result<Config, ClusterError> {
         .spawn_blocking(move || credentials(&user))
         .await
         .map_err(|error| ClusterError(error.to_string()))??;
-    // A `Config` cannot hold them.
+    // A `Config` cannot hold the credentials, so a task keeps them alive until the first client is built.
     runtime().spawn(async move {
         sleep(FIRST_CLIENT).await;
         drop(current);
@@ -147,7 +147,7 @@ fn files(file: Option<PathBuf>) -> (Vec<PathBuf>, String) {
         none if none.is_empty() => (Vec::from_iter(home), "~/.kube/config"),
         listed => (listed, "the kubeconfig in $KUBECONFIG"),
     };
-    // kubectl skips what does not exist. kube refuses it.
+    // Skip missing files, as kubectl does. kube would fail on them.
     let exists =
         |file: &PathBuf| !matches!(file.metadata(), Err(error) if error.kind() == io::ErrorKind::NotFound);
     (files.into_iter().filter(exists).collect(), name.to_owned())
@@ -177,12 +177,12 @@ fn read_all(files: &[PathBuf]) -> Result<Kubeconfig, String> {
     Ok(all)
 }
 
-/// Removes what kubectl ignores: null, empty texts, and line breaks in base64. kube would use an empty token, for example.
+/// Removes values that kubectl ignores: null, empty strings, and line breaks in base64. kube would use an empty token, for example.
 fn normalize(value: &mut Value) {
     match value {
         Value::Object(fields) => fields.retain(|key, value| {
             match value {
-                // It belongs to another program.
+                // Leave an extension unchanged, because it belongs to another program.
                 _ if key == "extension" => return true,
                 Value::String(text) if key.ends_with("-data") => text.retain(|c| !c.is_ascii_whitespace()),
                 _ => normalize(value),
@@ -200,7 +200,7 @@ fn normalize(value: &mut Value) {
     }
 }
 
-/// Makes paths absolute, and completes the entries.
+/// Resolves paths against the kubeconfig's folder, and adds the fields that kube and the OIDC refresh need.
 fn tidy(document: &mut Value, file: &Path) {
     let folder = file.parent().unwrap_or(Path::new(""));
     let absolute = |path: &mut Value| {
@@ -234,7 +234,7 @@ fn tidy(document: &mut Value, file: &Path) {
                 entry.get_mut(*path).map(absolute);
             }
             if kind == "context" {
-                // kube could not read the file without it, even if another context is used.
+                // kube rejects the whole file if any context lacks `cluster`, even an unused one.
                 entry.entry("cluster").or_insert_with(|| "".into());
             }
             let command = entry.get_mut("exec").and_then(|exec| exec.get_mut("command"));

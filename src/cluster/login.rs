@@ -1,4 +1,4 @@
-//! The OIDC tokens of a user in a kubeconfig, which this process shares with kubectl and with other processes. All of this blocks.
+//! Reads and writes a user's OIDC tokens in a kubeconfig, which kubectl and other processes share. All functions here block.
 
 use std::{
     fs::{self, File},
@@ -22,7 +22,7 @@ pub(super) struct Login {
 impl Login {
     pub(super) fn lock(file: &str, user: String) -> io::Result<Self> {
         let file = fs::canonicalize(file)?;
-        // The folder, because saving replaces the file. Not every system can lock one.
+        // Lock the folder, because saving replaces the file. If the system cannot lock a folder, go on without the lock.
         let folder = file.parent().and_then(|folder| File::open(folder).ok());
         Ok(Self {
             file,
@@ -58,7 +58,7 @@ impl Login {
     }
 
     fn read(&self) -> io::Result<Vec<Value>> {
-        // The parser's error may quote a secret.
+        // Discard the parser's error, because it may quote a secret.
         documents(&fs::read(&self.file)?).or(Err(io::Error::other("it is not valid YAML")))
     }
 
@@ -84,7 +84,7 @@ pub(super) fn documents(mut bytes: &[u8]) -> Result<Vec<Value>, Box<serde_saphyr
 
 /// Writes `new` and renames it, so that neither a full disk nor an exit destroys `file`.
 fn replace(file: &Path, new: &Path, text: &str) -> io::Result<()> {
-    // A file that may not be written is not replaced either.
+    // Open the file for writing first, so that a read-only file is not replaced.
     let old = File::options().append(true).open(file)?.metadata()?;
     let mut options = File::options();
     #[cfg(unix)]

@@ -12,7 +12,7 @@
 // | `pool` | chooses the connection for each request, and replaces one whose server is broken |
 // | `client` | sends requests |
 //
-// Most of this is kube's work. Comments say where kube differs from kubectl.
+// kube does most of the work. Comments say where we deviate from kube to behave like kubectl.
 
 mod buffered;
 mod client;

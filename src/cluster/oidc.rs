@@ -29,14 +29,14 @@ use super::{
 };
 use crate::support::{log::emit, mutex::lock, telemetry::LEASE};
 
-/// A setting that we add in memory: the file that has the other settings.
+/// A setting that we add in memory: the path of the kubeconfig file that defines the user.
 pub(super) const KUBECONFIG: &str = "leasewarden.dev/kubeconfig";
-/// Another one: the name of the user in that file.
+/// A setting that we add in memory: the name of the user in that file.
 pub(super) const USER: &str = "leasewarden.dev/user";
 /// How long the provider may take to answer. A refresh begins this long before the token expires.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// The latest tokens, by those of the `Config`. Its refresh token is spent, but it may be used for another client after the last has gone.
+/// Maps a `Config`'s tokens to the latest ones. Its refresh token is spent, but the `Config` may be reused after its last client is gone.
 static ROTATED: Mutex<BTreeMap<Tokens, Tokens>> = Mutex::new(BTreeMap::new());
 
 pub(super) struct Oidc {
@@ -85,7 +85,7 @@ impl Oidc {
         self.settings.get(setting).map(String::as_str)
     }
 
-    /// `None` if a refresh is due.
+    /// The time until the next refresh, or `None` if one is due.
     fn refresh_in(&self) -> Option<Duration> {
         let claims = self.get("id-token")?.split('.').nth(1)?.trim_end_matches('=');
         let claims: Value = serde_json::from_slice(&BASE64URL_NOPAD.decode(claims.as_bytes()).ok()?).ok()?;
@@ -105,7 +105,7 @@ impl Oidc {
         let login =
             spawn_blocking(move || Login::lock(&file, user).and_then(|login| Ok((login.tokens()?, login))))
                 .await?;
-        // Another process has refreshed them, or the user has logged in again.
+        // Adopt the file's tokens if they have changed: another process has refreshed them, or the user has logged in again.
         if let Ok((tokens, _)) = &login
             && *tokens != self.saved
         {
@@ -170,7 +170,7 @@ impl Oidc {
         )? {
             config.root_cert = Some(certificates(&pem)?.iter().map(|der| der.to_vec()).collect());
         }
-        // This may read all CAs of the system, which must not delay a renewal.
+        // Use a blocking thread, because reading all CAs of the system must not delay a renewal.
         let connector = spawn_blocking(move || connector(&config, &Credentials::default())).await??;
         let client = Client::builder(TokioExecutor::new()).build(connector);
         let (head, body) = timeout(LIMIT, client.request(request)).await??.into_parts();

@@ -17,9 +17,9 @@ use tokio::{process::Command, time::timeout};
 
 use super::identity::Credentials;
 
-/// How long a plugin may take.
+/// The timeout of a plugin that is not interactive.
 const LIMIT: Duration = Duration::from_secs(30);
-/// How long it may take if it can ask a person to log in.
+/// The timeout of a plugin that can ask a person to log in.
 const LOGIN: Duration = Duration::from_secs(300);
 
 #[derive(Deserialize)]
@@ -94,7 +94,7 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
     // The output has secrets, so no error shows a part of it.
     let ExecCredential { status } = serde_saphyr::from_slice(&output.stdout)
         .map_err(|_| problem("did not print an ExecCredential with a status"))?;
-    // For a missing value, programs in Go print an empty text, or the year 1.
+    // For a missing value, Go programs print an empty string, or the year 1.
     let [token, certificate, key] = [
         status.token,
         status.client_certificate_data,
@@ -119,7 +119,7 @@ pub(super) async fn run(plugin: &ExecConfig) -> Result<(Credentials, Option<Dura
     let credentials = Credentials::new(token.as_deref(), certificate)?;
     let valid = expires.map(|expires| {
         let valid = expires.duration_since(jiff::Timestamp::now());
-        // Negative if they have expired.
+        // If the credentials have expired, `valid` is negative, and becomes zero.
         Duration::try_from(valid).unwrap_or_default()
     });
     Ok((credentials, valid))

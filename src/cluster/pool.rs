@@ -1,8 +1,8 @@
 //! Chooses the connection for each request, and decides when to replace it. This does no I/O.
 //!
 //! An API server that has lost its etcd still answers pings, and a load balancer leaves its connections open. Only a new connection can
-//! reach another server. But a new one does not help if all servers are slow, so replacements are limited. A replaced connection gets no
-//! more requests, and closes when its last reply has ended. It comes back if no new one can be opened.
+//! reach another server. But a new one does not help if all servers are slow, so replacements are rate-limited. A replaced connection gets
+//! no more requests, and closes when its last reply has ended. It is used again if no new one can be opened.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,19 +14,19 @@ const REQUESTS: usize = 64;
 
 /// How long a connection may leave a request unanswered before it is replaced.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The least [`ReplyTimeout`]. A new connection needs time for its handshake.
+/// The minimum [`ReplyTimeout`]. A new connection needs time for its handshake.
 const REPLY_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
-/// So many replacements may follow each other quickly: enough for a short stall, and for a server that breaks soon after it.
+/// How many replacements may follow each other quickly: enough for a short stall, and for a server that breaks soon after it.
 const BURST: u32 = 5;
-/// After those, there is one replacement in this time.
+/// After a burst, one replacement is allowed per interval.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// A watch does not begin on a connection that has had no success for this long, because a broken server ends empty watches on time. With
-/// watches of 40 s, a process leaves such a server within a minute.
+/// If a connection has had no success for this long, the next watch replaces it. The watches themselves prove nothing, because a broken
+/// server also ends empty watches on time. With watches of 40 s, a process leaves such a server within a minute.
 const TRUST: Duration = Duration::from_secs(15);
 
-/// An extension for a request that cannot afford the usual [`REPLY_TIMEOUT`].
+/// A request extension that sets a shorter timeout than [`REPLY_TIMEOUT`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReplyTimeout(pub(crate) Duration);
 
@@ -35,7 +35,7 @@ pub(crate) struct Pool<C> {
     entries: Vec<Entry<C>>,
     /// The replaced connection, until a new one has had a reply. It may still work while DNS, for example, does not.
     spare: Option<Arc<C>>,
-    /// How long the last answer took. Behind a slow webhook, the next one takes as long on any connection.
+    /// How long the last answer took. This extends the timeout, because behind a slow webhook a new connection would be just as slow.
     latency: Duration,
     replaced: Option<Instant>,
     /// When a whole [`BURST`] is allowed again.
@@ -49,7 +49,7 @@ struct Entry<C> {
     unanswered_since: Option<Instant>,
     /// Whether there was a 5xx since the last answer.
     has_failed: bool,
-    /// When it was opened, or last had a success.
+    /// When the connection was opened, or last had a successful reply that needed etcd.
     trusted: Instant,
 }
 
@@ -83,7 +83,6 @@ impl<C> Pool<C> {
         }
     }
 
-    /// Forgets all connections.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
         self.spare = None;
@@ -94,7 +93,7 @@ impl<C> Pool<C> {
         self.spare = self.spare.take().or(first.map(|entry| entry.connection));
     }
 
-    /// Learns that a connection could not be opened.
+    /// Goes back to the replaced connection, if there is one, because a new connection could not be opened.
     pub(super) fn cannot_connect(&mut self, pending: &Pending<C>) {
         if let Some(spare) = self
             .spare
@@ -114,7 +113,8 @@ impl<C> Pool<C> {
             needs_etcd: !is_watch && !is_answered_from_memory(request),
         };
         if is_watch && self.is_http1 {
-            // This watch occupies a whole connection, so other replies say nothing about its server. The idle ones stay for a takeover.
+            // With HTTP/1.1, a watch occupies a whole connection, so other replies say nothing about its server. Open a new connection for
+            // it, and keep the idle ones for a takeover.
             return pending(Arc::new(open(false)));
         }
         let is_stale = |entry: &Entry<C>| now >= entry.trusted + TRUST;
@@ -148,7 +148,7 @@ impl<C> Pool<C> {
             })
             .max((self.latency * 5 / 4).min(INTERVAL));
         let is_long_ago = |at: Instant| now >= at + timeout;
-        // Without a pause, quick failures would use up the burst before the load balancer has noticed them.
+        // Wait between replacements. Otherwise quick failures would use up the burst before the load balancer has noticed them.
         self.replaced.is_none_or(is_long_ago)
             && self
                 .entries
@@ -156,7 +156,7 @@ impl<C> Pool<C> {
                 .any(|entry| entry.has_failed || entry.unanswered_since.is_some_and(is_long_ago))
     }
 
-    /// Learns from the head of a reply.
+    /// Updates the health of a connection from the status of a reply.
     pub(crate) fn replied<B>(&mut self, pending: &Pending<C>, reply: &Response<B>) {
         let (now, status) = (Instant::now(), reply.status());
         self.is_http1 = reply.version() < Version::HTTP_2;
@@ -177,12 +177,12 @@ impl<C> Pool<C> {
                     entry.trusted = now;
                 }
             }
-            // This does not make up for another request.
+            // This reply did not need etcd, so it clears only its own request. Earlier requests still count as unanswered.
             Some(entry) if is_answer => {
                 entry.unanswered_since = entry.unanswered_since.filter(|at| *at != pending.sent);
             }
             Some(entry) => entry.has_failed |= status.is_server_error(),
-            // The replaced connection was only slow. Its caller now drops the hedges that it has sent on the new ones.
+            // The replaced connection was only slow. The caller now drops its hedged requests on the new ones, so do not wait for those.
             None if is_proof => self
                 .entries
                 .iter_mut()

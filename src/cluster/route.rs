@@ -37,7 +37,7 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
     let user = std::mem::take(&mut config.auth_info);
     let is_unverified = config.accept_invalid_certs || config.cluster_url.scheme_str() == Some("http");
     if is_unverified && config.root_cert.is_none() {
-        // Otherwise kube loads the system's CAs, and fails if there are none.
+        // Set an empty list of CAs. Otherwise kube loads the system's CAs, and fails if there are none.
         config.root_cert = Some(Vec::new());
     }
     let needs_system = config.root_cert.is_none();
@@ -74,7 +74,7 @@ pub(super) fn connector(config: &Config, credentials: &Credentials) -> Result<Co
     Ok(BoxCloneSyncService::new(Timeout::new(https, limit)))
 }
 
-/// kubectl trusts a server whose own certificate is given as the CA. rustls does not, and reports only the name of an error.
+/// Adds advice to certificate errors, for which rustls gives only a name. Unlike kubectl, it does not accept a server's certificate as CA.
 fn explain_distrust(error: BoxError) -> BoxError {
     let text = causes(&*error);
     let advice = if text.contains("UnknownIssuer") {
@@ -87,7 +87,7 @@ fn explain_distrust(error: BoxError) -> BoxError {
     format!("{text}. {advice}").into()
 }
 
-/// Another dependency of the program may bring a second TLS provider. Then rustls panics unless one of them is chosen.
+/// Installs a default TLS provider if none is set. Without one, rustls panics if another dependency enables a second provider.
 #[allow(
     deprecated,
     reason = "rustls 0.23.48 deprecates ring, but the program has chosen it"
@@ -125,13 +125,13 @@ fn route(config: &Config, tls: ClientConfig) -> Result<Route, ClusterError> {
     Ok(BoxCloneSyncService::new(tunnel.map_err(BoxError::from)))
 }
 
-/// The proxy for the API server, by the rules of kubectl: `proxy-url` of the kubeconfig is always used. `$HTTPS_PROXY` is not used
-/// for this machine and for what `$NO_PROXY` lists.
+/// The proxy for the API server, by the rules of kubectl: `proxy-url` of the kubeconfig is always used. `$HTTPS_PROXY` is not used for
+/// localhost, or for hosts that `$NO_PROXY` lists.
 fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
     let server = &config.cluster_url;
     let is_https = server.scheme_str() == Some("https");
     let name = if is_https { "HTTPS_PROXY" } else { "HTTP_PROXY" };
-    // kube sets `proxy_url` from the variable too, and with our features it does not compare `$NO_PROXY` with the API server.
+    // Ignore a `proxy_url` that kube has copied from `$HTTPS_PROXY`, because with our features kube does not apply `$NO_PROXY` to it.
     let is_variable = |url: &&Uri| {
         variable("HTTPS_PROXY")
             .parse::<Uri>()
@@ -145,7 +145,7 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
     #[allow(deprecated, reason = "hyper-util has `build_lossy` only since 0.1.23")]
     let proxy = Matcher::builder().all(url).build().intercept(server);
     match proxy.filter(|proxy| scheme(proxy) != "socks4" && scheme(proxy) != "socks4a") {
-        // The URL may have a password.
+        // Do not quote the URL, because it may contain a password.
         None => Err(ClusterError(format!(
             "cannot use {from}: it must begin with http://, https:// or socks5://"
         ))),
@@ -153,7 +153,6 @@ fn proxy(config: &Config) -> Result<Option<Intercept>, ClusterError> {
     }
 }
 
-/// Whether the environment says to use no proxy for the API server.
 fn is_direct(server: &Uri, no_proxy: &str) -> bool {
     let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
     let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());

@@ -1,6 +1,6 @@
 //! Opens a TCP connection to one of the addresses of a name.
 //!
-//! hyper's connector always begins with the first address, and waits for its share of the whole timeout before it tries the next.
+//! We avoid hyper's connector: it always starts with the first address, and tries the next only after a share of the whole timeout.
 
 use std::{
     io,
@@ -22,10 +22,10 @@ use crate::support::mutex::lock;
 
 /// How long an address is tried alone, as in RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// After this time, all addresses are tried again. A Service sends each repetition of a SYN to the same server, even if that is down.
+/// After this time, all addresses get new attempts, because a Service sends each retransmitted SYN to the same server, even a dead one.
 const ROUND: Duration = Duration::from_secs(3);
 
-/// It has no time limit of its own.
+/// Returns a connector without a timeout. The caller must add one.
 pub(super) fn connector() -> BoxCloneSyncService<Uri, TokioIo<TcpStream>, BoxError> {
     let last = Arc::<Mutex<Option<SocketAddr>>>::default();
     BoxCloneSyncService::new(service_fn(move |uri: Uri| {
@@ -46,7 +46,7 @@ pub(super) fn connector() -> BoxCloneSyncService<Uri, TokioIo<TcpStream>, BoxErr
     }))
 }
 
-/// Begins after the address of the `last` connection, whose server may be the reason for this one.
+/// Tries the address of the `last` connection last, because its server may be the reason that we reconnect.
 async fn connect(mut addresses: Vec<SocketAddr>, last: &Mutex<Option<SocketAddr>>) -> io::Result<TcpStream> {
     let previous = *lock(last);
     if let Some(index) = addresses.iter().position(|address| Some(*address) == previous) {

@@ -14,14 +14,13 @@ use crate::{
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Each read overlaps the last one, because a write may become visible later than its time says.
 const OVERLAP: Duration = Duration::from_secs(2);
-/// How often a replica asks a server for claims, if it neither spreads nor stands by. This does not follow the TTL, which may be longer
-/// than a command waits.
+/// How often a leader that does not spread polls for claims. This does not depend on the TTL, which may exceed a command's timeout.
 pub(super) const CLAIM_CHECK: Duration = Duration::from_secs(5);
-/// Commands have more slots than replicas, so that a pause works however many spread.
+/// Commands have more slots than replicas, so that a pause still works when replicas have taken all of theirs.
 const COMMAND_SLOTS: u32 = REPLICAS_MAX + 100;
 /// How long a replica that has found no slot acts like one that does not spread.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
-/// How many slots one write tries.
+/// The maximum number of slots that one write tries.
 const TRIES: usize = 16;
 
 pub(super) struct Board {
@@ -30,7 +29,7 @@ pub(super) struct Board {
     last_read: Option<Instant>,
     /// When the server last said that nobody claims a stream of this replica.
     last_unclaimed: Option<Instant>,
-    /// Set while a replica waits, because all slots were in use.
+    /// Set while a replica backs off because all slots were in use.
     full_until: Option<Instant>,
     own_slot: Option<u32>,
     /// The last note that was written, and when.
@@ -41,7 +40,7 @@ pub(super) struct Board {
 struct Slot {
     stored: StoredNote,
     read: Instant,
-    /// `None` if the text is no note.
+    /// `None` if the text cannot be parsed.
     note: Option<Arc<Note>>,
 }
 
@@ -65,7 +64,6 @@ impl Board {
         }
     }
 
-    /// Reads what was written since the last read.
     pub(super) async fn read(&mut self) -> Result<(), LockError> {
         let began = Instant::now();
         let max_age = self.last_read.map_or(NOTE_MEMORY, |last| began - last + OVERLAP);
@@ -97,7 +95,7 @@ impl Board {
         if self.live().iter().flat_map(|note| &note.claims).any(is_ours) {
             return Ok(true);
         }
-        // A standby asks each time, because it must know of a claim before the leader stops.
+        // A standby polls on every call, because it must know of a claim before the leader stops.
         let began = Instant::now();
         if own.stands_by.is_empty() && self.last_unclaimed.is_some_and(|at| began - at < CLAIM_CHECK) {
             return Ok(false);
@@ -122,7 +120,7 @@ impl Board {
         None
     }
 
-    /// If reads fail, all notes soon stop counting.
+    /// The unexpired notes. If reads keep failing, all notes soon expire.
     pub(super) fn live(&self) -> Vec<Arc<Note>> {
         live_notes(
             self.slots
@@ -131,7 +129,7 @@ impl Board {
         )
     }
 
-    /// The note of a process that had the name and a stream of `own`, and has ended without saying so.
+    /// The expired note of a crashed process that had the same name as `own`, and at least one of its streams.
     pub(super) fn crashed_predecessor(&self, own: &Note) -> Option<&Note> {
         let dead = self.slots.values().filter(|slot| slot.age() >= NOTE_LIFE);
         dead.filter_map(|slot| slot.note.as_deref())
@@ -145,9 +143,9 @@ impl Board {
         self.own_slot.is_some()
     }
 
-    /// Writes the note if it has changed, or if it would soon stop counting. An empty one is written only to withdraw an earlier one.
+    /// Writes the note if it has changed, or if a heartbeat is due. An empty note is written only to withdraw an earlier one.
     pub(super) async fn write(&mut self, note: &Note) -> Result<(), LockError> {
-        // A process in backoff holds back the others of its host, also while it waits to restart its work.
+        // A backoff applies to the whole host. So a process in backoff publishes its note even without streams, while it waits to restart.
         let is_empty = !note.has_streams() && note.claims.is_empty() && !note.in_backoff;
         let is_fresh = |(last, at): &(Note, Instant)| last == note && at.elapsed() < HEARTBEAT;
         if (is_empty && !self.is_shown())
@@ -176,7 +174,7 @@ impl Board {
         let (text, began) = (note.text(), Instant::now());
         self.written = None;
         for &slot in &slots {
-            // Before the request, because its reply may be lost.
+            // Remember the slot before the request, because the write may succeed although its reply is lost.
             self.own_slot = Some(slot);
             if self.store.write_note(slot, &note.id, &text).await? {
                 self.own_slot = Some(slot).filter(|_| !is_empty);
@@ -196,7 +194,7 @@ impl Board {
     }
 }
 
-/// The notes that still count, given with their ages. They are sorted by id. If a writer has changed its slot, its later note counts.
+/// Takes notes with their ages, and returns the unexpired ones, sorted by id. If a writer has changed slots, only its newest note is kept.
 pub(crate) fn live_notes(notes: impl Iterator<Item = (Arc<Note>, Duration)>) -> Vec<Arc<Note>> {
     let mut live: Vec<_> = notes.filter(|(_, age)| *age < NOTE_LIFE).collect();
     live.sort_by(|(a, a_age), (b, b_age)| (&a.id, a_age).cmp(&(&b.id, b_age)));

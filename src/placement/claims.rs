@@ -1,6 +1,6 @@
 //! Decides when a replica claims streams, and when it stops trying. Nothing here does I/O or reads a clock.
 //!
-//! The limits are those of a whole replica. On a host with one process for each stream, each process reads them from the notes of all.
+//! The limits apply to a whole replica. If a host has one process per stream, each process computes them from all notes of that host.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,13 +18,13 @@ use super::{
 const OPEN_MAX: usize = 32;
 /// A claim has failed if its stream has not arrived this long after the leader gave it up.
 const ARRIVAL: Duration = Duration::from_secs(5);
-/// A claim has also failed if the work ends within this time.
+/// A claim has also failed if the work ends within this time after the stream has arrived.
 const TRIAL: Duration = Duration::from_secs(30);
-/// Only streams that a replica has led for this long allow it further claims.
+/// A stream is *proven* once the replica has led it for this long. Each proven stream allows one more claim.
 const PROOF: Duration = Duration::from_secs(10);
 /// For how long a transferred stream cannot be claimed.
 const KEEP: Duration = Duration::from_secs(600);
-/// The most kept streams in a note, which must not grow too long.
+/// Limits the transferred streams that a note lists, so that the note does not grow too long.
 const KEPT_MAX: usize = 1000;
 /// The backoff after one failure. It doubles with each further one.
 const BACKOFF: Duration = Duration::from_secs(60);
@@ -35,15 +35,15 @@ pub(super) struct Claims {
     /// For how long the replica must lack its share before it claims.
     pub(super) claim_delay: Duration,
     had_its_share: Option<Instant>,
-    /// How many streams the replica has led, back to [`PROOF`] ago.
+    /// Samples of how many streams the replica led during the last [`PROOF`].
     loads: VecDeque<(Instant, usize)>,
     open: BTreeMap<Key, Open>,
-    /// When each claimed stream arrived, during its trial.
+    /// When each claimed stream arrived. An entry is removed after [`TRIAL`].
     won: BTreeMap<Key, Instant>,
     /// When each transferred stream arrived.
     kept: BTreeMap<Key, Instant>,
     failures: u32,
-    /// The most of any process of the host, before its present backoff.
+    /// The highest failure count on this host before the current backoff.
     failures_of_host: u32,
     backoff_until: Option<Instant>,
 }
@@ -56,8 +56,8 @@ struct Open {
 }
 
 impl Claims {
-    /// Ends the claims that are decided, and makes new ones if `is_settled`. `own` has the present streams of the replica, and gets the
-    /// claims.
+    /// Ends the claims that have succeeded or failed, and makes new ones if `is_settled`. Reads the replica's current streams from `own`,
+    /// and writes the claims into it.
     pub(super) fn update(&mut self, view: &View, own: &mut Note, is_settled: bool, now: Instant) {
         self.end_decided(view, own, now);
         own.in_backoff = self.is_in_backoff(now);
@@ -73,10 +73,10 @@ impl Claims {
         if view.lacks_its_share(&own.id) == Some(false) {
             self.had_its_share = Some(now);
         }
-        // A stream that fails everywhere goes from one replica to the next. Healthy ones must not move each time to make up for it.
+        // Claim only if the imbalance lasts. Otherwise, healthy streams would move whenever a failing stream changes its leader.
         let is_due = is_settled && self.had_its_share.is_none_or(|at| now - at >= self.claim_delay);
         let room = self.room(view, &own.id, now);
-        // Otherwise it would overlook the streams that it has just claimed or taken over.
+        // Claim only if the view has our current note. An older one lacks the streams that we have just claimed or taken over.
         let is_current = view
             .note(&own.id)
             .is_some_and(|shown| shown.leads == own.leads && shown.claims.iter().eq(self.claims()));
@@ -97,8 +97,8 @@ impl Claims {
         self.open.values().map(|open| &open.claim)
     }
 
-    /// How many more claims the replica may make. It has at most one more stream on trial than it has proven to lead, so a replica that
-    /// cannot lead disturbs only one.
+    /// How many more claims the replica may make. Its open claims and unproven streams may exceed its proven streams by at most one, so a
+    /// replica that cannot lead disturbs only one stream.
     fn room(&mut self, view: &View, id: &str, now: Instant) -> usize {
         let led: usize = view.unit(id).map(|note| note.leads.len()).sum();
         let open: usize = view.unit(id).map(|note| note.claims.len()).sum();
@@ -113,7 +113,7 @@ impl Claims {
             .saturating_sub(open)
     }
 
-    /// A transfer has brought the stream here.
+    /// Protects a stream from claims for [`KEEP`], because a transfer has brought it here.
     pub(super) fn keep(&mut self, stream: Key, now: Instant) {
         self.kept.insert(stream, now);
     }
@@ -141,14 +141,14 @@ impl Claims {
         }
     }
 
-    /// A leadership of this replica has ended, although no claim asked for that.
+    /// Records that a leadership has ended without a claim asking for it. That is a failure if we claimed the stream recently.
     pub(super) fn work_ended(&mut self, stream: Key, now: Instant) {
         if self.open.contains_key(&stream) || self.won.contains_key(&stream) {
             self.fail(0, now);
         }
     }
 
-    /// Starts a backoff. `inherited` are the failures of a process that has crashed in this place.
+    /// Starts a backoff, unless one is running. `inherited` is the failure count of a crashed predecessor.
     pub(super) fn fail(&mut self, inherited: u32, now: Instant) {
         if self.is_in_backoff(now) {
             return;

@@ -20,16 +20,14 @@ use crate::lock::{
     explain_pause, replica_name,
 };
 
-/// How often to look at the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// In a file that only older versions use, a stream has no record between two leaders. So it is unknown only after this many looks.
+/// How many polls it takes to declare a stream unknown. In a file that only older versions use, a stream has no record between leaders.
 const LOOKS: usize = 8;
-/// How often a single request is tried, if it gets no answer.
+/// The maximum number of attempts for a request that gets no answer.
 const TRIES: usize = 3;
-/// The time limit for each request that cleans up.
+/// The timeout of each clean-up request.
 const CLEAN_UP: Duration = Duration::from_secs(5);
 
-/// One command for one stream.
 pub(crate) struct Command {
     locks: Arc<dyn LockService>,
     stream: StreamName,
@@ -38,18 +36,17 @@ pub(crate) struct Command {
     note: Note,
     /// The last leader that was asked to stop, and since when.
     asked: Option<(String, Instant)>,
-    /// Whether the lock was seen free since then.
+    /// Whether the lock was seen free after the leader was asked to stop.
     has_stopped: bool,
     /// Whether the stream was seen paused. A command that fails must not end that pause.
     has_met_pause: bool,
-    /// The last error that may pass.
+    /// The last transient error.
     problem: LastError,
-    /// When the store last gave an answer.
     answered: Instant,
 }
 
 impl Command {
-    /// Fails if the stream is unknown. `user` is who gives the command.
+    /// Fails if the stream is unknown. `user` names the person or program that gives the command.
     pub(crate) async fn new(
         locks: Arc<dyn LockService>,
         stream: StreamName,
@@ -125,8 +122,8 @@ impl Command {
         View::new(self.board.live()).standbys(self.stream.as_str())
     }
 
-    /// Returns the new leader. Gives up when `stop` completes. Calls `warn` if there seems to be no standby. That shows only after the
-    /// leader has stopped, because standbys that do not spread write nothing.
+    /// Moves the stream, and returns the new leader. Gives up when `stop` completes. Calls `warn` if there seems to be no standby. That is
+    /// only known after the leader has stopped, because standbys that do not spread write no note.
     pub(crate) async fn transfer(
         mut self,
         to: Option<&str>,
@@ -180,7 +177,7 @@ impl Command {
                         ));
                     }
                 }
-                // A job that runs to its end keeps its minimum hold.
+                // If the leader was a job that has finished meanwhile, it keeps the lock for its minimum hold.
                 Some(Some(_)) if self.is_minimum_hold(&leader).await? => return Err(self.only_hold_is_left()),
                 _ => {}
             }
@@ -215,7 +212,7 @@ impl Command {
         }
     }
 
-    /// The present leader, if a claim can name it.
+    /// Returns the current leader. Fails if there is none that a claim can stop.
     async fn leader_to_move(&self) -> Result<LockState, LockError> {
         let (stream, mut looks) = (&self.stream, 1..LOOKS);
         loop {
@@ -229,7 +226,7 @@ impl Command {
             if leader.token.is_some() {
                 return Ok(leader);
             }
-            // It may not have finished its acquisition.
+            // Poll again, because the holder may still be acquiring the lock, and get its token soon.
             if looks.next().is_none() {
                 return Err(refusal(format!(
                     "{} holds {stream} without a fencing token, so it is another tool, which does not stop on request. Stop it yourself",
@@ -256,7 +253,7 @@ impl Command {
         ))
     }
 
-    /// Whether `to` means the leader. For a moment after a move, its note may still say that it stands by.
+    /// Whether `to` is the name or id of the leader. Just after a move, the leader's note may still list it as a standby.
     fn is_named(&self, leader: &LockState, to: &str) -> bool {
         let (view, key) = (View::new(self.board.live()), key(self.stream.as_str()));
         let name = replica_name(&leader.holder);
@@ -269,7 +266,6 @@ impl Command {
         [&leader.holder, name].contains(&to) || view.note(to).is_some_and(may_lead)
     }
 
-    /// The one standby with this name or id.
     fn target(&self, to: &str) -> Result<Arc<Note>, LockError> {
         let (stream, mut standbys) = (&self.stream, self.board.live());
         let key = key(stream.as_str());
@@ -298,7 +294,7 @@ impl Command {
         persist(|| self.locks.lock_state(&self.stream)).await
     }
 
-    /// Asks `leader` to stop. Call it again and again, so that the note keeps counting.
+    /// Asks `leader` to stop. Call this repeatedly, so that the note does not expire.
     async fn claim(&mut self, leader: &LockState, to: Option<String>) -> Result<(), LockError> {
         self.asked.take_if(|(asked, _)| *asked != leader.holder);
         self.asked
@@ -314,13 +310,13 @@ impl Command {
         self.tolerate(written).map(drop)
     }
 
-    /// If this fails, the note soon stops counting by itself.
+    /// Withdraws the claim. If the write fails, the note soon expires anyway.
     async fn withdraw(&mut self) {
         self.note.claims.clear();
         let _ = timeout(CLEAN_UP, self.board.write(&self.note)).await;
     }
 
-    /// Returns `None` for an error that may pass.
+    /// Turns a transient error into `None`, and records it for the message of a timeout.
     fn tolerate<T>(&mut self, answer: Result<T, LockError>) -> Result<Option<T>, LockError> {
         self.problem
             .record(answer.as_ref().err(), self.answered.elapsed());

@@ -18,11 +18,11 @@ use crate::{
     support::{backoff::backoff, last_logged::LastLogged, log::emit, mutex::lock, telemetry::ELECTION},
 };
 
-/// How often the notes are read if they are needed, and the most often that a replica writes its own.
+/// The interval at which a replica reads the notes, if it needs them. It writes its own note at most this often.
 const TICK: Duration = Duration::from_secs(1);
-/// The pause before the first note, so that it has all streams that start together. Also the shortest time between two reads.
+/// The delay before the first note, so that the note lists all streams that start together. Also the minimum time between two reads.
 const GATHER: Duration = Duration::from_millis(50);
-/// The time between two moves. Hand-overs at the same moment would wait for each other in the store, without a leader.
+/// The time between two moves. Simultaneous hand-overs would queue up in the store, and leave their streams without a leader meanwhile.
 const PACE: Duration = Duration::from_millis(25);
 const WARN_AGAIN: Duration = Duration::from_secs(3600);
 
@@ -50,9 +50,9 @@ impl Exchange {
         let mut board = Board::new(self.store.clone());
         self.left.run_until_cancelled(self.exchange(&mut board)).await;
         let final_note = lock(&self.state).identity.clone();
-        // If this fails, the note soon stops counting by itself.
+        // If this write fails, the note soon expires anyway.
         if board.is_shown() && board.write(&final_note).await.is_ok() {
-            // Until the others have read it, they would deal out the streams of replicas that leave together to the same standby.
+            // Wait until the others have read our note. Otherwise, replicas that leave together all pick the same standby.
             sleep(GATHER * 2).await;
         }
     }
@@ -61,7 +61,7 @@ impl Exchange {
         let mut changes = self.store.note_changes();
         let (mut next_tick, mut next_move) = (Instant::now(), Instant::now());
         let (mut failures, mut logged) = (0, LastLogged::default());
-        // By then, the note of a process that crashed just before this one started has stopped counting.
+        // Look for a crashed predecessor until this time. If it crashed just before we started, its note has expired by then.
         let mut inherit_until = Some(Instant::now() + NOTE_LIFE * 2);
         loop {
             sleep(GATHER).await;
@@ -82,7 +82,7 @@ impl Exchange {
                 failures += 1;
                 let is_refused = matches!(error, LockError::ActionRequired(_));
                 next_tick = Instant::now() + backoff(TICK, TICK * if is_refused { 60 } else { 4 }, failures);
-                // Until this replica leads, the election probably has the same problem, and explains it better.
+                // Only a leader logs a refusal at once. A standby's election probably has the same error, and explains it better.
                 let is_news =
                     failures >= 3 || (is_refused && !lock(&self.state).full_note().leads.is_empty());
                 if is_news && logged.is_due((), WARN_AGAIN) {
@@ -158,7 +158,7 @@ impl Exchange {
                     );
                 });
             }
-            // A replica that crashes again and again must not get its share each time.
+            // Back off after a predecessor's crash, so that a replica in a crash loop does not claim its share at each restart.
             if inherit_until.is_some_and(|until| now < until)
                 && let Some(predecessor) = board.crashed_predecessor(&note)
             {
@@ -179,7 +179,7 @@ impl Exchange {
             if spreads {
                 tracing::warn!(target: ELECTION, %error, "cannot spread streams. Leader election goes on without that");
             } else {
-                // No warning, because a Role that lists its Leases by name forbids this on purpose.
+                // This is not a warning, because a Role that lists its Leases by name forbids reading the notes on purpose.
                 tracing::info!(
                     target: ELECTION, %error,
                     "`pause` and `transfer` cannot stop this replica, because it cannot read their requests"

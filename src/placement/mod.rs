@@ -10,8 +10,8 @@
 //! | `claims` | **decides when a replica claims, and when it gives up**, without I/O |
 //! | `board` | reads and writes notes |
 //! | `state` | **decides when a standby tries, and when a leader stops**, without I/O |
-//! | `replica` | what the election sees of all this |
-//! | `exchange` | the task that keeps a replica and the board in step |
+//! | `replica` | the interface that the election uses |
+//! | `exchange` | the task that reads the notes and writes this replica's own |
 //! | `commands` | `transfer`, `pause`, `resume` and `standbys` |
 //!
 //! `docs/dev/placement.md` has the rules and their reasons.

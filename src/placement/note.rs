@@ -6,14 +6,14 @@ use data_encoding::BASE64;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use sha2::{Digest, Sha256};
 
-/// The most streams of a replica that spreads. Its note must fit into the 256 KiB of a Lease's annotations.
+/// A replica can spread at most this many streams, because its note must fit into the 256 KiB of a Lease's annotations.
 pub(super) const STREAMS_MAX: usize = 10_000;
 const TEXT_MAX: usize = 250_000;
 
-/// Only the text of a note with claims has this. They come last, so that a server can send them without the rest.
+/// Occurs only in a note that has claims. Claims are the last field, so that a server can send them without the rest of the note.
 pub(super) const CLAIMS_MARKER: &str = r#""claims":[{"#;
 
-/// Stands for a stream: the first 8 bytes of the SHA-256 of its name.
+/// Identifies a stream: the first 8 bytes of the SHA-256 of its name.
 pub(super) type Key = u64;
 
 pub(super) fn key(stream: &str) -> Key {
@@ -21,23 +21,23 @@ pub(super) fn key(stream: &str) -> Key {
     u64::from_be_bytes(std::array::from_fn(|byte| hash[byte]))
 }
 
-/// A note without streams and claims says that its writer has left, unless it is in backoff.
+/// The streams and claims of one writer. A note with neither means that the writer has left, unless the writer is in backoff.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Note {
-    /// The name and a random part.
+    /// The writer's name, followed by a random part.
     pub(super) id: String,
     pub(super) name: String,
-    /// In milliseconds since 1970.
+    /// When the writer started, in milliseconds since 1970.
     pub(super) started: u64,
-    /// Whether all replicas with this name count as one. `leasewarden run` is one process for each stream.
+    /// Whether all processes with this name count as one replica. `leasewarden run` needs this, because it has one process per stream.
     pub(super) shares_load: bool,
     /// A replica in backoff claims nothing, and is last in line.
     #[serde(rename = "reserve")]
     pub(super) in_backoff: bool,
-    /// How often it has gone into backoff lately. After a crash, the next process goes on counting.
+    /// How many backoffs the replica has had recently. After a crash, the next process inherits the count.
     pub(super) failures: u32,
-    /// With their fencing tokens.
+    /// The streams that the replica leads, with their fencing tokens.
     #[serde(serialize_with = "pack_leads", deserialize_with = "unpack_leads")]
     pub(super) leads: BTreeMap<Key, i64>,
     #[serde(serialize_with = "pack_keys", deserialize_with = "unpack_keys")]
@@ -85,7 +85,7 @@ impl Note {
     }
 }
 
-/// The claims in the end of a note, from [`CLAIMS_MARKER`] on. A damaged note has none.
+/// Parses the claims from the end of a note, which starts at [`CLAIMS_MARKER`]. Returns no claims if the text is malformed.
 pub(super) fn claims_in(end: &str) -> Vec<Claim> {
     #[derive(Deserialize)]
     struct End {

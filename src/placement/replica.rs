@@ -22,11 +22,11 @@ use crate::{
     support::{mutex::lock, request_log::log_wait},
 };
 
-/// A replica claims only when it has lacked its share for this long, or for two TTLs if that is shorter. In a rolling update, a new one gets
-/// its share anyway when an old one stops.
+/// A replica claims only when it has lacked its share for this long, or for two TTLs if that is shorter. In a rolling update, a new replica
+/// gets its share anyway when an old one stops.
 const SETTLE: Duration = Duration::from_secs(30);
 
-/// Obeys claims. After [`spread`](Self::spread), it also writes a note and claims its share. Dropping it withdraws the note.
+/// Stops streams that others claim. After [`spread`](Self::spread), it also writes a note and claims its share. A drop withdraws the note.
 pub(crate) struct Replica {
     exchange: Arc<Exchange>,
     /// Closed once the first seat has started the task.
@@ -49,7 +49,7 @@ impl Replica {
         }
     }
 
-    /// With `shares_load`, all such replicas with this name count as one.
+    /// Turns spreading on. All replicas that have this name and set `shares_load` count as one.
     pub(crate) fn spread(&self, ttl: Ttl, shares_load: bool) {
         let mut state = self.state();
         state.claims.claim_delay = SETTLE.min(ttl.as_duration() * 2);
@@ -57,7 +57,7 @@ impl Replica {
         state.identity.shares_load = shares_load;
     }
 
-    /// Begins to stand by. Call it on the runtime of the instances.
+    /// Registers a standby for `stream`. Call this on the runtime of the instances, because the first call spawns the replica's task.
     pub(crate) fn seat(self: &Arc<Self>, stream: &StreamName, is_finite: bool) -> Seat {
         if self.task.close() {
             let exchange = Arc::clone(&self.exchange);
@@ -160,7 +160,7 @@ impl Seat {
         }
     }
 
-    /// Begins to lead. `stop` is called if the stream should move.
+    /// Records that this attempt now leads. `stop` is called if the stream should move.
     pub(crate) fn lead(&self, token: Option<FencingToken>, stop: impl FnOnce() + Send + 'static) {
         let token = token.map_or(0, FencingToken::get);
         self.replica

@@ -11,14 +11,14 @@ use super::{
 };
 use crate::lock::{NOTE_LIFE, StreamName};
 
-/// How long the others let the next in line try first. It may be broken, so they never wait longer.
+/// How long other standbys let the next in line try first. They never wait longer, because that replica may be broken.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// The same after a claim. A store without notifications takes up to a second to tell the claimant of the release.
+/// The head start after a claim. A store without notifications takes up to a second to tell the claimant of the release.
 const CLAIMANT_HEAD_START: Duration = Duration::from_secs(3);
 /// A leader stops only for a claim that it has seen for this long. By then, the standbys have read it too.
 pub(super) const NOTICE: Duration = Duration::from_secs(2);
 
-/// A namesake that is seen for this long is not just the note of a process that has crashed in this place.
+/// How long another note with our name and stream must be seen before we warn. By then, a crashed predecessor's note has expired.
 const NAMESAKE: Duration = NOTE_LIFE.saturating_add(Duration::from_secs(5));
 
 /// Asks the work of a leadership to stop.
@@ -28,11 +28,11 @@ pub(super) type Mover = Box<dyn FnOnce() + Send>;
 pub(super) struct State {
     /// The note without streams and claims.
     pub(super) identity: Note,
-    /// From when on this replica may claim. `None` if it does not spread.
+    /// The earliest time at which this replica may claim. `None` if it does not spread.
     pub(super) settled_at: Option<Instant>,
     pub(super) view: Arc<View>,
     pub(super) claims: Claims,
-    /// One for each attempt to lead. `serve` may have several for one stream.
+    /// `serve` may have several attempts to lead the same stream.
     pub(super) attempts: BTreeMap<u64, Attempt>,
     pub(super) next_attempt: u64,
     /// The claims on our leaderships, and when each was first seen. They stay until the claim ends.
@@ -49,18 +49,17 @@ pub(super) struct Attempt {
     pub(super) is_finite: bool,
     /// `None` for a standby.
     pub(super) token: Option<i64>,
-    /// `None` for a standby, and once a claim has used it.
+    /// The callback that stops the work. `None` for a standby, and after a claim has triggered it.
     pub(super) stop: Option<Mover>,
 }
 
 impl State {
-    /// The note with the present services, but without claims. Other replicas, also those of earlier releases, cannot claim or count
-    /// the jobs and plain locks that it leaves out.
+    /// Our note, without claims. It omits jobs and plain locks, so that no replica, even of an older release, claims or counts them.
     pub(super) fn note(&self) -> Note {
         self.note_of(self.attempts.values().filter(|attempt| !attempt.is_finite))
     }
 
-    /// The same with all streams, because a command can claim any of them. It is never written.
+    /// Like [`note`](Self::note), but with all streams, because a command can claim any of them. This note is never written.
     pub(super) fn full_note(&self) -> Note {
         self.note_of(self.attempts.values())
     }
@@ -81,7 +80,7 @@ impl State {
             return;
         };
         (attempt.token, attempt.stop) = (Some(token), Some(stop));
-        // If it was this replica that should give the stream up, nobody wants it to stay.
+        // Protect a transferred stream from claims, unless the transfer was meant to move it away from this replica.
         if self.view.is_transferred(attempt.key, &self.identity.id)
             && !self.noticed.contains_key(&attempt.key)
         {
@@ -89,8 +88,8 @@ impl State {
         }
     }
 
-    /// A stream for which another process with this name competes too. A host needs only one, so two hosts probably have the same name.
-    /// It is returned only once.
+    /// Returns a stream for which another process with this name also competes, at most once. A host needs only one process per stream, so
+    /// two hosts probably have the same name.
     pub(super) fn stream_of_namesake(&mut self, now: Instant) -> Option<StreamName> {
         let others = self.view.unit(&self.identity.id);
         let found = others
@@ -107,11 +106,11 @@ impl State {
             .then(|| stream.clone())
     }
 
-    /// How long to leave a free lock to others.
+    /// How long this replica waits before it tries a free lock, so that another can go first.
     pub(super) fn head_start(&self, stream: Key) -> Duration {
         let (id, view) = (self.identity.id.as_str(), &self.view);
         let claimant = view.claim(stream).and_then(|claim| claim.to.as_deref());
-        // Without a note, this replica is nobody's choice, and must not wait for the others each time.
+        // A replica whose note does not list the stream is never next in line. It must not wait, or it would always go last.
         let takes_part = view.note(id).is_some_and(|note| note.has(stream));
         if claimant == Some(id) {
             Duration::ZERO
@@ -124,7 +123,7 @@ impl State {
         }
     }
 
-    /// The leaderships that must now make way for a claim. Each is returned once.
+    /// The leaderships that must now stop because of a claim. Each is returned only once.
     pub(super) fn due_to_move(&mut self, now: Instant) -> Vec<(StreamName, Mover)> {
         let view = &self.view;
         self.noticed

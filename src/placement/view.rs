@@ -15,22 +15,21 @@ type Index = usize;
 /// The live notes at one moment.
 #[derive(Default)]
 pub(crate) struct View {
-    /// Sorted by id.
     notes: Vec<Arc<Note>>,
-    /// For each note, the note under which its load is counted.
+    /// The *unit* of each note. Notes that share their load form one unit, which is identified by the index of its first note.
     units: Vec<Index>,
-    /// The units of which any note is in backoff.
+    /// The units that have at least one note in backoff.
     in_backoff: HashSet<Index>,
-    /// With the token. If two notes lead a stream, the higher token is the later one.
+    /// Each stream's leader and fencing token. If two notes lead a stream, the higher token wins, because it is the later one.
     leaders: BTreeMap<Key, (Index, i64)>,
-    /// The claim that counts for each stream, and its target.
+    /// The winning claim on each stream, and its target.
     claims: BTreeMap<Key, (Claim, Option<Index>)>,
-    /// Computed when a lock is free, which is rare.
+    /// The standby that is next in line for each stream. Computed lazily, because it is only needed when a lock is free.
     line: OnceLock<HashMap<Key, Index>>,
 }
 
 impl View {
-    /// `notes` are sorted by id, and have each id once.
+    /// `notes` must be sorted by id, without duplicates.
     pub(crate) fn new(notes: Vec<Arc<Note>>) -> Self {
         let (mut units, mut shared) = (Vec::new(), HashMap::new());
         let (mut in_backoff, mut leaders) = (HashSet::new(), BTreeMap::new());
@@ -46,7 +45,7 @@ impl View {
                 }
             }
         }
-        // A command wins over a replica, and otherwise the lower id.
+        // If claims compete, a command's claim wins over a replica's. Otherwise the lower id wins.
         let (replicas, commands): (Vec<_>, Vec<_>) = notes.iter().partition(|note| note.has_streams());
         let mut claims = BTreeMap::new();
         for note in commands.into_iter().chain(replicas) {
@@ -54,7 +53,7 @@ impl View {
                 let is_void = leaders.get(&claim.stream).is_some_and(|&(leader, token)| {
                     token > claim.token || (note.has_streams() && notes[leader].keeps.contains(&claim.stream))
                 });
-                // The note of a replica that has left counts for a while, but it can take no stream.
+                // A replica that has left still has a live note for a while, but cannot take a stream.
                 let can_take =
                     |&target: &Index| notes[target].id == note.id || notes[target].has(claim.stream);
                 let target = claim
@@ -103,7 +102,7 @@ impl View {
         claims.any(|claim| claim.stream == stream && claim.to.as_ref().is_none_or(|to| to == id))
     }
 
-    /// Whether the note `id` stands by for a stream of a replica that is too busy. `None` if it has no streams, so that nobody can tell.
+    /// Whether the replica `id` stands by for a stream whose leader has at least two more streams. `None` if `id` lists no streams.
     pub(super) fn lacks_its_share(&self, id: &str) -> Option<bool> {
         let own = position(&self.notes, id).filter(|&own| self.notes[own].has_streams())?;
         let loads = self.loads();
@@ -114,7 +113,7 @@ impl View {
         Some(leaders.any(|leader| self.is_busier(leader, own, &loads)))
     }
 
-    /// The names of the replicas that stand by for a stream. `None` if no note has the stream, so that nobody can tell.
+    /// The names of the replicas that stand by for a stream. Returns `None`, for "unknown", if no note lists the stream.
     pub(crate) fn standbys(&self, stream: &str) -> Option<Vec<String>> {
         let stream = key(stream);
         let standbys = self.notes.iter().filter(|note| note.stands_by.contains(&stream));
@@ -128,8 +127,8 @@ impl View {
         Some(&self.notes[self.claimant(stream).or_else(line)?].id)
     }
 
-    /// Deals out the streams of each leader as if it were gone, each to the standby with the lowest load. The streams without a leader are
-    /// dealt out together.
+    /// Assigns the streams of each leader as if that leader were gone, each to the standby with the lowest load. The streams without a
+    /// leader are assigned as one group.
     fn deal(&self) -> HashMap<Key, Index> {
         let mut hands = BTreeMap::<Option<Index>, BTreeSet<Key>>::new();
         let wanted = self.notes.iter().flat_map(|note| &note.stands_by);
@@ -155,8 +154,8 @@ impl View {
 
     /// The claims that the note `id` should make, each with the id of the present leader. All notes of its unit together get up to `limit`.
     ///
-    /// The replica with the lowest load takes the longest-led stream that it can lead from the busiest one, again and again. Each replica
-    /// computes that for all, and claims only its own part.
+    /// This simulates a rebalancing. In each step, the replica with the lowest load takes from the busiest one the longest-led stream that
+    /// it can lead. Every replica runs the whole simulation, and claims only its own moves.
     pub(super) fn moves(&self, id: &str, mut limit: usize) -> Vec<(Claim, &str)> {
         let own_unit = position(&self.notes, id).map(|own| self.units[own]);
         let mut movable = vec![Vec::new(); self.notes.len()];
@@ -172,7 +171,7 @@ impl View {
             .filter(|&index| !self.is_in_backoff(index))
             .collect();
         let (mut loads, mut moves, mut dealt) = (self.loads(), Vec::new(), HashSet::new());
-        // Each taker keeps its place in each giver's streams, so it looks at no stream twice.
+        // One iterator for each pair of taker and giver, so that a taker never checks a stream twice.
         let mut unseen = HashMap::new();
         while limit > 0
             && let Some(&taker) = takers.iter().min_by_key(|&&index| self.rank(index, &loads))
@@ -205,7 +204,7 @@ impl View {
         moves
     }
 
-    /// With a difference of only one, a stream would move back and forth for ever.
+    /// Whether `giver` has at least two more streams than `taker`. With a difference of one, a stream would move back and forth forever.
     fn is_busier(&self, giver: Index, taker: Index, loads: &[usize]) -> bool {
         loads[self.units[giver]] >= loads[self.units[taker]] + 2
     }
@@ -214,8 +213,8 @@ impl View {
         self.in_backoff.contains(&self.units[index])
     }
 
-    /// The lowest rank gets the next stream. Failures count, because a host would otherwise try its one broken process again and again.
-    /// Then the youngest is next, because in a rolling update the oldest stops next.
+    /// The lowest rank gets the next stream. At equal load, fewer failures win, or else a host would keep retrying its one broken process.
+    /// At equal failures, the youngest replica wins, because a rolling update stops the oldest next.
     fn rank(&self, index: Index, loads: &[usize]) -> impl Ord + use<> {
         let note = &self.notes[index];
         (

@@ -1,4 +1,4 @@
-//! Single requests. `src/lease/tests/connections.rs` has whole elections.
+//! Tests the pool with single requests. `src/lease/tests/connections.rs` tests it with whole elections.
 
 use tokio::time::sleep;
 
@@ -8,7 +8,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const LEASE: &str = "/leases/orders";
 const WATCH: &str = "/leases?&watch=true&resourceVersion=7";
 
-/// Its connections are numbered from 1.
+/// A fake client whose connections are numbered from 1.
 struct Client {
     pool: Pool<u32>,
     opened: u32,
@@ -36,7 +36,7 @@ impl Client {
         self.pool.replied(pending, &reply.body(()).unwrap());
     }
 
-    /// Returns the connection.
+    /// Sends a request, answers it with `status`, and returns the number of its connection.
     fn ask(&mut self, uri: &str, status: u16) -> u32 {
         let pending = self.send(uri);
         self.reply(&pending, status);
@@ -137,7 +137,7 @@ async fn each_watch_of_a_standby_opens_the_connection_for_its_takeover() {
     for connection in 1..4 {
         assert_eq!(client.ask(WATCH, 200), connection);
         sleep(SECOND * 39).await;
-        // A refusal needs no etcd.
+        // A 403 needs no etcd, so it does not prove that the server works.
         assert_eq!(client.ask(LEASE, 403), connection);
         sleep(SECOND).await;
     }

@@ -28,7 +28,7 @@ impl Command {
         self.has_met_pause = before.is_some_and(|before| pause_reason(&before.holder).is_some());
         let paused = self.hold_until(&holder, length, stop).await;
         if !matches!(paused, Some(Ok(()))) && !self.has_met_pause {
-            // A request without a reply may have been applied.
+            // Release the pause, because a request without a reply may have acquired the lock.
             let released = timeout(CLEAN_UP, self.locks.release(&self.stream, &holder)).await;
             if paused.is_none() && !matches!(released, Ok(Ok(()))) {
                 return Err(self.gave_up(UNCERTAIN));
@@ -53,7 +53,7 @@ impl Command {
         paused
     }
 
-    /// Why [`hold_until`](Self::hold_until) has not got the lock in time.
+    /// The error to report when [`hold_until`](Self::hold_until) has not acquired the lock in time.
     pub(crate) fn not_paused(&self) -> LockError {
         self.gave_up(if self.has_met_pause {
             UNCERTAIN
@@ -79,7 +79,7 @@ impl Command {
                 request.replaces = other.token;
                 continue;
             }
-            // If the other is a pause, this makes the standbys let us go first when it ends.
+            // Ask the holder to stop. If the holder is another pause, the claim makes the standbys let us go first when that pause ends.
             self.claim(&other, Some(self.note.id.clone())).await?;
             let retry_delay = if pause_reason(&other.holder).is_some() {
                 NOTE_LIFE / 4
@@ -101,14 +101,14 @@ impl Command {
             return self.is_minimum_hold(other).await;
         };
         self.has_met_pause = true;
-        // The operator waits for the pause of a person, so that it never ends that.
+        // The operator replaces only its own pauses. It waits for a person's pause, so that it never ends one.
         if is_declared_pause(holder.as_str()) {
             return Ok(is_declared_pause(&other.holder));
         }
         let advice = if is_declared_pause(&other.holder) {
             "It stays paused until somebody removes spec.paused from its ChangeStreamLeader"
         } else if without_user(holder.as_str()) != without_user(&other.holder) {
-            // A script must not get a pause that another one is about to resume.
+            // Refuse a different reason. Otherwise a script could rely on a pause that another script is about to resume.
             "To extend that pause, give the same reason"
         } else if !lasts_as_long(length, other, self.locks.clock().wall()) {
             "That pause lasts longer than yours, and only its user can shorten it"
@@ -118,7 +118,7 @@ impl Command {
         Err(refusal(format!("{} is paused: {reason}. {advice}", self.stream)))
     }
 
-    /// Ends a pause, but never a leadership. Returns its reason and user, if there was one. Without `force`, it leaves the operator's pause alone.
+    /// Ends a pause, but never a leadership. Returns the pause's reason and user, if any. The operator's pause needs `force`.
     pub(crate) async fn resume(self, force: bool) -> Result<Option<String>, LockError> {
         let state = self.holder().await?;
         let Some(pause) = state.filter(|state| pause_reason(&state.holder).is_some()) else {

@@ -236,7 +236,7 @@ async fn a_command_that_ends_at_any_moment_strands_no_stream() {
         if admin.pause("s0", "why", None, moment).await.is_ok() {
             admin.resume("s0").await.unwrap();
         }
-        // Dropping it leaves the claim behind, as a crash of the command would.
+        // Dropping the future leaves the claim behind, as a crash of the command would.
         let _ = timeout(moment, admin.transfer("s0", None, MINUTE)).await;
         world.run(20.0).await;
         assert!(

@@ -28,17 +28,16 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Spreads,
-    /// It obeys claims, but writes no note.
+    /// Obeys claims, but writes no note.
     Plain,
-    /// It knows nothing of notes, like the first release.
+    /// Knows nothing of notes, like the first release.
     Old,
-    /// It spreads, but cannot acquire any lock.
+    /// Spreads, but cannot acquire any lock.
     Deaf,
-    /// It spreads, but its work ends at once.
+    /// Spreads, but its work ends at once.
     Failing,
 }
 
-/// One process's connection to the store.
 #[derive(Clone)]
 struct Connection {
     world: Arc<Shared>,
@@ -64,7 +63,7 @@ pub(super) struct Log {
     pub(super) workers: HashMap<String, String>,
     ended: HashMap<String, Instant>,
     pub(super) moves: usize,
-    /// How often healthy work was asked to make way.
+    /// How often healthy work was asked to stop.
     pub(super) stops: usize,
     pub(super) longest_gap: Duration,
     pub(super) note_writes: usize,
@@ -87,7 +86,7 @@ impl LockService for Connection {
         if self.kind == Kind::Deaf {
             return Err(LockError::Unknown("503".to_owned()));
         }
-        // Otherwise, the same replica would win each race.
+        // Add a random delay, so that the same replica does not win every race.
         sleep(Duration::from_millis(fastrand::u64(0..4))).await;
         self.world.store.try_acquire(stream, id, ttl).await
     }
@@ -283,7 +282,6 @@ impl World {
         });
     }
 
-    /// Gives a running replica one more stream.
     pub(super) fn add_stream(&mut self, name: &str, stream: usize) {
         if self.has_hosts {
             return self.start(name, Kind::Spreads, [stream]);
@@ -313,17 +311,16 @@ impl World {
             .unwrap();
     }
 
-    /// Removes all processes of a replica, so that the caller can end them.
     pub(super) fn take(&mut self, name: &str) -> Vec<Pod> {
         self.pods.extract_if(.., |pod| pod.name == name).collect()
     }
 
-    /// Applies to work that begins from now on.
+    /// Sets the fault for all work that begins from now on.
     pub(super) fn fail(&self, fault: impl Fn(&str, &str) -> Option<f64> + Send + 'static) {
         *lock(&self.shared.fault) = Box::new(fault);
     }
 
-    /// Starts replicas one after the other, and lets them come to rest. The counts then start from zero.
+    /// Starts replicas one after the other, waits until no stream moves, and resets the counters.
     pub(super) async fn running(&mut self, count: usize, kind: Kind) {
         for _ in 0..count {
             self.join(kind);
@@ -363,7 +360,7 @@ impl World {
         self.log().workers.get(stream).cloned()
     }
 
-    /// Of the healthy replicas that spread.
+    /// The number of streams that each healthy, spreading replica leads.
     pub(super) fn loads(&self) -> Vec<usize> {
         let log = self.log();
         let pods = self.pods.iter().filter(|pod| pod.kind == Kind::Spreads);

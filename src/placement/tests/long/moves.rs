@@ -1,4 +1,4 @@
-//! Healthy work is stopped only as often as it must be, whatever becomes of the replica that should get it.
+//! Healthy work is stopped no more often than necessary, whatever happens to the replica that should take it over.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -10,8 +10,8 @@ use crate::placement::tests::world::{Kind, Pod, World};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Runs each case with coordinators and with hosts, in a store that notifies of notes and in one that is asked for them. `check` gets
-/// `replicas` at rest. If it fails, the last line of the output names the case.
+/// Runs each case with coordinators and with hosts, in a store that notifies of notes and in one that is polled. `check` gets a settled
+/// world of `replicas` replicas. If it fails, the last line of the output names the case.
 async fn in_each_world<C: Copy + Debug>(
     streams: usize,
     replicas: usize,
@@ -27,7 +27,7 @@ async fn in_each_world<C: Copy + Debug>(
                 world.has_hosts = has_hosts;
                 world.running(replicas, Kind::Spreads).await;
                 check(&mut world, case).await;
-                // Otherwise they would go on beside the next world.
+                // Stop the replicas, or they would keep running during the next case.
                 join_all(world.pods.drain(..).map(Pod::leave)).await;
             }
         }
@@ -64,7 +64,7 @@ async fn a_healthy_replica_stops_only_its_share() {
 
 #[tokio::test(start_paused = true)]
 async fn a_broken_replica_stops_one_stream() {
-    // It cannot acquire, or its work fails after so many seconds.
+    // The new replica cannot acquire a lock (`None`), or its work fails after this many seconds.
     let faults = [None, Some(0.0), Some(1.5), Some(7.0)];
     in_each_world(6, 1, faults, async |world, lasts| {
         world.fail(move |replica, _| lasts.filter(|_| replica == "new"));
@@ -83,7 +83,7 @@ async fn the_processes_of_a_broken_host_count_their_failures_together() {
     world.has_hosts = true;
     world.running(1, Kind::Spreads).await;
     join(&mut world, "new", Kind::Failing).await;
-    // It tries after 30 s, and again after 1, 2 and 4 minutes.
+    // The new host claims after 30 s, and again after backoffs of 1, 2 and 4 minutes.
     for (seconds, tries) in [(55.0, 1), (100.0, 2), (200.0, 3), (250.0, 4)] {
         world.run(seconds).await;
         assert_eq!(world.log().stops, tries);

@@ -1,4 +1,4 @@
-//! Loads end even, with few moves.
+//! Spreading evens out the load with few moves.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ async fn in_each_world(percent_more: usize, gap: f64, case: impl AsyncFn(&mut Wo
     }
 }
 
-/// Removes the replica with the most streams, and returns their number.
+/// Removes the replica with the most streams. Returns it, and the number of its streams.
 fn busiest(world: &mut World) -> (Pod, usize) {
     let (index, load) = world
         .loads()
@@ -114,7 +114,7 @@ async fn a_replica_that_has_crashed_once_gets_its_share_back() {
     assert_eq!(world.loads(), [4, 4, 4]);
 }
 
-/// As a Deployment does: a quarter more Pods start, and as many old ones stop when those are ready.
+/// Does a rolling update like a Deployment: a quarter more Pods start, and as many old ones stop when those are ready.
 async fn roll(world: &mut World, replicas: usize) -> usize {
     let mut old = std::mem::take(&mut world.pods);
     fastrand::shuffle(&mut old);
@@ -174,7 +174,7 @@ async fn a_broken_replica_disturbs_few_streams_and_ever_less_often() {
         world.join(kind);
         world.run(600.0).await;
         let (is_even, log) = (world.is_even(), world.log());
-        // It tries after 30 s, and again after 1, 2 and 4 minutes. A try costs up to three moves.
+        // The broken replica claims after 30 s, and again after 1, 2 and 4 minutes. Each attempt costs up to three moves.
         assert!((1..=12).contains(&log.moves), "{kind:?}: {}", log.moves);
         assert!(log.longest_gap < secs(3.1), "{kind:?}: {:?}", log.longest_gap);
         assert!(is_even && log.workers.len() == 30, "{kind:?}");
@@ -223,7 +223,7 @@ async fn without_readable_notes_a_stream_is_taken_over_at_once() {
     );
 }
 
-/// Writes a note that lies about streams, and claims some with their true tokens. Or writes no note at all.
+/// Writes a note that lies about streams, and claims some with their true tokens. Sometimes the text is malformed instead.
 async fn lie(world: &World) {
     let id = format!("liar-{}", fastrand::u8(0..3));
     let mut note = Note {
@@ -271,7 +271,7 @@ async fn after_random_events_with_false_and_late_notes_all_is_led_even_and_still
         let mut world = World::new(12, lag);
         world.running(2, Kind::Spreads).await;
         for _ in 0..30 {
-            // The first one stays, so that somebody can always lead.
+            // The first replica stays, so that one can always lead.
             let other = (world.pods.len() > 1).then(|| fastrand::usize(1..world.pods.len()));
             match (fastrand::u8(0..8), other) {
                 (0, Some(other)) => world.pods.remove(other).leave().await,
@@ -289,11 +289,11 @@ async fn after_random_events_with_false_and_late_notes_all_is_led_even_and_still
         {
             pod.leave().await;
         }
-        // The longest backoff.
+        // Wait for the longest backoff to end.
         world.run(620.0).await;
         world.rest().await;
         assert!(world.is_even(), "seed {seed}: {:?}", world.loads());
-        // A crash costs the TTL, and a false claim its head start.
+        // A crash leaves a stream without a leader for the TTL, and a false claim adds the claimant's head start.
         let gap = world.log().longest_gap;
         assert!(gap < secs(18.1), "seed {seed}: {gap:?}");
     }
