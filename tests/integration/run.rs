@@ -247,15 +247,20 @@ async fn with_restart_another_instance_gets_a_turn_after_each_end() {
         (log.contains('a') && log.contains('b')).then_some(())
     })
     .await;
-    let mut may_be_held = false;
+    let mut standstills = Vec::new();
     for run in &mut runs {
-        let (status, stood_still) = notice_standstill(run.ends_after(Signal::TERM)).await;
+        let (status, standstill) = notice_standstill(run.ends_after(Signal::TERM)).await;
         // The signal may have reached the command, or the pause after it.
         assert!(matches!(status.code(), Some(143 | 1)), "{status}");
-        // After a signal between two runs, it waits only 2 s for the release.
-        may_be_held |= stood_still;
+        standstills.push(standstill);
     }
-    assert!(place.ns.is_free("orders").await || may_be_held);
+    // After a signal between two runs, `run` waits only 2 s for the release.
+    let is_excused = || {
+        standstills
+            .iter()
+            .any(|standstill| standstill.excuses("the lock was not released"))
+    };
+    assert!(place.ns.is_free("orders").await || is_excused());
 }
 
 #[tokio::test]

@@ -38,10 +38,10 @@ impl Place {
     /// Waits until another instance leads, and checks that nothing of the first one is left by then.
     pub(super) async fn takes_over(&self, old: &[String]) -> Leadership {
         let replica = Replica::new(self.ns.locks(), "next", 3600);
-        let (leadership, stood_still) = notice_standstill(replica.leads()).await;
+        let (leadership, standstill) = notice_standstill(replica.leads()).await;
         for pid in old {
             // Nobody can kill a process while the machine stands still. Afterwards, the kill and the takeover are both due.
-            if stood_still {
+            if is_alive(pid) && standstill.excuses("a process was still alive at the takeover") {
                 is_gone(pid).await;
             }
             assert!(!is_alive(pid), "{pid} has outlived the lock");

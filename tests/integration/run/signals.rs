@@ -62,7 +62,7 @@ async fn a_signal_at_any_moment_leaves_neither_a_process_nor_a_lock() {
     for (moment, (signal, code)) in (0..24).zip(ENDS.into_iter().cycle()) {
         let mut run = place.script(&["--ttl=1h"], "echo $$ >> pids; exec sleep 600");
         tokio::time::sleep(Duration::from_millis(moment * 15)).await;
-        let (status, stood_still) = notice_standstill(run.ends_after(signal)).await;
+        let (status, standstill) = notice_standstill(run.ends_after(signal)).await;
         // Before it handles signals, it ends as any program does.
         assert!(
             status.signal() == Some(code - 128) || status.code() == Some(code),
@@ -71,11 +71,15 @@ async fn a_signal_at_any_moment_leaves_neither_a_process_nor_a_lock() {
         for pid in place.text("pids").lines() {
             assert!(!is_alive(pid), "{pid}");
         }
-        if stood_still {
-            // A standby waits only 2 s for the release of a lock that it was just acquiring. Then it leaves that lock to expire.
+        // A standby waits only 2 s for the release of a lock that it was just acquiring. Then it leaves that lock to expire.
+        let is_held = place.ns.is_held("orders").await;
+        assert!(
+            !is_held || standstill.excuses("the lock was not released"),
+            "after {moment}"
+        );
+        if standstill.has_happened() {
+            // Even if the lock is free now, an abandoned acquisition may still arrive, and would fail the next round.
             place = Place::new("run-any-moment").await;
-        } else {
-            assert!(!place.ns.is_held("orders").await, "after {moment}");
         }
     }
 }

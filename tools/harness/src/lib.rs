@@ -3,7 +3,7 @@
 //! | to | use |
 //! |---|---|
 //! | wait for a condition | [`eventually`], which gives up after [`LIMIT`] |
-//! | allow for a timeout that no setting can lengthen | [`notice_standstill`], [`resend_after_standstill`] |
+//! | allow for a timeout that no setting can lengthen | [`Standstill`], [`notice_standstill`], [`resend_after_standstill`] |
 //! | make a command that ignores the developer's settings | [`command()`], [`leasewarden()`], [`kubectl`], and [`built`] for our other programs |
 //! | run it to its end | [`output`] |
 //! | run it in the background | [`Process`] |
@@ -57,7 +57,7 @@ pub use self::{
     release::Release,
     replica::{Replica, Standby},
     servers::{Chromium, Mongo, Mongod, Postgres, Redis, SecuredMongo},
-    standstill::{notice_standstill, resend_after_standstill},
+    standstill::{Standstill, notice_standstill, resend_after_standstill},
     store::Store,
     wait::{LIMIT, Outcome, eventually, eventually_within, happens_within, within},
 };

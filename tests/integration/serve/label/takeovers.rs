@@ -95,10 +95,12 @@ async fn a_frozen_leader_loses_its_label_and_leaves_that_of_its_successor() {
     drop(caller);
     frozen.process.ends_after(Signal::TERM).await;
     assert_eq!(labelled(&ns, LABEL).await, ["b"]);
-    let (_, stood_still) = notice_standstill(next.ends_after(Signal::TERM)).await;
+    let (_, standstill) = notice_standstill(next.ends_after(Signal::TERM)).await;
     // An exit waits only 3 s for the removal of the label.
-    let has_given_up = stood_still && next.stderr().contains("could not update the labels");
-    if !has_given_up {
+    let is_excused = next.stderr().contains("could not update the labels")
+        && !labelled(&ns, LABEL).await.is_empty()
+        && standstill.excuses("the label was not removed");
+    if !is_excused {
         only(&ns, LABEL, &[]).await;
     }
 }
