@@ -1,6 +1,6 @@
 //! What the Python follower needs from the rest of its package. `tests/change_streams` has the cases with MongoDB.
 
-use leasewarden_harness::{Signal, eventually, output};
+use leasewarden_harness::{Signal, Standstill, eventually, output};
 
 use crate::{client::LONG, scripted::Scripted, server::Server, work::script};
 
@@ -44,6 +44,7 @@ async fn the_lag_and_a_lasting_problem_of_a_python_leader_reach_its_lock() {
 #[tokio::test]
 async fn a_server_that_refuses_the_lag_still_gets_the_progress() {
     let server = Scripted::start().await;
+    let standstill = Standstill::watch();
     let _program = script(&server.url, "python", BEHIND);
     let mut lead = server.reply(200).await;
     let line = format!(r#"{{"event":"leading","sent_ms":0,"token":1,"valid_ms":{LONG},"instance":"a"}}"#);
@@ -60,6 +61,11 @@ async fn a_server_that_refuses_the_lag_still_gets_the_progress() {
         if !report.request.contains("lag_ms") {
             break;
         }
+        assert!(
+            standstill.excuses("the client sent the refused lag again"),
+            "{}",
+            report.request
+        );
     }
     let request = report.request;
     let is_plain = !request.contains("lag_ms") && !request.contains("problem");

@@ -1,7 +1,7 @@
 //! Wrong arguments of each kind: a unit, a type, the name of an option, and an async function where a plain one belongs, or the reverse.
 //! Each row has a call, and the beginning of an error or a warning that it must cause. An empty text means that the call is right.
 
-use leasewarden_harness::command;
+use leasewarden_harness::{Standstill, command};
 
 use crate::{
     client::{Client, Program, installed, java},
@@ -126,6 +126,8 @@ pub(crate) async fn each_wrong_argument_is_named(client: Client) {
         "client.mjs" => (script("node", "mistakes.mjs"), NODE),
         _ => (java(&class_path, "Mistakes"), JAVA),
     };
+    // The measurement covers all rows, because a report can time out after its own row.
+    let standstill = Standstill::watch();
     let mut program = Program::start(command.env("LEASEWARDEN_URL", &server.url));
     for row in table.trim().lines() {
         let (call, expected) = row.rsplit_once(" =>").unwrap();
@@ -137,7 +139,7 @@ pub(crate) async fn each_wrong_argument_is_named(client: Client) {
                 .iter()
                 .any(|word| said.contains(word));
         let is_named = if expected.is_empty() {
-            said.is_empty() || is_late
+            said.is_empty() || (is_late && standstill.excuses("a report timed out"))
         } else {
             said.contains(expected.trim())
         };

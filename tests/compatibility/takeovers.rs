@@ -1,6 +1,6 @@
 //! A rolling upgrade: replicas of a release and of this version compete for one stream.
 
-use leasewarden_harness::{Process, Release, Signal, Store, built, command, eventually, output};
+use leasewarden_harness::{Process, Release, Signal, Standstill, Store, built, command, eventually, output};
 
 with_each_release! {
     two_versions_take_turns_in_kubernetes,
@@ -38,17 +38,23 @@ async fn lead_in_turn_and_never_at_once(release: &Release, store: Store) {
             .current_dir(folder);
         command
     };
+    let standstill = Standstill::watch();
     let mut replicas: Vec<Process> = Vec::new();
     for (turn, (_, ttl)) in ENDS.into_iter().enumerate() {
         let replica = Process::start(run(turn).args(["--ttl", ttl, "--", "sh", "-c", WORK]));
         if turn > 0 {
-            // On a busy machine, a leader with a short TTL may already have lost its lock.
+            // If the machine stands still, a leader with a short TTL may already have lost its lock.
             eventually("it stands by or works", async || {
                 ["standing by", "working\n"]
                     .iter()
                     .any(|text| replica.stderr().contains(text))
             })
             .await;
+            let has_stood_by = replica.stderr().contains("standing by");
+            assert!(
+                has_stood_by || standstill.excuses("a leader lost its lock before its signal"),
+                "turn {turn}"
+            );
             replicas[turn - 1].signal(ENDS[turn - 1].0);
         }
         replica.logs("working\n").await;

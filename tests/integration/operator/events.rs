@@ -7,7 +7,7 @@ use super::{discovery::labels, *};
 
 impl Stage {
     /// Waits until the operator has logged a change of this stream, and has published it as an Event whose note contains `says`.
-    /// Returns `None` if the Event is missing and the operator [has dropped one](Self::has_dropped_event).
+    /// Returns `None` if the Event is missing and [a standstill excuses that](Self::excuses_dropped_event).
     pub(super) async fn reports(&self, name: &str, type_: &str, reason: &str, says: &str) -> Option<Event> {
         let operator = self.operator.as_ref().unwrap();
         eventually(("a log line", reason, says), async || {
@@ -26,17 +26,19 @@ impl Stage {
                     && event.reason.as_deref() == Some(reason)
                     && event.note.as_deref().is_some_and(|note| note.contains(says))
             });
-            (found.is_some() || self.has_dropped_event(type_)).then_some(found)
+            (found.is_some() || self.excuses_dropped_event(type_)).then_some(found)
         })
         .await?;
         assert_eq!(event.type_.as_deref(), Some(type_), "{event:?}");
         Some(event)
     }
 
-    /// Whether the operator has logged the timeout of an Event of this type. It waits 3 s for each Event, and never retries.
-    pub(super) fn has_dropped_event(&self, type_: &str) -> bool {
+    /// Whether the operator has logged the timeout of an Event of this type, and the machine stood still. The operator waits 3 s for
+    /// each Event, and never retries. This records an excuse, so call it only after the strict check has failed.
+    pub(super) fn excuses_dropped_event(&self, type_: &str) -> bool {
         let warning = format!("leaving out {type_} Events in this namespace, because the API server is slow");
-        self.operator.as_ref().unwrap().stderr().contains(&warning)
+        let operator = self.operator.as_ref().unwrap();
+        operator.stderr().contains(&warning) && operator.standstill.excuses("the operator dropped an Event")
     }
 }
 
@@ -78,7 +80,7 @@ async fn each_transition_is_an_event_and_repetitions_are_counted() {
             .reports("orders", "Normal", "LeaderElected", "a leads.")
             .await;
         let series = again.and_then(|event| event.series);
-        series.is_some_and(|series| series.count >= 2) || stage.has_dropped_event("Normal")
+        series.is_some_and(|series| series.count >= 2) || stage.excuses_dropped_event("Normal")
     })
     .await;
     let events = stage.ns.api::<Event>();
@@ -93,8 +95,8 @@ async fn each_transition_is_an_event_and_repetitions_are_counted() {
         "LeaseNotFound",
     ];
     // An Event that has timed out may be missing. Or it was stored after all, and its repetition is a second Event.
-    let has_dropped = stage.has_dropped_event("Normal") || stage.has_dropped_event("Warning");
-    assert!(told == once || has_dropped, "{all:#?}");
+    let is_excused = || stage.excuses_dropped_event("Normal") || stage.excuses_dropped_event("Warning");
+    assert!(told == once || is_excused(), "{all:#?}");
 }
 
 #[tokio::test]
@@ -125,7 +127,8 @@ async fn without_permission_for_events_the_log_says_so_once_and_statuses_are_wri
         stage.holder_is(stream, Some("a")).await;
     }
     eventually("each Event is refused or dropped", async || {
-        refused.fired() + u64::from(stage.has_dropped_event("Normal")) >= 3
+        let refusals = refused.fired();
+        refusals >= 3 || (refusals == 2 && stage.excuses_dropped_event("Normal"))
     })
     .await;
     let says = format!(
@@ -171,7 +174,10 @@ async fn many_short_jobs_cause_few_events_and_do_not_hide_a_warning() {
     let normal = kube::api::ListParams::default().fields("type=Normal");
     let sent = stage.ns.api::<Event>().list(&normal).await.unwrap().items.len();
     // An Event whose reply came too late is not counted, but may be stored.
-    assert!((20..25).contains(&sent), "{sent}");
+    assert!(
+        sent == 20 || ((21..25).contains(&sent) && stage.excuses_dropped_event("Normal")),
+        "{sent}"
+    );
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ use leasewarden::{
 };
 use leasewarden_controlplane::ControlPlane;
 use leasewarden_faultproxy::FaultProxy;
-use leasewarden_harness::{install_crd, kubectl, leasewarden};
+use leasewarden_harness::{Standstill, install_crd, kubectl, leasewarden};
 use serde_json::{Value, json};
 
 use crate::support::{
@@ -252,6 +252,8 @@ struct Program {
     process: Process,
     /// The files that it reads. They are deleted when this is dropped.
     folder: Option<tempfile::TempDir>,
+    /// Covers the operator's whole life, because its log keeps each timeout.
+    standstill: Standstill,
 }
 
 impl Deref for Program {
@@ -289,10 +291,12 @@ impl Program {
         };
         all.extend(alone.into_iter().filter(|option| !is_set(option)));
         all.extend(args);
+        let standstill = Standstill::watch();
         let process = Process::start(leasewarden(&all).env("KUBECONFIG", kubeconfig));
         Self {
             process,
             folder: None,
+            standstill,
         }
     }
 

@@ -74,7 +74,7 @@ async fn a_stop_waits_for_statuses_and_events() {
     });
     assert_eq!(exit.code(), Some(0));
     let sent = events.fired();
-    assert!(sent == 2 || stage.has_dropped_event("Normal"), "{sent}");
+    assert!(sent == 2 || stage.excuses_dropped_event("Normal"), "{sent}");
     for stream in streams {
         stage.holder_is(stream, Some("b")).await;
         stage.reports(stream, "Normal", "LeaderElected", "b leads.").await;

@@ -10,6 +10,7 @@ use axum_server::{
     Server,
     tls_rustls::{RustlsAcceptor, RustlsConfig},
 };
+use leasewarden_harness::Standstill;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpSocket},
@@ -104,10 +105,14 @@ async fn a_server_with_a_certificate_of_its_own_is_probed_without_a_warning() {
         AWAIT_PROGRESS,
     ]);
     let _outer = observe_progress(&mut run);
+    let standstill = Standstill::watch();
     let said = output(&mut run).await;
-    let is_slow_write = |line: &str| line.contains("the API server has not answered for");
+    let is_excused = |line: &str| {
+        line.contains("the API server has not answered for")
+            && standstill.excuses("`run` warned of a slow write")
+    };
     assert!(
-        said.status.success() && said.stderr.lines().all(is_slow_write),
+        said.status.success() && said.stderr.lines().all(is_excused),
         "{said}"
     );
 }

@@ -7,7 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leasewarden_harness::{Namespace, Process, Store, happens_within, leasewarden, output_within};
+use leasewarden_harness::{
+    Namespace, Process, Standstill, Store, happens_within, leasewarden, output_within,
+};
 use tokio::time::sleep;
 
 use crate::{Mongo, Redis, eventually, network::Network};
@@ -169,15 +171,18 @@ async fn one_replica_too_many_for_redis_says_so_and_still_leads() {
     // After a long stall, the notes have stopped counting, and the process gets a slot.
     eventually("it is refused", async || {
         round += 1;
+        let standstill = Standstill::watch();
         server
             .ask::<()>(&["EVAL", FILL, "1", "{fw:lock:}:token", NOTE])
             .await;
         let line = format!("orders-{round} --spread --restart");
         let process = start(store.command(&[]), "a leader", &line).await;
-        happens_within(WINDOW, async || {
+        let is_refused = happens_within(WINDOW, async || {
             process.stderr().contains("at most 200 replicas can spread")
         })
-        .await
+        .await;
+        assert!(is_refused || standstill.excuses("the replica was not refused, and another was started"));
+        is_refused
     })
     .await;
 }

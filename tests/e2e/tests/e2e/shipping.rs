@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use leasewarden_e2e::eventually;
+use leasewarden_harness::Standstill;
 use serde_json::Value;
 
 use crate::{
@@ -76,10 +77,13 @@ fn the_guide_leads_to_three_pods_that_survive_its_faults() {
     a_rolling_update_hands_over(&namespace);
     namespace.kubectl(&["wait", "csleaders/shipping", "--for=condition=CrashTakeover"]);
     a_killed_leader_is_replaced(&namespace);
+    let standstill = Standstill::watch();
     let crashed = break_leader(&namespace, "allocate");
     // On a machine that stands still, the example's TTL can run out before the kubelet reports the crash.
     assert!(
-        crashed["crashReason"].is_string() || crashed["ended"] == "Expired",
+        crashed["crashReason"].is_string()
+            || (crashed["ended"] == "Expired"
+                && standstill.excuses("the lock expired before the crash was reported")),
         "{crashed}"
     );
     keep("shipping-crash.json", &crashed.to_string());

@@ -46,11 +46,14 @@ fn warnings(operator: &Program, tenant: &str) -> Vec<String> {
         .events()
         .into_iter()
         .filter(|event| event["level"] == "WARN" || event["level"] == "ERROR");
-    // On a busy machine, a request may also time out.
-    let is_slow = |line: &str| line.contains("no reply within") || line.contains("is slow");
+    // If the machine stands still, a request may also time out.
+    let is_excused = |line: &str| {
+        (line.contains("no reply within") || line.contains("is slow"))
+            && operator.standstill.excuses("the operator warned of a timeout")
+    };
     warnings
         .map(|event| event.to_string())
-        .filter(|line| line.contains(tenant) && !is_slow(line))
+        .filter(|line| line.contains(tenant) && !is_excused(line))
         .collect()
 }
 
