@@ -61,8 +61,10 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT
 export LEASEWARDEN_TEST_PROGRAMS=$work/bin
+# tools/harness/src/standstill.rs appends a line whenever a test accepts a weaker result.
+export LEASEWARDEN_TEST_EXCUSES=$work/excuses
 mkdir "$work/bin"
-touch "$work/"{log,missing,left-out,notes}
+touch "$work/"{log,missing,left-out,notes,excuses}
 PATH=$work/bin:$PATH
 # Debian does not put PostgreSQL's programs into PATH.
 for folder in /usr/lib/postgresql/*/bin; do
@@ -196,6 +198,8 @@ count() { # pattern of the word after a number
 failed=$(count '(failed|exec|timed|ignored)')
 echo
 cat "$work/notes"
+awk '!seen[$2]++ { tests++ } END { print "Tests excused by a standstill of the machine: " tests + 0 }' "$work/excuses"
+sort -u "$work/excuses"
 [[ $code = 0 || $failed != 0 ]] || die "the run ended early; the reason is above"
 echo "$(count passed) passed, $failed failed, $skipped skipped"
 [ "$failed" = 0 ]
