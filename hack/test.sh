@@ -175,8 +175,8 @@ portable_tests() { # what the others need, how to get it
     fi
     # The tests of a target share one process, with its limit of open files. macOS may refuse its own hard limit.
     ulimit -Sn hard 2>/dev/null || ulimit -Sn 10240
-    cargo test --no-run "${cargo[@]}" --lib --test={contract,telemetry,stores}
-    logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={contract,telemetry} -- --skip=long:: --skip=lease::protocol::model::server::
+    cargo test --no-run "${cargo[@]}" --lib --test={architecture,contract,telemetry,stores}
+    logged "${without_proxy[@]}" cargo test --no-fail-fast "${cargo[@]}" --lib --test={architecture,contract,telemetry} -- --skip=long:: --skip=lease::protocol::model::server::
     logged cargo test "${cargo[@]}" --test stores -- --test-threads 6 sqlite:: --skip=long:: --skip=sqlite::others::
     echo "This ran only $ran. The other tests need $1. To run them, $2" >>"$work/notes"
     skipped='the others'
