@@ -7,8 +7,8 @@
 //! * [`ElectionEvent`] is for your metrics.
 //! * [`TokenChecker`] is for the store that your leader writes to.
 
-// Start reading in `instance`: each call of `lead` is one task that acquires (`standby`), renews (`renewal`) and releases
-// (`release`, `hold`) the lock. `stream` calls it in a loop for the coordinator, and `campaign` builds an `Election` on that.
+// Start reading in `instance`: each call of `lead` is one task that acquires, renews and releases the lock. `elector` starts that task.
+// `stream` calls the elector in a loop for the coordinator, and `campaign` builds an `Election` on that.
 //
 // Terms in this module:
 // - grant: a successful acquisition or renewal, with the time until which this process may act as the leader.

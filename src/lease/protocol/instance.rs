@@ -21,7 +21,7 @@ pub(crate) struct InstanceState {
     pub(crate) report: Option<WorkReport>,
     /// See [`LockRequest::replaces`](crate::lock::LockRequest::replaces).
     pub(crate) replaces: Option<FencingToken>,
-    /// The last fencing token of the stream's [other Lease](super::twin). The next acquisition must get a higher token.
+    /// The last fencing token of the stream's [other Lease](crate::lease::twin). The next acquisition must get a higher token.
     pub(crate) last_twin_token: Option<FencingToken>,
     /// The TTL of the last call.
     pub(crate) ttl: Ttl,

@@ -96,7 +96,7 @@ impl Lease {
         }
     }
 
-    /// The hash of the holder's [mark](super::mark), if it has asked for crash takeover.
+    /// The hash of the holder's [mark](crate::lease::mark), if it has asked for crash takeover.
     pub(crate) fn container(&self) -> Option<&str> {
         self.term().filter(|term| !term.released)?.container.as_deref()
     }

@@ -27,7 +27,7 @@ use crate::{
 pub(super) const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The least time that the store gets to answer, however short `--wait` is.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Waits until this process leads. If it gives up, it says why, and returns the exit code.
 pub(super) async fn stand_by(
@@ -81,16 +81,16 @@ async fn compete(
     elector: &LeaderElector,
     stop: &CancellationToken,
 ) -> Option<Result<Leadership, LockError>> {
-    let (wait, patience) = if args.no_wait {
-        (Duration::ZERO, PATIENCE.max(args.ttl.as_duration()))
+    let (wait, store_timeout) = if args.no_wait {
+        (Duration::ZERO, STORE_TIMEOUT.max(args.ttl.as_duration()))
     } else {
-        (args.wait.unwrap_or(Duration::MAX), PATIENCE)
+        (args.wait.unwrap_or(Duration::MAX), STORE_TIMEOUT)
     };
     let (began, mut failures) = (Instant::now(), 0);
     // Keep the last error across calls. If the only request of the last call times out, the error must still name the earlier refusal.
     let last_error = Arc::default();
     loop {
-        let mut call = Call::limited(wait.saturating_sub(began.elapsed()), patience);
+        let mut call = Call::limited(wait.saturating_sub(began.elapsed()), store_timeout);
         call.last_error = Some(Arc::clone(&last_error));
         let error = match elector.lead_unless(&args.stream, call, stop.cancelled()).await? {
             Err(error) if args.restart && !error.is_definite() && began.elapsed() < wait => error,

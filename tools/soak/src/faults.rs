@@ -143,7 +143,7 @@ impl Target<'_> {
             Kind::Kill => {
                 let died = node.kill().await?;
                 tokio::time::sleep(part_of(self.ttl, random, 0.0, 0.5)).await;
-                // Under the same name, it starts in reserve, and claims no streams for a long time.
+                // Under the same name, it starts in backoff, and claims no streams for a long time.
                 if random.bool() {
                     node.rename();
                 }

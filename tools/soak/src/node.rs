@@ -136,7 +136,7 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
         ));
     }
     // Each coordinator is a replica with a load of its own. In a single one, transfers would even out the loads, and claims that the
-    // old version wins would keep it in reserve. So hardly any stream would move by spreading.
+    // old version wins would keep it in backoff. So hardly any stream would move by spreading.
     let mut coordinators = Vec::new();
     for groups in [&[Group::Spread][..], &[Group::Commanded, Group::Mixed]] {
         let coordinator = LeaderElectionCoordinator::new(elector.clone()).spread();
