@@ -192,15 +192,15 @@ impl LockService for Store {
         self.state()
             .hints
             .push((request.operation, request.grace_period, request.crash_takeover));
-        if let Some((cell, (Outage::Forbids, end))) = request.denial.zip(self.state().outage)
-            && Instant::now() < end
-        {
-            cell.get_or_init(|| Denial::Forbidden);
-        }
+        let deny = |_: &LockError| {
+            if let (Some(cell), Some((Outage::Forbids, _))) = (request.denial, self.state().outage) {
+                cell.get_or_init(|| Denial::Forbidden);
+            }
+        };
         let grant = match request.operation {
             Operation::Acquire => Some(self.try_acquire(stream, id, ttl).await?),
             Operation::Renew => Some(self.renew(stream, id, ttl).await?),
-            Operation::Release => self.release(stream, id).await.map(|()| None)?,
+            Operation::Release => self.release(stream, id).await.inspect_err(deny).map(|()| None)?,
         };
         self.state()
             .reports
