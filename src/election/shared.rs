@@ -88,7 +88,7 @@ impl Releases {
         let denial = match (error, *denied) {
             // After a 401, the API server closes the connection, so the releases of other streams get no answer.
             (Some(LockError::Unknown(_)), Some((_, Denial::Unauthorized))) => Some(Denial::Unauthorized),
-            _ => denial,
+            _ => error.and(denial),
         };
         let since = denied.map_or_else(Instant::now, |(since, _)| since);
         *denied = denial.map(|denial| (since, denial));
