@@ -9,10 +9,12 @@ use std::{
 };
 
 use async_trait::async_trait;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::Role;
 use crate::{
-    Grant, InstanceId, LeaderElector, LockError, LockService, LockState, StreamName, Ttl,
+    DeploymentMode, Grant, InstanceId, LeaderElectionCoordinator, LeaderElector, Leadership, LockError,
+    LockService, LockState, StreamName, Ttl,
     lock::{
         Clock, Denial, InMemoryLockService, LockRequest, Moment, Operation, Outcome, TokioClock, WorkReport,
     },
@@ -53,6 +55,25 @@ pub(crate) fn secs(seconds: f64) -> Duration {
 pub(crate) fn assert_took(since: Instant, seconds: f64) {
     let took = since.elapsed();
     assert!((secs(seconds)..secs(seconds + 0.1)).contains(&took), "{took:?}");
+}
+
+impl LeaderElectionCoordinator {
+    pub(crate) fn register_and_start<F>(
+        &self,
+        stream: &str,
+        work: impl Fn(Leadership) -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.register(stream, DeploymentMode::SingleLeader, work).unwrap();
+        self.start_all().unwrap();
+    }
+
+    pub(crate) async fn becomes(&self, stream: &str, role: Role) {
+        let mut status = self.watch(stream).unwrap();
+        let seen = timeout(secs(600.0), status.wait_for(|status| status.role == role)).await;
+        seen.unwrap().unwrap();
+    }
 }
 
 /// How the store treats a request during an outage.
@@ -138,6 +159,10 @@ impl Store {
             .unwrap()
             .1
             .clone()
+    }
+
+    pub(crate) fn has_got(&self, operation: Operation) -> bool {
+        self.state().hints.iter().any(|(sent, ..)| *sent == operation)
     }
 
     /// The outcome and the failure of the last release.

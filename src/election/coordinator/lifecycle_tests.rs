@@ -40,10 +40,7 @@ async fn work_that_ends_its_own_leadership_does_not_wait_for_itself() {
                 let _ = returned.send(token);
             }
         };
-        coordinator
-            .register("a", DeploymentMode::SingleLeader, work)
-            .unwrap();
-        coordinator.start_all().unwrap();
+        coordinator.register_and_start("a", work);
         sleep(secs(1.1)).await;
         let token = returns.try_recv().expect(call);
         let holder = coordinator.leader("a").await.unwrap();
@@ -92,10 +89,7 @@ async fn the_pause_grows_only_while_the_work_ends_soon() {
             let _ = began.send(Instant::now());
             sleep(runs_for)
         };
-        coordinator
-            .register("a", DeploymentMode::SingleLeader, work)
-            .unwrap();
-        coordinator.start_all().unwrap();
+        coordinator.register_and_start("a", work);
         for _ in 0..10 {
             begins.recv().await;
         }
@@ -108,15 +102,9 @@ async fn the_pause_grows_only_while_the_work_ends_soon() {
 #[tokio::test(start_paused = true)]
 async fn an_unregistered_stream_is_released_and_forgotten() {
     let coordinator = coordinator();
-    coordinator
-        .register("a", DeploymentMode::SingleLeader, |_| sleep(secs(5.0)))
-        .unwrap();
-    coordinator.start_all().unwrap();
-    let mut status = coordinator.watch("a").unwrap();
-    status
-        .wait_for(|status| status.role == Role::Leader)
-        .await
-        .unwrap();
+    coordinator.register_and_start("a", |_| sleep(secs(5.0)));
+    coordinator.becomes("a", Role::Leader).await;
+    let status = coordinator.watch("a").unwrap();
     coordinator.unregister("a").await.unwrap();
     assert_eq!(coordinator.leader("a").await, Ok(None));
     assert_eq!(status.borrow().role, Role::Stopped);
@@ -152,10 +140,7 @@ async fn a_coordinator_inherits_crash_takeover_unless_there_is_a_minimum_hold() 
         let elector = store.elector(15).crash_takeover(enabled).min_hold(secs(min_hold));
         let coordinator = LeaderElectionCoordinator::new(elector);
         let work = |leadership: Leadership| async move { leadership.stop_requested().await };
-        coordinator
-            .register("a", DeploymentMode::SingleLeader, work)
-            .unwrap();
-        coordinator.start_all().unwrap();
+        coordinator.register_and_start("a", work);
         sleep(secs(1.0)).await;
         assert_eq!(coordinator.status("a").unwrap().role, Role::Leader);
         let hints = store.state().hints.clone();
@@ -176,10 +161,7 @@ async fn the_role_changes_when_the_work_ends_even_if_the_release_gets_no_reply()
             let _ = began.send(Arc::clone(leadership.stop()));
             async move { leadership.stop_requested().await }
         };
-        coordinator
-            .register("a", DeploymentMode::SingleLeader, work)
-            .unwrap();
-        coordinator.start_all().unwrap();
+        coordinator.register_and_start("a", work);
         let stop = begins.recv().await.unwrap();
         assert_eq!(coordinator.status("a").unwrap().role, Role::Leader);
 

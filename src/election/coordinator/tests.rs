@@ -30,10 +30,7 @@ async fn work_that_panics_before_its_future_exists_is_started_again() {
         assert!(*starts.borrow() > 1, "on purpose");
         pending()
     };
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, work)
-        .unwrap();
-    coordinator.start_all().unwrap();
+    coordinator.register_and_start("orders", work);
     let again = timeout(LIMIT, seen.wait_for(|times| *times == 2)).await;
     again.expect("it starts again").unwrap();
     let end = coordinator.status("orders").unwrap().last_end;
@@ -48,10 +45,7 @@ async fn a_restart_whose_future_is_dropped_still_starts_the_stream_again() {
         starts.send_modify(|times| *times += 1);
         async move { leadership.stop_requested().await }
     };
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, work)
-        .unwrap();
-    coordinator.start_all().unwrap();
+    coordinator.register_and_start("orders", work);
     seen.wait_for(|times| *times == 1).await.unwrap();
     // Poll it once, and drop it. The stream cannot stop in between, because its task needs this thread.
     assert!(coordinator.restart("orders").now_or_never().is_none());
@@ -59,13 +53,14 @@ async fn a_restart_whose_future_is_dropped_still_starts_the_stream_again() {
     again.expect("it starts again").unwrap();
 }
 
-/// Never grants a lock. The callback supplies the error.
-struct Refuses<F>(F);
+/// Counts its acquisitions, and panics in each.
+struct Panics(Arc<AtomicUsize>);
 
 #[async_trait]
-impl<F: Fn() -> LockError + Send + Sync> LockService for Refuses<F> {
+impl LockService for Panics {
     async fn try_acquire(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
-        Err((self.0)())
+        self.0.fetch_add(1, Relaxed);
+        panic!("on purpose")
     }
 
     async fn renew(&self, _: &StreamName, _: &InstanceId, _: Ttl) -> Result<Grant, LockError> {
@@ -84,18 +79,11 @@ impl<F: Fn() -> LockError + Send + Sync> LockService for Refuses<F> {
 #[tokio::test]
 async fn a_lock_service_that_panics_is_not_called_again_without_a_pause() {
     let calls = Arc::<AtomicUsize>::default();
-    let counter = Arc::clone(&calls);
-    let locks = Refuses(move || {
-        counter.fetch_add(1, Relaxed);
-        panic!("on purpose")
-    });
+    let locks = Panics(Arc::clone(&calls));
     let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(3600).unwrap());
     let coordinator = LeaderElectionCoordinator::new(elector);
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, |_| pending())
-        .unwrap();
+    coordinator.register_and_start("orders", |_| pending());
     let mut status = coordinator.watch("orders").unwrap();
-    coordinator.start_all().unwrap();
     let problem = timeout(LIMIT, status.wait_for(|status| status.problem.is_some())).await;
     drop(problem.expect("the status shows it").unwrap());
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -110,10 +98,7 @@ async fn a_lock_service_that_panics_is_not_called_again_without_a_pause() {
 #[tokio::test(start_paused = true)]
 async fn a_restart_without_a_runtime_does_not_stop_the_stream() {
     let coordinator = coordinator(15_000);
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, |_| pending())
-        .unwrap();
-    coordinator.start_all().unwrap();
+    coordinator.register_and_start("orders", |_| pending());
     let restarted = std::thread::scope(|scope| {
         let thread = scope.spawn(|| coordinator.restart("orders").now_or_never());
         thread.join().unwrap()

@@ -91,13 +91,7 @@ async fn a_minimum_hold_without_a_reply_is_neither_waited_for_nor_undone() {
     leadership.release().await;
     assert!(began.elapsed() < secs(18.0));
     // An unanswered renewal may have saved the hold, and a release would undo it.
-    assert!(
-        store
-            .state()
-            .hints
-            .iter()
-            .all(|(operation, ..)| *operation != Operation::Release)
-    );
+    assert!(!store.has_got(Operation::Release));
 }
 
 #[tokio::test(start_paused = true)]

@@ -100,10 +100,7 @@ async fn slow_releases_overlap_to_meet_the_limit_and_leave_the_drain_timeout_who
         }
         // This stream is the first to stop, and the others wait for its release.
         let quick = |leadership: Leadership| async move { leadership.stop_requested().await };
-        coordinator
-            .register("-", DeploymentMode::SingleLeader, quick)
-            .unwrap();
-        coordinator.start_all().unwrap();
+        coordinator.register_and_start("-", quick);
         let leader = Replica::start(coordinator, 100, secs(drain)).await;
         store.state().latency = secs(2.0);
         leader.coordinator.shutdown(secs(25.0)).await.unwrap();
@@ -122,10 +119,7 @@ async fn a_hundred_releases_of_two_seconds_each_end_within_the_limit() {
 #[tokio::test(start_paused = true)]
 async fn the_limit_caps_the_drain_of_work_that_ignores_the_stop() {
     let coordinator = coordinator(&Store::new(), 60);
-    coordinator
-        .register("a", DeploymentMode::SingleLeader, |_| pending())
-        .unwrap();
-    coordinator.start_all().unwrap();
+    coordinator.register_and_start("a", |_| pending());
     sleep(secs(1.0)).await;
     let asked = Instant::now();
     coordinator.shutdown(secs(25.0)).await.unwrap();

@@ -22,18 +22,9 @@ async fn leaks(elector: LeaderElector) -> (LeaderElectionCoordinator, Kept) {
         lock(&keep).push(leadership.clone());
         async move { leadership.stop_requested().await }
     };
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, work)
-        .unwrap();
-    coordinator.start_all().unwrap();
-    becomes(&coordinator, Role::Leader).await;
+    coordinator.register_and_start("orders", work);
+    coordinator.becomes("orders", Role::Leader).await;
     (coordinator, kept)
-}
-
-async fn becomes(coordinator: &LeaderElectionCoordinator, role: Role) {
-    let mut status = coordinator.watch("orders").unwrap();
-    let seen = timeout(secs(600.0), status.wait_for(|status| status.role == role)).await;
-    seen.unwrap().unwrap();
 }
 
 fn problem(coordinator: &LeaderElectionCoordinator) -> String {
@@ -46,21 +37,15 @@ async fn after_a_loss_it_competes_again_after_the_drain_timeout_and_releases_not
     let store = Store::new();
     let (coordinator, kept) = leaks(store.elector(15).drain_timeout(secs(30.0))).await;
     store.fail(Outage::Fails, 20.0);
-    becomes(&coordinator, Role::Standby).await;
+    coordinator.becomes("orders", Role::Standby).await;
     let lost = Instant::now();
-    becomes(&coordinator, Role::Leader).await;
+    coordinator.becomes("orders", Role::Leader).await;
     // The drain begins when the lock has expired for the quickest contender.
     assert_took(lost, 30.0 + 15.0 / 21.0);
     assert_eq!(problem(&coordinator), "");
     let valid: Vec<_> = lock(&kept).iter().map(Leadership::is_valid).collect();
     assert_eq!(valid, [false, true]);
-    assert!(
-        store
-            .state()
-            .hints
-            .iter()
-            .all(|hint| hint.0 != Operation::Release)
-    );
+    assert!(!store.has_got(Operation::Release));
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,7 +62,7 @@ async fn after_a_stall_or_a_failure_it_waits_for_the_clone_and_says_so() {
         assert!(problem(&coordinator).contains("a clone of its last Leadership"));
 
         lock(&kept).clear();
-        becomes(&coordinator, Role::Leader).await;
+        coordinator.becomes("orders", Role::Leader).await;
         assert_eq!(problem(&coordinator), "");
     }
 }

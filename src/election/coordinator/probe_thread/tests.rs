@@ -62,11 +62,8 @@ async fn the_probes_answer_and_notice_the_stall_while_the_runtime_is_blocked() {
         drop(sender.send(leadership));
         std::future::pending()
     };
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, work)
-        .unwrap();
+    coordinator.register_and_start("orders", work);
     let address = coordinator.serve_probes(LOCAL).unwrap();
-    coordinator.start_all().unwrap();
     let _leadership = begun.recv().await;
     let deadline = Instant::now() + secs(120.0);
     while !get(address, "/healthz").starts_with("503 work that has stalled") {

@@ -96,11 +96,7 @@ async fn a_standby_whose_runtime_is_blocked_is_noticed_when_it_has_won_the_lock(
     let leadership = other.lead("orders").await.unwrap();
     let elector = LeaderElector::new(locks).ttl(Ttl::from_secs(1).unwrap());
     let (coordinator, _) = hanging(elector.watchdog(secs(1.0)).unwrap(), SingleLeader);
-    let mut status = coordinator.watch("orders").unwrap();
-    status
-        .wait_for(|status| status.role == Role::Standby)
-        .await
-        .unwrap();
+    coordinator.becomes("orders", Role::Standby).await;
     drop(leadership);
     block_while_alive(&coordinator);
 }

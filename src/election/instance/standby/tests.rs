@@ -8,7 +8,7 @@ use tokio::{
 use crate::{
     LockError,
     election::{
-        Call, DeploymentMode, LeaderElectionCoordinator,
+        Call, LeaderElectionCoordinator,
         simulation::{Outage, Store, assert_took, secs},
     },
 };
@@ -77,10 +77,7 @@ async fn a_refusal_shows_once_it_is_repeated_after_a_ttl_and_stays_until_the_nex
     let store = Store::new();
     let _leader = store.elector(36_000).lead("orders").await.unwrap();
     let coordinator = LeaderElectionCoordinator::new(store.elector(15));
-    coordinator
-        .register("orders", DeploymentMode::SingleLeader, |_| pending())
-        .unwrap();
-    coordinator.start_all().unwrap();
+    coordinator.register_and_start("orders", |_| pending());
     let has_problem_later = async || {
         sleep(secs(100.0)).await;
         coordinator.status("orders").unwrap().problem.is_some()
