@@ -142,9 +142,12 @@ impl LeaderElector {
     /// });
     /// ```
     #[must_use]
-    pub fn on_event(mut self, listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
-        self.settings.listener = Listener::queued(listener);
-        self
+    pub fn on_event(self, listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
+        let listener = Arc::new(listener);
+        self.on_event_immediately(move |event| {
+            let listener = Arc::clone(&listener);
+            emit(move || listener(&event));
+        })
     }
 
     /// Waits until this process leads `stream`, then renews its lock in the background until you drop the [`Leadership`].
@@ -204,12 +207,13 @@ impl LeaderElector {
         self
     }
 
-    /// Like [`on_event`](Self::on_event), but no event is dropped or late. `listener` must not block.
+    /// Like [`on_event`](Self::on_event), but no event is dropped or late. `listener` must not block, because it runs on the thread
+    /// that renews all locks.
     pub(crate) fn on_event_immediately(
         mut self,
         listener: impl Fn(ElectionEvent) + Send + Sync + 'static,
     ) -> Self {
-        self.settings.listener = Listener::immediate(listener);
+        self.settings.listener = Listener(Some(Arc::new(listener)));
         self
     }
 
@@ -238,14 +242,9 @@ impl LeaderElector {
         }
     }
 
-    /// Shortens the retries of releases that get 401 or 403, so that a deleted Role does not hold up the exit.
-    pub(crate) fn begin_shutdown(&self) {
-        self.shared.releases.begin_shutdown();
-    }
-
     /// Begins a shutdown, and tells the other replicas that this one takes no more streams. It waits for at most `limit` or a second.
     pub(crate) async fn leave(&self, limit: Duration) {
-        self.begin_shutdown();
+        self.shared.releases.begin_shutdown();
         if let Some(replica) = &self.shared.replica {
             replica.leave(limit).await;
         }

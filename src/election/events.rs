@@ -3,10 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::validity::LeadershipLost;
-use crate::{
-    lock::{FencingToken, LockError, Operation, StreamName},
-    support::log::emit,
-};
+use crate::lock::{FencingToken, LockError, Operation, StreamName};
 
 /// An event of a stream in this process, for your metrics. Get them with [`LeaderElector::on_event`](super::LeaderElector::on_event).
 ///
@@ -48,24 +45,9 @@ type Callback = dyn Fn(ElectionEvent) + Send + Sync;
 
 /// The callback for election events, if one is set.
 #[derive(Clone, Default)]
-pub(super) struct Listener(Option<Arc<Callback>>);
+pub(super) struct Listener(pub(super) Option<Arc<Callback>>);
 
 impl Listener {
-    /// Runs the callback on the log thread, where it may block. Events are dropped if that thread falls behind.
-    pub(super) fn queued(listener: impl Fn(&ElectionEvent) + Send + Sync + 'static) -> Self {
-        let listener = Arc::new(listener);
-        Self::immediate(move |event| {
-            let listener = Arc::clone(&listener);
-            emit(move || listener(&event));
-        })
-    }
-
-    /// Runs the callback inline, so that it gets every event. It must not block, because it runs on the thread that renews all
-    /// locks.
-    pub(super) fn immediate(listener: impl Fn(ElectionEvent) + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(listener)))
-    }
-
     pub(super) fn notify(&self, event: impl FnOnce() -> ElectionEvent) {
         if let Some(listener) = &self.0 {
             listener(event());

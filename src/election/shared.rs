@@ -29,7 +29,7 @@ pub(crate) struct Shared {
     pub(super) stalls: Arc<Mutex<HashMap<StreamName, Stall>>>,
     pub(super) queues: Arc<Queues>,
     pub(super) retry_warnings: Arc<RetryWarnings>,
-    pub(super) releases: Arc<Releases>,
+    pub(crate) releases: Arc<Releases>,
     /// Set if a lock has expired before its minimum hold was saved. See `LeaderElector::take_missed_hold`.
     pub(super) missed_hold: Arc<Mutex<Option<oneshot::Receiver<()>>>>,
     /// This process's membership in `placement`.
@@ -53,7 +53,7 @@ pub(super) struct Stall {
 /// they would retry until they are killed. A binding that is only being replaced is back within this time.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct Releases {
+pub(crate) struct Releases {
     pub(super) in_flight: TaskTracker,
     is_shutting_down: AtomicBool,
     /// When the current series of denials began, and the latest of them. All streams share it, because a coordinator stops them
@@ -75,7 +75,8 @@ impl Default for Releases {
 }
 
 impl Releases {
-    pub(super) fn begin_shutdown(&self) {
+    /// Shortens the retries of releases that get 401 or 403, so that a deleted Role does not hold up the exit.
+    pub(crate) fn begin_shutdown(&self) {
         self.is_shutting_down.store(true, Relaxed);
     }
 

@@ -81,7 +81,7 @@ pub(super) async fn elect<W: Future>(
         let stop = Arc::clone(leadership.stop());
         let forward_shutdown = async {
             shutdown.clone().await;
-            elector.begin_shutdown();
+            elector.shared.releases.begin_shutdown();
             stop.request(StopReason::Shutdown);
             pending::<()>().await;
         };

@@ -206,7 +206,7 @@ async fn take_turns(
         let code = code?;
         let has_moved = stop.reason() == Some(StopReason::Moved);
         if stop.has(StopReason::Shutdown) {
-            elector.begin_shutdown();
+            elector.shared.releases.begin_shutdown();
         }
         // Limit the wait for the release. If the store does not reply, the lock expires by itself.
         let release_timeout = if code == LOST {
