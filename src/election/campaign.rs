@@ -3,9 +3,7 @@
 mod controller;
 
 use std::{
-    fmt,
-    future::Future,
-    io,
+    fmt, io,
     net::SocketAddr,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -28,6 +26,7 @@ use super::{
     leader::{self, Leader, LeaderGuard},
     leadership::Leadership,
     outage::OutageTracker,
+    settings::Settings,
     stream::DeploymentMode,
 };
 use crate::lock::StreamName;
@@ -59,7 +58,7 @@ pub struct Election(Arc<Campaign>);
 
 struct Campaign {
     stream: StreamName,
-    elector: LeaderElector,
+    settings: Settings,
     outage_tracker: Arc<OutageTracker>,
     /// The `limit` that was passed to the first call of `resign`.
     resign_limit: OnceLock<Duration>,
@@ -155,7 +154,7 @@ impl LeaderElector {
         let _entered = runtime.enter();
         coordinator.start_all()?;
         Ok(Election(Arc::new(Campaign {
-            elector: self.clone(),
+            settings: self.settings.clone(),
             outage_tracker,
             resign_limit: OnceLock::new(),
             heartbeat: Notify::new(),
@@ -182,7 +181,8 @@ async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch
         reconciles: TaskTracker::new(),
         over: CancellationToken::new(),
     };
-    let _published = TermGuard::new(state, term.clone());
+    state.send_modify(|state| state.term = Some(term.clone()));
+    let _published = TermGuard(state);
     let shown = LeaderGuard(&leader);
     shown.set(Leader::ThisProcess);
     term.leadership.stop_requested().await;
@@ -193,13 +193,6 @@ async fn lead(leadership: Leadership, state: watch::Sender<State>, leader: watch
 
 /// Ends the term when it is dropped, so that no clone of the [`Election`] delays the release.
 struct TermGuard(watch::Sender<State>);
-
-impl TermGuard {
-    fn new(state: watch::Sender<State>, term: Term) -> Self {
-        state.send_modify(|state| state.term = Some(term));
-        Self(state)
-    }
-}
 
 impl Drop for TermGuard {
     fn drop(&mut self) {

@@ -8,7 +8,6 @@ mod stopping;
 use std::{
     collections::BTreeMap,
     fmt,
-    future::Future,
     sync::{Arc, Mutex, MutexGuard},
     time::{Duration, SystemTime},
 };

@@ -185,7 +185,7 @@ impl Election {
         });
         let mut running = Box::pin(self.supervise(controller).fuse());
         // Spawn the check on the store's runtime, because the timers of the caller's runtime stop if all its threads are blocked.
-        let runtime = self.0.elector.settings.locks.clock().runtime();
+        let runtime = self.0.settings.locks.clock().runtime();
         let blocked = AbortOnDropHandle::new(runtime.spawn(self.clone().fail_if_blocked()));
         let mut result = select! {
             biased;
@@ -242,7 +242,7 @@ impl Election {
     /// Sends heartbeats, and reports progress while no reconcile runs. This runs in the controller's task on purpose, so that
     /// both stop if the controller blocks.
     async fn feed_watchdog(&self) -> Infallible {
-        let watchdog = match self.0.elector.settings.watchdog {
+        let watchdog = match self.0.settings.watchdog {
             Some(watchdog) => watchdog,
             None => pending().await,
         };
@@ -258,12 +258,7 @@ impl Election {
     /// After each term, checks that its reconciles end, and that the controller's task still sends heartbeats. Without a watchdog
     /// there is no timeout for that, so this returns `None` at once.
     async fn fail_if_blocked(self) -> Option<ControllerError> {
-        let limit = self
-            .0
-            .elector
-            .settings
-            .watchdog?
-            .max(self.0.elector.settings.ttl.as_duration());
+        let limit = self.0.settings.watchdog?.max(self.0.settings.ttl.as_duration());
         let mut state = self.0.state.subscribe();
         loop {
             let (over, reconciles) = {
@@ -300,7 +295,7 @@ impl Election {
     }
 
     fn shutdown_limit(&self) -> Duration {
-        let own = shutdown_limit(self.0.elector.settings.drain_timeout);
+        let own = shutdown_limit(self.0.settings.drain_timeout);
         self.0.resign_limit.get().copied().unwrap_or(own)
     }
 }
@@ -311,7 +306,7 @@ struct ResignOnDrop(Election);
 impl Drop for ResignOnDrop {
     fn drop(&mut self) {
         let election = &self.0;
-        let runtime = election.0.elector.settings.locks.clock().runtime();
+        let runtime = election.0.settings.locks.clock().runtime();
         let _entered = runtime.enter();
         let _ = election.resign(election.shutdown_limit()).now_or_never();
     }
