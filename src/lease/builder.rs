@@ -2,7 +2,6 @@
 
 use std::{fmt, sync::Arc};
 
-use tokio::sync::watch::Sender;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -55,21 +54,20 @@ impl LeaseLockService {
         naming: Naming,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let down_since = Sender::new(None);
         let mut service = Self {
             server: server.into(),
             api: Api::new(client.clone(), client.default_namespace()).into(),
             notes: NoteLeases::new(naming.clone(), Arc::clone(&clock)).into(),
             naming,
             announced: Arc::default(),
-            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock), down_since.clone())
-                .into(),
+            named_watches: NamedWatches::new(for_named_watches, Arc::clone(&clock)).into(),
             clock,
             streams: Arc::default(),
             is_watch_forbidden: Arc::default(),
             watch: None,
         };
         let watcher = service.clone();
+        let down_since = service.named_watches.down_since.clone();
         let watching = watch(client, None, down_since, move |update| watcher.apply(update));
         let watching = service.clock.runtime().spawn(watching);
         service.watch = Some(Arc::new(AbortOnDropHandle::new(watching)));

@@ -36,15 +36,11 @@ pub(super) struct NamedWatches {
 }
 
 impl NamedWatches {
-    pub(super) fn new(
-        client: kube::Client,
-        clock: Arc<dyn Clock>,
-        down_since: Sender<Option<Instant>>,
-    ) -> Self {
+    pub(super) fn new(client: kube::Client, clock: Arc<dyn Clock>) -> Self {
         Self {
             client,
             clock,
-            down_since,
+            down_since: Sender::new(None),
             permits: Arc::new(Semaphore::new(MAX_WATCHES)),
             warned: Mutex::default(),
         }

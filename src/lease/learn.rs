@@ -3,11 +3,7 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use super::{
-    protocol::{known::Known, wire::Lease},
-    service::LeaseLockService,
-    stream::StreamState,
-    twin::Twin,
-    watch::Update,
+    protocol::wire::Lease, service::LeaseLockService, stream::StreamState, twin::Twin, watch::Update,
 };
 use crate::{
     lock::{InstanceId, LockError, Moment, StreamName},
@@ -35,11 +31,7 @@ impl LeaseLockService {
         }
         let lease = Arc::<str>::from(lease);
         let twin = self.naming.twin(name.as_str()).map(|twin| Twin::new(twin, name));
-        let stream = Arc::new(StreamState::new(
-            Arc::clone(&lease),
-            Known::new(name.clone()),
-            twin,
-        ));
+        let stream = Arc::new(StreamState::new(Arc::clone(&lease), name, twin));
         // Do not cache a stream with an invalid name. If a note's Lease has that name, the stream would take the note's watch events.
         if self.naming.check(name.as_str()).is_ok() {
             streams.insert(lease, Arc::clone(&stream));

@@ -15,7 +15,7 @@ use super::{
     twin::Twin,
 };
 use crate::{
-    lock::{InstanceId, Moment},
+    lock::{InstanceId, Moment, StreamName},
     support::mutex::lock,
 };
 
@@ -38,10 +38,10 @@ pub(super) struct StreamState {
 }
 
 impl StreamState {
-    pub(super) fn new(lease: Arc<str>, known: Known, twin: Option<Twin>) -> Self {
+    pub(super) fn new(lease: Arc<str>, name: &StreamName, twin: Option<Twin>) -> Self {
         Self {
             lease,
-            known: Mutex::new(known),
+            known: Mutex::new(Known::new(name.clone())),
             twin: twin.map(Box::new),
             changes: Notify::new(),
             instances: Mutex::default(),
@@ -111,12 +111,11 @@ impl StreamState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lock::StreamName;
 
     #[test]
     fn a_call_that_waits_for_a_release_of_its_id_is_not_forgotten_with_it() {
-        let known = Known::new(StreamName::new("orders").unwrap());
-        let stream = StreamState::new("orders".into(), known, None);
+        let name = StreamName::new("orders").unwrap();
+        let stream = StreamState::new("orders".into(), &name, None);
         let id = InstanceId::new("a").unwrap();
         let waiting = stream.instance(&id, Moment::ORIGIN);
         stream.forget(&id);
