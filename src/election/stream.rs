@@ -210,22 +210,16 @@ impl RegisteredStream {
             return Some(Ok(Leadership::of_all_instances(self.name.clone())));
         }
         self.set_role(Role::Standby, None);
+        let lead = |call: Call| self.elector.lead_unless(&self.name, call, stop.cancelled());
         if self.status.borrow().problem.is_some() {
             // Try once without waiting, because a `Held` error shows that the problem is solved. A call that waits never returns
             // that error.
-            let once = Call::limited(Duration::ZERO, Duration::MAX);
-            match self
-                .elector
-                .lead_unless(&self.name, once, stop.cancelled())
-                .await?
-            {
+            match lead(Call::limited(Duration::ZERO, Duration::MAX)).await? {
                 Err(error) if error.is_definite() => self.status.send_modify(|status| status.problem = None),
                 answer => return Some(answer),
             }
         }
-        self.elector
-            .lead_unless(&self.name, Call::default(), stop.cancelled())
-            .await
+        lead(Call::default()).await
     }
 
     /// Runs the work until it ends or leadership is lost. If the stream is stopped or the leadership is released, the work may finish

@@ -249,23 +249,19 @@ impl Api {
             return unusable(code, body);
         };
         let message = &status.message;
+        let refused = |text: String, denial: Option<Denial>| Failure(LockError::ActionRequired(text), denial);
         match code {
             StatusCode::NOT_FOUND if is_not_found(&status, name) => Ok(None),
             StatusCode::CONFLICT if *method != Method::GET => Ok(None),
             StatusCode::FORBIDDEN if !is_terminating(&status) && !is_admission_error(message) => {
-                Err(Failure(
-                    LockError::ActionRequired(self.missing_permission(method, message)),
-                    Some(Denial::Forbidden),
-                ))
+                let text = self.missing_permission(method, message);
+                Err(refused(text, Some(Denial::Forbidden)))
             }
             StatusCode::UNAUTHORIZED => {
                 let advice = advice_for(code.as_u16());
                 let text =
                     format!("the API server rejected this program's credentials (401): {message}{advice}");
-                Err(Failure(
-                    LockError::ActionRequired(text),
-                    Some(Denial::Unauthorized),
-                ))
+                Err(refused(text, Some(Denial::Unauthorized)))
             }
             StatusCode::CONFLICT | StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => {
                 unusable(code, message.as_bytes())
