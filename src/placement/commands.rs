@@ -1,4 +1,4 @@
-//! Transfers, pauses and resumes a stream. A command claims the stream in a note of its own, and withdraws that when it ends.
+//! Transfers, pauses and resumes a stream. A command asks the leader to stop by writing a claim in its own note, and withdraws it at the end.
 
 mod pause;
 
@@ -88,7 +88,7 @@ impl Command {
         Ok(command)
     }
 
-    /// Whether the store has a trace of the stream, or a replica that spreads names it.
+    /// Whether the store has a trace of the stream, or the note of a replica that spreads lists the stream.
     pub(crate) async fn is_known(&mut self) -> Result<bool, LockError> {
         for _ in 0..LOOKS {
             if persist(|| self.store.has_stream(&self.stream)).await? || self.standbys().is_some() {
@@ -122,8 +122,8 @@ impl Command {
         View::new(self.board.live()).standbys(self.stream.as_str())
     }
 
-    /// Moves the stream, and returns the new leader. Gives up when `stop` completes. Calls `warn` if there seems to be no standby. That is
-    /// only known after the leader has stopped, because standbys that do not spread write no note.
+    /// Moves the stream, and returns the new leader. Gives up when `stop` completes. Calls `warn` if no other replica takes over soon.
+    /// The command cannot tell in advance that there is no standby, because a standby is listed in a note only if it uses spreading.
     pub(crate) async fn transfer(
         mut self,
         to: Option<&str>,
@@ -299,7 +299,7 @@ impl Command {
         self.asked.take_if(|(asked, _)| *asked != leader.holder);
         self.asked
             .get_or_insert_with(|| (leader.holder.clone(), Instant::now()));
-        // A holder without a token is another tool, or has not finished its acquisition.
+        // A claim needs the holder's token. A holder without one is another tool, or has not finished its acquisition.
         let claim = leader.token.map(|token| Claim {
             stream: key(self.stream.as_str()),
             token: token.get(),

@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return explain(error, &command, &args),
     };
-    // These use 1 for "no".
+    // These subcommands exit with 1 for the answer "no", so their errors exit with 2.
     let answers = matches!(
         cli.command,
         Command::Who(_) | Command::Wait(_) | Command::Verify(_)
@@ -97,7 +97,7 @@ fn explain(mut error: clap::Error, command: &clap::Command, args: &[OsString]) -
         if let Some(subcommand) = args.get(1).and_then(|name| command.find_subcommand(name)) {
             suggest_option(&mut error, subcommand.get_name());
         }
-        // The reader may be gone, as in `leasewarden --help | head -1`.
+        // Ignore a failed write, because the pipe may be closed, as in `leasewarden --help | head -1`.
         let _ = error.print();
     }
     #[cfg(target_os = "linux")]
@@ -125,7 +125,7 @@ fn exit_code(result: Result<ExitCode, Box<dyn Error>>, on_error: u8) -> ExitCode
     let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
     match result {
         Ok(code) => code,
-        // The reader has enough, as in `leasewarden status | head -1`.
+        // A closed pipe is not an error: its reader has read enough, as in `leasewarden status | head -1`.
         Err(error) if error.downcast_ref().is_some_and(is_closed) => ExitCode::SUCCESS,
         Err(error) => {
             print::note(chain(&*error));

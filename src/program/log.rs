@@ -11,7 +11,7 @@ pub(crate) struct Log {
     pub(crate) log_format: LogFormat,
 
     /// The log level: error, warn, info, debug or trace. Or a filter, such as leasewarden=debug,kube_client=info.
-    // kube would log each failed request a second time, in long lines.
+    // The default turns kube's log off, because kube would log each failed request a second time, in long lines.
     #[arg(
         long,
         env = "LEASEWARDEN_LOG",

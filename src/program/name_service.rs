@@ -11,7 +11,7 @@ unsafe extern "C" {
 
 /// Uses only the services that are built into glibc 2.34 and later. Call it before the first thread starts.
 pub(super) fn use_builtin() {
-    // Without HOME, the home folder comes from `passwd`.
+    // Configure `passwd` too, because the home folder is looked up there if HOME is not set.
     for (database, services) in [(c"hosts", c"files dns"), (c"passwd", c"files")] {
         // SAFETY: both strings end with a zero and live forever, and no other thread looks up a name yet.
         if unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) } != 0 {

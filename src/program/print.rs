@@ -30,7 +30,7 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool, String> {
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
-/// Prints an answer, or a step of a check or a change. The command goes on if the reader has gone, as in `doctor | head -1`, because its exit code still counts.
+/// Prints an answer, or a step of a check or a change. Ignores a closed pipe, as in `doctor | head -1`, because the exit code still counts.
 pub(crate) fn step(text: &str) -> io::Result<()> {
     match writeln!(io::stdout(), "{}", printable(text)) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -49,7 +49,7 @@ pub(crate) fn without_secrets(url: &str) -> String {
             .any(|part| part.contains('='))
     });
     if option_has_at || options.contains('@') {
-        // Either side of it may be a password.
+        // Show only the scheme, because the text on either side of the `@` may be a password.
         return format!("{scheme}://…");
     }
     let place = place

@@ -24,7 +24,7 @@ impl Readiness {
         }
     }
 
-    /// Fails with the reason why the process is not ready. If it leads the stream that was checked, a denial for that stream is stale.
+    /// Fails with the reason why the process is not ready. If it leads the stream that was checked, a denial for that stream is ignored as stale.
     pub(crate) async fn check(&self, leads_checked_stream: bool) -> Result<(), String> {
         join!(self.locks.wait_briefly(), self.label.wait_briefly());
         let problem = self.locks.problem().filter(|_| !leads_checked_stream);

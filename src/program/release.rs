@@ -14,7 +14,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// A release that is prepared, but not written yet.
 pub(crate) enum Release {
     Lease(Box<Abandoned>),
-    /// With the time for which the record was watched.
+    /// A lock in a store other than Kubernetes. The `Duration` is how long its record was watched.
     Record(Arc<dyn Admin>, StreamName, LockState, Duration),
 }
 
@@ -52,7 +52,7 @@ impl Release {
         }
     }
 
-    /// For how long the holder has at least not renewed the lock, unless `wait` has ended the watch.
+    /// A lower bound on the time since the holder last renewed the lock. The bound does not hold if `wait` has ended the watch early.
     pub(crate) fn silence(&self) -> Duration {
         match self {
             Self::Lease(lease) => lease.silence(),
@@ -66,7 +66,7 @@ impl Release {
         match self {
             Self::Lease(lease) => lease.release().await,
             Self::Record(store, stream, record, _) => {
-                // The lock may have expired while a person thought about it.
+                // A lock that is already free counts as released: it may have expired while the user was asked to confirm.
                 if store.release_unchanged(&stream, &record).await?
                     || store.locks()?.lock_state(&stream).await?.is_none()
                 {
@@ -89,8 +89,8 @@ async fn watch_record(
     let Some(first) = store.locks()?.lock_state(stream).await? else {
         return Ok(None);
     };
-    // A record does not tell its TTL. But after half of the remaining time, at least half of the TTL has passed since the last renewal.
-    // Leaders renew after a third.
+    // Watch for half of the remaining time, because a record does not tell its TTL. By then, at least half of the TTL has passed since the
+    // last renewal, and a live leader would have renewed after a third.
     let remaining = first
         .expires_at
         .and_then(|expiry| expiry.duration_since(now).ok());

@@ -34,7 +34,7 @@ fn unknown_subcommand(error: &clap::Error) -> Option<&str> {
     }
 }
 
-/// clap suggests by spelling, but people also try the words of other tools.
+/// Suggests our subcommand when the user has typed another tool's word for it. clap suggests only by spelling.
 pub(crate) fn suggest_synonym(error: &mut clap::Error) {
     let ours = match unknown_subcommand(error) {
         Some("list" | "ls" | "get" | "show" | "describe") => "status",
@@ -51,7 +51,7 @@ pub(crate) fn suggest_synonym(error: &mut clap::Error) {
     );
 }
 
-/// For an unknown option, clap advises `-- --timeout`. That would make it the name of a stream, or the command of `run`.
+/// Replaces clap's tip for an unknown option. Its advice, such as `-- --timeout`, would make the option a stream name or the command of `run`.
 pub(crate) fn suggest_option(error: &mut clap::Error, subcommand: &str) {
     let option = match (error.kind(), error.get(ContextKind::InvalidArg)) {
         (ErrorKind::UnknownArgument, Some(ContextValue::String(option))) => option.as_str(),
@@ -74,7 +74,7 @@ pub(crate) fn suggest_option(error: &mut clap::Error, subcommand: &str) {
             "'--output' sets the format, as in '--output json'"
         }
         _ => {
-            // With a single dash, it may really be the name of a stream.
+            // Keep clap's tip for an argument with a single dash, which may really be the name of a stream.
             if option.starts_with("--") {
                 error.remove(ContextKind::Suggested);
             }
@@ -82,7 +82,7 @@ pub(crate) fn suggest_option(error: &mut clap::Error, subcommand: &str) {
         }
     };
     error.remove(ContextKind::SuggestedArg);
-    // It repeats the option that clap has guessed.
+    // Remove the usage line too, because it repeats the option that clap has guessed.
     error.remove(ContextKind::Usage);
     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
 }

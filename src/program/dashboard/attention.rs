@@ -1,4 +1,4 @@
-//! Puts the streams in the order in which a person should look at them. Their states and ends come from `observe`. All of it is pure.
+//! Puts the streams in the order in which a person should look at them. `observe` supplies their states and past terms. This file is pure.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -17,12 +17,12 @@ use crate::{
 /// A stream flaps if it had more than this many new leaders within [`RECENT`], as for the alert `LeasewardenLeaderFlapping`.
 const FLAPS: usize = 5;
 const RECENT: SignedDuration = SignedDuration::from_mins(10);
-/// A standby takes over sooner than this after a release.
+/// A standby takes over within this time after a release, so a longer gap means that nobody was waiting for the lock.
 const REST: SignedDuration = SignedDuration::from_secs(10);
-/// From this lag on, a stream comes before the others with a leader.
+/// A stream with at least this lag gets the tag `Behind`, which sorts it before healthy streams.
 const BEHIND_SECONDS: u64 = 60;
 
-/// The name of a count on the page: a [`State`], or a tag that a stream has besides. The most urgent comes first.
+/// A category that the page counts and filters by: a stream's [`State`], or an additional tag. The most urgent comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Filter {
     Failing,
@@ -52,7 +52,7 @@ impl From<State> for Filter {
     }
 }
 
-/// The tags of a stream in this state. Only `Leading` gets those about its past, because the other states say more by themselves.
+/// The tags of a stream in `state`. Only a `Leading` stream gets tags for flapping and moves, because any other state says more than they do.
 pub(super) fn tags(stream: &ObservedStream, state: State, now: Timestamp) -> Vec<Filter> {
     let lag = stream.work.as_ref().and_then(|work| work.lag_s);
     let is_behind = lag >= Some(BEHIND_SECONDS);
@@ -88,9 +88,9 @@ fn has_moved(timeline: &Timeline, now: Timestamp) -> bool {
     timeline.leader.as_ref().is_some_and(|leader| is_new(leader, now)) && !timeline.past.is_empty()
 }
 
-/// Whether `term` was the run of a job, so that `next` is no move. Other stores than Kubernetes forget the outcome with the release.
-/// There, it counts that nobody was waiting for the lock, or that the same replica leads again. That replica must report on its work,
-/// or else it may as well fail again and again.
+/// Whether `term` was the run of a job, so that `next` is not a move. Stores other than Kubernetes forget the outcome with the release.
+/// For those stores, a released term counts as a run if nobody was waiting for the lock, or if the same replica leads again and reports on
+/// its work. Without reports, that replica could just as well be failing again and again.
 fn was_a_run(stream: &ObservedStream, term: &Term, next: &Term) -> bool {
     let runs_again = stream.work.is_some() && term.replica() == next.replica();
     let rest = next.from.zip(term.to()).map(|(from, to)| from.duration_since(to));
@@ -105,7 +105,7 @@ fn is_flapping(stream: &ObservedStream, now: Timestamp) -> bool {
     let timeline = &stream.timeline;
     let pairs = timeline.terms().skip(1).zip(timeline.terms());
     let changes = pairs.filter(|(term, next)| is_new(term, now) && !was_a_run(stream, term, next));
-    // The present leader is one more.
+    // Add one for the present leader.
     changes.count() + 1 > FLAPS
 }
 
@@ -138,7 +138,7 @@ impl Ending {
             Ended::Unknown => Self::Unknown,
         };
         Some(match outcome.and_then(Self::of_work) {
-            // These are failures too, but they say more.
+            // Prefer `Crashed` and `Expired` to `Failed`, because they say how the work has failed.
             None | Some(Self::Failed) if crash_reason.is_some() => Self::Crashed,
             Some(Self::Failed) if of_lock == Self::Expired => Self::Expired,
             of_work => of_work.unwrap_or(of_lock),
@@ -156,14 +156,14 @@ impl Ending {
     }
 }
 
-/// The state of the lock alone, in the order of `/view.json`. The page does not use it, but it is released, and scripts may.
+/// The state of the lock alone, in the default sort order of `/view.json`. The page does not use it, but users' scripts may rely on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum LockState {
     NoLeader,
     Paused,
     Flapping,
-    /// It has changed its leader recently.
+    /// The stream has changed its leader recently.
     Moved,
     Steady,
 }

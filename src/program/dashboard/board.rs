@@ -10,16 +10,16 @@ use jiff::{SignedDuration, Timestamp};
 use super::entry::{Entry, id};
 use crate::program::observe::{ObservedStream, Standbys};
 
-/// How long a stream is kept after its record has gone. Programs that lock a new name for each job would fill the memory.
+/// How long a stream is kept after its record has gone. Without a limit, programs that lock a new name for each job would fill the memory.
 const KEEP_GONE: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Default)]
 pub(super) struct Board {
-    /// By their [`id`].
+    /// The streams, keyed by their [`id`].
     pub(super) streams: BTreeMap<String, Entry>,
     /// When the store last answered: on its clock, and on ours.
     pub(super) read: Option<(Timestamp, Instant)>,
-    /// When it first did.
+    /// When the store first answered, on its clock.
     pub(super) first_read: Option<Timestamp>,
     /// Why the store cannot be read.
     pub(super) problem: Option<String>,
@@ -35,7 +35,7 @@ impl Board {
         self.streams.iter().filter(|(_, entry)| entry.is_shown())
     }
 
-    /// Takes the streams that have changed.
+    /// Applies the streams that have changed, and drops undeclared streams whose record has been gone for [`KEEP_GONE`].
     pub(super) fn update(&mut self, rows: &[ObservedStream], now: Timestamp) {
         for row in rows {
             self.streams.entry(id(row)).or_default().update(row, now);
@@ -53,13 +53,13 @@ impl Board {
         }
     }
 
-    /// Takes all declared streams, as their objects show them. With `adds`, those without a Lease are listed too.
+    /// Marks exactly the streams in `declared` as declared. If `adds` is set, also adds the declared streams that have no Lease.
     pub(super) fn declare(&mut self, declared: Vec<ObservedStream>, adds: bool) {
         let mut declared: HashMap<_, _> = declared.into_iter().map(|row| (id(&row), row)).collect();
         for (id, Entry { stream, .. }) in &mut self.streams {
             stream.is_declared = declared.remove(id).is_some_and(|row| row.name == stream.name);
         }
-        // If the operator has found a Lease that the watch has not, it lacks our labels, and somebody may well lead.
+        // Skip a stream if the operator has found a Lease that our watch has not. That Lease lacks our labels, and may well have a leader.
         let has_no_lease =
             |(_, row): &(String, ObservedStream)| adds && row.timeline.record.is_none() && !row.exists();
         for (id, stream) in declared.into_iter().filter(has_no_lease) {
@@ -67,7 +67,7 @@ impl Board {
         }
     }
 
-    /// Takes all streams, after a time in which changes were missed.
+    /// Applies a full list of the streams, after changes may have been missed. Streams that the list lacks are marked as gone.
     pub(super) fn replace(&mut self, rows: &[ObservedStream], now: Timestamp) {
         if !self.streams.is_empty() {
             let listed: HashSet<_> = rows.iter().map(id).collect();

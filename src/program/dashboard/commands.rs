@@ -31,9 +31,9 @@ impl Commands {
         format!("{} run orders{options} -- sleep 600", self.program)
     }
 
-    /// Empty if no command can address the stream's Lease, because another tool has named it.
+    /// The commands for `stream`. Empty if no command can address its Lease, because another tool has named that Lease.
     pub(super) fn of(&self, stream: &ObservedStream) -> Vec<Command> {
-        // Without --name-prefix or --exact-name, the page shows all Leases.
+        // Infer the naming from the Lease, because without --name-prefix or --exact-name the page shows Leases of any naming.
         let naming = match stream.lease_name() {
             None => Some(self.naming.clone()),
             Some(lease) => Naming::of(lease, &stream.name),

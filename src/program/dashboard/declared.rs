@@ -11,11 +11,11 @@ use super::board::Board;
 use crate::program::observe::{LeaseReader, Selection};
 
 const INTERVAL: Duration = Duration::from_secs(3);
-/// The CRD may not be installed, or the user may not read it. The notice about the history says so.
+/// Retry slowly, because the CRD may not be installed, or the user may not read it. The page's notice about the history says so.
 const INTERVAL_AFTER_FAILURE: Duration = Duration::from_secs(30);
 /// The pause is this many times as long as the list took, so that thousands of objects are not listed all the time.
 const REST: u32 = 20;
-/// One slow reply must not hide new declarations for minutes.
+/// The longest pause, so that one slow reply does not hide new declarations for minutes.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn follow(leases: &LeaseReader, selection: &Selection, board: &Sender<Board>) -> Infallible {
@@ -23,7 +23,7 @@ pub(super) async fn follow(leases: &LeaseReader, selection: &Selection, board: &
         let begun = Instant::now();
         let pause = match leases.declared(selection.all_namespaces).await {
             Ok(declared) => {
-                // A selector is for the labels of Leases, so it never chooses a stream without one.
+                // Add streams without a Lease only if there is no selector, because a selector matches the labels of Leases.
                 board.send_modify(|board| board.declare(declared, selection.labels.is_none()));
                 (begun.elapsed() * REST).clamp(INTERVAL, INTERVAL_MAX)
             }

@@ -15,11 +15,11 @@ pub(super) struct Entry {
     pub(super) stream: ObservedStream,
     /// Since when the store has no record of a stream that it had.
     pub(super) gone_at: Option<Timestamp>,
-    /// The leaderships that have ended in a minimum hold, and when it began.
+    /// The leaderships that have ended in a minimum hold, each with the time at which its hold began.
     holds: Vec<(Term, Timestamp)>,
 }
 
-/// Unique on the board. With name prefixes, two Leases of a namespace can have the same stream.
+/// The key of a stream on the board. It uses the Lease's name, because with name prefixes two Leases of a namespace can have the same stream.
 pub(super) fn id(row: &ObservedStream) -> String {
     match row.namespace().zip(row.lease_name()) {
         Some((namespace, name)) => format!("{namespace}/{name}"),
@@ -37,8 +37,8 @@ impl Entry {
         }
     }
 
-    /// A stream ends with its Lease, unless it is declared. Its leaders are still kept, because a replica may create the Lease again.
-    /// In other stores, each release deletes the record.
+    /// Whether the page lists the stream. An undeclared stream is hidden when its Lease is deleted, but its leaders are kept, because a replica
+    /// may create the Lease again. Streams of other stores stay listed, because each release there deletes the record.
     pub(super) fn is_shown(&self) -> bool {
         self.gone_at.is_none() || self.stream.is_declared || self.stream.namespace().is_none()
     }
@@ -57,9 +57,9 @@ impl Entry {
         }
         self.notice_hold(row, now);
         let earlier = std::mem::replace(&mut self.stream, row.clone());
-        // The reader forgets what it has seen when it lists again, and when a record is deleted.
+        // Keep the earlier terms, because the reader forgets them when it lists again, and when a record is deleted.
         self.stream.timeline.merge(earlier.timeline);
-        // These are read apart from the locks.
+        // Keep the standbys and the declaration, because they are read separately from the locks.
         (self.stream.standbys, self.stream.is_declared) = (earlier.standbys, earlier.is_declared);
         self.holds
             .retain(|(held, _)| self.stream.timeline.terms().any(|term| term.is_same(held)));
@@ -74,14 +74,14 @@ impl Entry {
         let written = lock
             .filter(|lock| lock.holding == Holding::Held)
             .and_then(|lock| lock.expiry?.checked_sub(lock.ttl?).ok());
-        // Other stores do not tell when the work ended. If no poll has seen it run, the hold is all that is known.
+        // Only a Lease tells when the work ended. For other stores, use now if the last poll saw this leader, and otherwise the term's start.
         let has_just_ended = !matches!(row.phase, Phase::Free(_))
             && self.stream.leader().is_some_and(|last| last.is_same(term));
         let from = written.or(has_just_ended.then_some(now)).or(term.from);
         self.holds.extend(from.map(|from| (term.clone(), from)));
     }
 
-    /// The stream's record has gone during an outage.
+    /// Marks the stream as gone, because its record has disappeared during an outage.
     pub(super) fn vanish(&mut self, now: Timestamp) {
         if self.gone_at.is_none() {
             self.stream.lose_track(Vacancy::NoRecord);

@@ -46,7 +46,7 @@ pub(super) async fn follow(streams: &Reader, selection: &Selection, board: &Send
     }
 }
 
-/// Runs until the first failure. Calls `works` as long as the watch does.
+/// Lists and then watches the streams, until the first failure. Calls `works` for each report of the watch after the first.
 async fn list_and_watch(
     streams: &Reader,
     selection: &Selection,
@@ -56,7 +56,7 @@ async fn list_and_watch(
     let mut rows = streams.list(selection).await?;
     let now = streams.now().await;
     board.send_modify(|board| board.replace(&rows, now));
-    // The page can already show the leaders while these are read.
+    // Read the operator's history after the board has the list, so that the page can already show the leaders meanwhile.
     if let Some(leases) = streams.leases().filter(|_| !rows.is_empty()) {
         let history = leases.add_history(selection.all_namespaces, &mut rows).await;
         board.send_modify(|board| {
@@ -80,7 +80,7 @@ async fn list_and_watch(
             checked = Some(Instant::now());
         }
         let now = streams.now().await;
-        // The first report on Leases comes from a list. So it also comes if the user has no permission to watch.
+        // Only a second report proves that the watch works. The first report on Leases comes from a list, even if watching is forbidden.
         reports = reports.saturating_add(1);
         board.send_modify(|board| {
             board.update(&changed, now);
@@ -101,7 +101,8 @@ async fn list_and_watch(
     }
 }
 
-/// If the API server or etcd hangs, a watch just falls silent, and all locks would seem to expire. The other stores are polled anyway.
+/// Checks that the API server answers. If it or etcd hangs, a watch falls silent, and all locks would seem to expire. Other stores need
+/// no check, because they are polled.
 async fn check(streams: &Reader, selection: &Selection) -> Result<(), LockError> {
     if let Some(leases) = streams.leases() {
         let api = leases.api::<Lease>(selection.all_namespaces);

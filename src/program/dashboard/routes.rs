@@ -22,7 +22,7 @@ use super::{
 };
 use crate::program::http::host;
 
-/// How long a request waits for the first list. So the page has it at once, and not only with its next request.
+/// How long a request waits for the first list of streams, so that the page need not wait for its next request to show them.
 const FIRST_READ: Duration = Duration::from_secs(2);
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";

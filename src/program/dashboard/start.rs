@@ -21,7 +21,7 @@ use crate::{
     support::shell::option,
 };
 
-/// Stands for a store whose URL has a secret. With an empty `--store`, the command would use Kubernetes, so the shell must refuse that.
+/// Replaces a store URL that has a secret in copied commands. `:?` makes the shell refuse an empty value, which would select Kubernetes.
 const SECRET_STORE: &str = "--store=\"${LEASEWARDEN_STORE:?set it to the URL of the store}\"";
 
 /// Returns only if it cannot start, or if the store refuses the first read.
@@ -58,7 +58,7 @@ pub(crate) fn run(args: &Args, is_plugin: bool) -> Result<(), Box<dyn Error>> {
             namespace: streams.leases().map(|leases| leases.namespace.clone()),
             naming: match (streams.leases(), args.store.locks.name_prefix()) {
                 (Some(leases), _) => leases.naming.clone(),
-                // The prefix of keys in Redis need not be a DNS label.
+                // Build the naming without validation, because a key prefix in Redis need not be a DNS label.
                 (None, Some(prefix)) => Naming::Prefixed(prefix.to_owned()),
                 (None, None) => Naming::Derived,
             },
@@ -87,7 +87,7 @@ fn cluster(args: &Args, scope: &str) -> (String, Vec<String>) {
         args.selector.as_deref(),
     ];
     let options = [
-        // Otherwise the variable would choose the store of a copied command.
+        // If `LEASEWARDEN_STORE` is set, name the store explicitly. Otherwise that variable would choose the store of a copied command.
         std::env::var_os("LEASEWARDEN_STORE").map(|_| option("store", "kubernetes")),
         file.map(|file| option("kubeconfig", &file.to_string_lossy())),
         context.map(|name| option("context", name)),
@@ -98,7 +98,7 @@ fn cluster(args: &Args, scope: &str) -> (String, Vec<String>) {
     )
 }
 
-/// The same for a store outside Kubernetes. Neither has a password.
+/// The page's title for a store outside Kubernetes, and the options that choose that store. Passwords are left out of both.
 fn other_store(store: &Store) -> (String, Vec<String>) {
     let store = store.absolute().to_string_lossy().into_owned();
     let is_file = store.starts_with('@') || store.starts_with("local:");

@@ -30,14 +30,14 @@ const PAGE: usize = 50;
 /// How many replicas get a bar.
 const REPLICAS: usize = 100;
 
-/// The user's choices on the page. An empty text chooses nothing.
+/// The user's choices on the page. An empty string means that the user has made no choice.
 #[derive(Default)]
 pub(super) struct Query {
-    /// In lower case.
+    /// The search text, in lower case.
     search: String,
     namespace: String,
     filter: Option<Filter>,
-    /// Otherwise the order is that of [`LockState`].
+    /// Whether to sort by the most urgent [`Filter`] of each stream, instead of by [`LockState`].
     is_by_urgency: bool,
     page: usize,
     /// The id of the stream whose details are open.
@@ -104,7 +104,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
             found.push((matches.into_iter().min(), lock, id, entry));
         }
     }
-    // Both sorts keep the order of the names, so that a stream which fails again and again stays in its row.
+    // Both sorts are stable, so ties stay in the order of their ids, and a stream that fails again and again stays in its row.
     if query.is_by_urgency {
         found.sort_by_key(|(urgency, ..)| *urgency);
     } else {
@@ -149,7 +149,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
 /// The name and the namespace of a replica.
 type Replica<'a> = (&'a str, Option<&'a str>);
 
-/// How many streams each replica leads, the busiest first. A minimum hold is no load.
+/// How many streams each replica leads, the busiest first. A stream in its minimum hold is not counted.
 fn loads<'a>(streams: &[&'a ObservedStream]) -> Vec<(Replica<'a>, usize)> {
     let mut loads = BTreeMap::new();
     for stream in streams {
@@ -196,7 +196,7 @@ fn row(id: &str, entry: &Entry, now: Timestamp) -> Value {
     })
 }
 
-/// How the work of a term ended, and why it failed. During a minimum hold or after a stall, the present term has that too.
+/// How the work of a term ended, and why it failed. The work of the present term can have ended too: in a minimum hold, or after a stall.
 fn ending<'a>(term: &'a Term, work: Option<&'a WorkRecord>) -> (Option<Ending>, Option<&'a Message>) {
     if let Some(end) = &term.end {
         return (Ending::of_past(term), end.failure.as_ref());

@@ -38,7 +38,7 @@ pub(super) async fn check(State(client): State<Client>, request: Request, next: 
         )
             .into_response(),
         Err(error) => {
-            // The client may be anybody, so it does not learn more.
+            // Log the error, but keep it out of the reply, because the client may be anybody.
             let error = chain(&error);
             tracing::warn!(target: targets::HTTP_AUTH, error, "cannot ask the API server who may read the metrics");
             (StatusCode::INTERNAL_SERVER_ERROR, "cannot check the token\n").into_response()
@@ -54,7 +54,6 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
         .strip_prefix("Bearer ")
 }
 
-/// The user that a token belongs to.
 async fn user(client: Client, token: &str) -> kube::Result<Option<UserInfo>> {
     let review = TokenReview {
         spec: TokenReviewSpec {

@@ -11,7 +11,7 @@ pub(crate) fn of(headers: &HeaderMap) -> &str {
     host.unwrap_or_default()
 }
 
-/// The port does not matter, because `ssh -L` may change it.
+/// Whether `host` is `localhost` or a loopback address. The port is ignored, because `ssh -L` may change it.
 pub(crate) fn is_loopback(host: &str) -> bool {
     host.parse::<Authority>().is_ok_and(|authority| {
         let name = authority.host().trim_matches(['[', ']']);

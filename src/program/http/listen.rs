@@ -28,7 +28,6 @@ use crate::program::targets;
 #[cfg(target_os = "linux")]
 const SILENCE_MS: u32 = 10_000;
 
-/// Where to listen.
 #[derive(Debug, Clone)]
 pub(crate) enum Listen {
     Tcp(Address),
@@ -65,7 +64,7 @@ impl Listen {
         }
     }
 
-    /// Starts to serve these routes, until `control` ends it.
+    /// Starts to serve `routes`, until `control` stops the server.
     pub(crate) async fn serve(&self, routes: Router, control: Control) -> Result<JoinHandle<()>, String> {
         Ok(match self {
             Self::Tcp(address) => {
@@ -88,7 +87,7 @@ impl Listen {
 }
 
 fn bind(path: &Path) -> io::Result<UnixListener> {
-    // A process that was killed has left its socket behind.
+    // Remove a socket that nobody listens on. A process that was killed leaves its socket behind.
     let is_socket = std::fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket && UnixStream::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     {

@@ -48,7 +48,6 @@ where
         .route("/readyz", get(readyz))
 }
 
-/// `/metrics`.
 pub(crate) fn metrics(registry: Registry) -> Router {
     let registry = Arc::new(registry);
     let metrics = || async move {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Address {
-    /// Starts to listen. `purpose` is for the log, and `option` chooses this address.
+    /// Starts to listen. `purpose` is for the log. `option` is the command-line option that sets this address, for the error message.
     pub(crate) async fn listen(&self, purpose: &str, option: &str) -> Result<TcpListener, String> {
         let listener = self.bind().await.map_err(|error| {
             format!("cannot listen on {self}: {error}. Choose another address with {option}")

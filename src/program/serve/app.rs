@@ -35,7 +35,7 @@ type Sessions = HashMap<(StreamName, String), Option<ClientWork>>;
 pub(super) struct App {
     pub(super) locks: Arc<dyn LockService>,
     pub(super) elector: LeaderElector,
-    /// Leads the services that begin during a shutdown. `elector` has left placement by then, and would miss a pause or a transfer.
+    /// The elector for services that begin during a shutdown. `elector` has left placement by then, and would miss a pause or a transfer.
     pub(super) late_elector: LeaderElector,
     pub(super) held: Held,
     pub(super) sessions: Mutex<Sessions>,

@@ -17,8 +17,8 @@ use crate::{
     support::log::emit,
 };
 
-/// A stopping server may be killed during a job, so it leaves jobs with at least this minimum hold to other servers. A shorter hold could
-/// end during their head start, and the job would run twice.
+/// A stopping server may be killed during a job, so it gives other servers a head start on jobs with at least this minimum hold. A shorter
+/// hold could end during that head start, and this server would then run the job a second time.
 const YIELDING_HOLD: Duration = Duration::from_secs(5);
 
 impl App {
@@ -40,7 +40,8 @@ impl App {
         let last_error = Arc::<LastError>::default();
         let mut call = Call::default();
         if let Some(wait) = options.wait {
-            // Keep this timeout short: a job that starts late could repeat a run whose minimum hold has just ended.
+            // Retry only briefly while the store does not answer. If a job got its lock much later, the minimum hold of another
+            // replica's run could be over, and the job would repeat that run.
             let store_timeout =
                 (options.ttl.as_duration() / 3).clamp(Duration::from_secs(5), Duration::from_secs(30));
             let began = Instant::now();
@@ -99,7 +100,7 @@ impl App {
     }
 }
 
-/// The error for a failed acquisition. After a limited wait, it names the lock, because clients raise the text unchanged, and
+/// The error for a failed acquisition. After a limited wait, the text names the lock, because clients raise the text unchanged, and
 /// users often see it far from the call.
 fn acquire_problem(stream: &StreamName, wait: Option<Duration>, error: &LockError) -> Problem {
     let failure = format!("did not get the lock {:?}", stream.as_str());

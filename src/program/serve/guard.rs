@@ -27,10 +27,10 @@ use crate::program::{
     targets,
 };
 
-/// How many requests may run at the same time. Those of `lead` count only until they begin to wait.
+/// How many requests may run at the same time. A `/lead` request counts only until it begins to wait for the lock.
 const MAX_REQUESTS: usize = 256;
 /// The routes that are exempt from [`MAX_REQUESTS`]. They never wait for the store, and rejecting a holder's reports would make
-/// it seem to stall or fail.
+/// its work seem to stall or fail.
 const UNLIMITED: [&str; 3] = [PROGRESS, OUTCOME, IS_LEADER];
 
 pub(super) struct Guard {
@@ -86,7 +86,7 @@ impl Guard {
 
     fn authorize(&self, request: &Request) -> Result<(), Problem> {
         if request.headers().contains_key(ORIGIN) {
-            // Otherwise any page that somebody opens on this machine could take locks.
+            // Refuse requests from web pages. Otherwise any page that somebody opens on this machine could take locks.
             let text =
                 "requests from web pages are not allowed. Other programs must not send the header Origin";
             return Err(Problem::new(StatusCode::FORBIDDEN, Code::Unauthorized, text));
@@ -129,7 +129,7 @@ fn is_browser(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
     let has_browser_agent =
         agent.is_some_and(|agent| agent.starts_with("Mozilla/") && !agent.contains("PowerShell"));
-    // `fetch` in Node.js also sends `Accept-Language`, but only the first of these two headers. A browser sends both or neither.
+    // `fetch` in Node.js also sends `Accept-Language`. Unlike a browser, it sends `Sec-Fetch-Mode` without `Sec-Fetch-Site`.
     let is_node_js = headers.contains_key("sec-fetch-mode") && !headers.contains_key("sec-fetch-site");
     has_browser_agent || (headers.contains_key(ACCEPT_LANGUAGE) && !is_node_js)
 }

@@ -71,7 +71,7 @@ pub(super) struct Held {
     locks: Arc<dyn LockService>,
 }
 
-/// The latest holder that may still act, and for how long it may.
+/// The term of the working holder with the highest token, and the time that the term has left. Expired holders are ignored.
 fn current(holders: &[Holder], now: Moment) -> Option<(ClientTerm, Duration)> {
     let working = holders.iter().filter_map(|holder| match holder.activity {
         Activity::Works(client_term) if now < holder.until => Some((client_term, holder.until.since(now))),
@@ -148,7 +148,7 @@ impl Held {
         Some(Grant::new(client_term.token, left))
     }
 
-    /// The leaderships of clients now. This scans all locks.
+    /// The current leaderships of all clients. This scans all locks.
     pub(super) fn leads(&self) -> Vec<Lead> {
         let held = self.streams.borrow();
         let now = self.locks.clock().now();

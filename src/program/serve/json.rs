@@ -66,7 +66,7 @@ impl<S: Send + Sync> FromRequestParts<S> for StreamPath {
     }
 }
 
-/// Reads an optional header that must have one of these values.
+/// Reads an optional header, whose text must be one of those in `values`.
 pub(super) fn choice<T: Copy>(
     parts: &Parts,
     header: &str,

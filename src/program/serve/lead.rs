@@ -143,7 +143,7 @@ impl App {
             work.end(ending);
         }
         // Keep the lock until the promised time if the client may still work: a remote client may not have noticed the closed
-        // connection, and a stalled or late one may not be reading the response.
+        // connection, and a client that has stalled or missed its stop deadline may not be reading the response.
         if !(self.is_local || is_done) || has_stalled || missed_stop_deadline {
             if !has_stalled && options.has_reports() && self.now() + MAX_REPORT_DELAY < promised {
                 leadership.report_now();
@@ -197,7 +197,7 @@ impl App {
             let seen = leadership.renewed(None).await;
             let now = self.now();
             let left = leadership.remaining();
-            // Never lower `promised`: `left` is zero right after a stall, but the client may still rely on the previous line.
+            // Never lower `promised`: `left` is zero right after a stall, but the client may still rely on a deadline that we sent earlier.
             promised = promised.max(now + left);
             self.held.insert(
                 stream,

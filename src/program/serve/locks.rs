@@ -75,7 +75,7 @@ pub(super) fn ttl(millis: Option<u64>) -> Result<Ttl, Problem> {
 }
 
 impl App {
-    /// Refuses the name of a client of `lead`. A release or a shorter TTL would free the lock while that client works.
+    /// Parses an instance id, and refuses one that a client of `/lead` uses. A release or a shorter TTL would free that client's lock early.
     fn instance(&self, stream: &StreamName, name: String) -> Result<InstanceId, Problem> {
         let instance = InstanceId::new(&name)?;
         if self.sessions().contains_key(&(stream.clone(), name)) {
@@ -147,7 +147,8 @@ pub(super) async fn acquire(
     reports: Reports,
     Json(claim): Json<Claim>,
 ) -> Result<Json<Grant>, Problem> {
-    // This client may begin a migration. A shutdown could neither ask it to stop, nor would it wait for its end.
+    // Refuse new locks during a shutdown. The client may begin long work, such as a migration, and the server cannot ask it to stop
+    // and waits for it only up to `DRAIN_TIMEOUT`.
     if app.shutdown.has_begun() {
         return Err(Problem::stopping());
     }

@@ -87,7 +87,6 @@ fn content<T: JsonSchema>(types: &mut SchemaGenerator, text: &str, kind: &str) -
     json!({"description": text, "content": {kind: {"schema": types.subschema_for::<T>()}}})
 }
 
-/// Collects the routes.
 pub(super) struct Api {
     router: Router<Arc<App>>,
     paths: Map<String, Value>,

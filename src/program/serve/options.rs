@@ -27,7 +27,6 @@ pub(super) struct Lead {
     min_hold_ms: Option<Value>,
 }
 
-/// The options of a client.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Options {
     pub(super) ttl: Ttl,

@@ -25,7 +25,7 @@ pub(super) const IS_LEADER: &str = "/is-leader/{stream}";
 pub(super) struct Routes {
     /// For `--listen`.
     pub(super) all: Router,
-    /// For `--metrics-bind-address`. These need no token, so they must not reach a lock.
+    /// For `--metrics-bind-address`. These routes need no token, so none of them may give access to a lock.
     pub(super) metrics_and_probes: Router,
 }
 
@@ -53,7 +53,7 @@ async fn state(app: Arc<App>, readiness: Arc<Readiness>) -> Result<&'static str,
     if app.shutdown.has_begun() {
         return Err("stopping".to_owned());
     }
-    // A held lock proves nothing here: a Role without `update` still lets each new stream create its Lease.
+    // Check the permissions even while a client holds a lock: a Role without `update` still lets each new stream create its Lease.
     readiness.check(false).await.map(|()| "serving")
 }
 

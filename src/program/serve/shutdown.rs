@@ -33,7 +33,7 @@ struct Drain {
 
 #[derive(Default)]
 pub(super) struct Shutdown {
-    /// Begins with the signal.
+    /// The drain that begins with the stop signal.
     first: Drain,
     /// Set if a job or a plain lock outlasts the first drain. Services may then lead until that work ends, because their clients
     /// may have no other server.
@@ -77,8 +77,9 @@ impl Shutdown {
     pub(super) async fn admission_closed(&self, kind: Kind) {
         match kind {
             Kind::Service => self.drain_of(kind).requested.cancelled().await,
-            // Running work may need these to finish: a client cannot mark them as nested from another thread or process. Late
-            // work never keeps its own kind open, or a steady flow of it would keep the server from ever stopping.
+            // Keep granting jobs and plain locks while earlier work runs. That work may need one to finish, and a client cannot mark a
+            // request from another thread or process as nested. Work that began after the signal never extends the time in which its own
+            // kind is granted. Otherwise a steady flow of requests would keep the server from ever stopping.
             Kind::Job => self.early_work.wait().await,
             Kind::Lock => self.long_work_ended().await,
             Kind::Nested => self.finite_abandoned.cancelled().await,

@@ -20,7 +20,7 @@ use crate::program::{
 /// Signals within this time count as one. `timeout`, npm and other wrappers forward a signal that the whole process group has
 /// already received.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(100);
-/// Enough for each client to have a second connection.
+/// The limit of open files to ask for. It is enough for each client to have a second connection.
 const OPEN_FILES: u64 = 2048;
 
 pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
@@ -35,7 +35,7 @@ pub(crate) fn run(args: Args) -> Result<(), Box<dyn Error>> {
     block_on_threads(serve(args))
 }
 
-/// With the usual soft limit of 1,024 open files, waiting clients could leave no connection for a holder's reports or a probe.
+/// Raises the soft limit of open files. With the usual 1,024, waiting clients could leave no connection for a holder's reports or a probe.
 fn raise_file_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= OPEN_FILES) {
@@ -63,7 +63,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
     let control = Control::new();
     let routes = routes(&app, guard, Readiness::start(&*app.locks, None, labeler.as_ref()));
     let serving = args.listen.serve(routes.all, control.clone()).await?;
-    // This comes second, so that a sidecar's startup probe passes only when its clients can connect.
+    // Open the probes' port after the clients' address, so that a sidecar's startup probe passes only when clients can connect.
     if let Some(address) = &args.metrics_bind_address {
         serve_metrics_and_probes(address, routes.metrics_and_probes).await?;
     }
@@ -81,7 +81,7 @@ async fn serve(args: Args) -> Result<(), Box<dyn Error>> {
         tracing::warn!(
             target: targets::SERVE, "stopping, although some clients have not released their locks. Other instances can take over when these locks expire"
         );
-        // A return would drop the leaderships, and so release the locks while the clients may still work.
+        // Exit without returning. A return would drop the leaderships, and so release the locks while the clients may still work.
         std::process::exit(0);
     }
     tracing::info!(target: targets::SERVE, "stopped");

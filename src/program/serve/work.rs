@@ -254,7 +254,7 @@ pub(super) async fn outcome(
 ) -> Result<NoContent, Problem> {
     let ending = report.outcome.with(report.message.as_deref())?;
     app.update_work(stream, report.instance, skipped, |work| {
-        // The first failure stays, as with `Leadership::fail`.
+        // Keep the first failure, as `Leadership::fail` does.
         if !matches!(work.ending, Some(Ending::Failed(_))) {
             work.ending = Some(ending);
         }
