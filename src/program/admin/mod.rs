@@ -22,7 +22,7 @@ use crate::{LockError, LockService, LockState, StreamName, stores::StoredLock};
 /// A store that people can inspect and repair.
 #[async_trait::async_trait]
 pub(crate) trait Admin: Send + Sync {
-    /// This creates a store that is [`unused`](Self::unused). No other method does.
+    /// Returns the lock service, and creates the store if it is [`unused`](Self::unused). No other method creates it.
     fn locks(&self) -> Result<Arc<dyn LockService>, LockError>;
 
     /// A message for the user, if the first leader has yet to create the store. Until then, it reads as empty.
@@ -30,7 +30,7 @@ pub(crate) trait Admin: Send + Sync {
         None
     }
 
-    /// The lock with what is known about its work. A store may keep one that has expired, or was released.
+    /// The lock of `stream`, with what is known about its work. A store may also return a lock that has expired, or was released.
     async fn stored(&self, stream: &StreamName) -> Result<Option<StoredLock>, LockError>;
 
     /// Each lock that is held, or whose last work has failed. Others may be included.
@@ -38,7 +38,7 @@ pub(crate) trait Admin: Send + Sync {
     /// It reads them in pages, each with its own time limit, so that a long list does not delay renewals.
     async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError>;
 
-    /// The streams of which the store has any trace. So it has the name of a job between two runs, which has no record.
+    /// The streams of which the store has any trace. This includes a job between two runs, which `records` may leave out.
     async fn names(&self) -> Result<BTreeSet<StreamName>, LockError>;
 
     /// The time on the clock that the records refer to.

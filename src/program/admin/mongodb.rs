@@ -60,7 +60,7 @@ impl Admin for MongoLockService {
     }
 
     async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
-        // In this order, because a release copies the lock before it deletes it.
+        // Read the locks before the released ones. A release copies the lock before it deletes it, so this order misses none.
         let locks = self.pages(LOCKS, doc! {}, |lock| Some(stored(lock))).await?;
         let mut records = self.released(doc! {}).await?;
         records.extend(locks);
@@ -191,7 +191,7 @@ impl MongoLockService {
     }
 
     async fn check_replication(&self) -> Result<Finding, LockError> {
-        // Unlike `replSetGetStatus`, this needs no right.
+        // Use `isMaster`, because it needs no right, unlike `replSetGetStatus`.
         let hello = self.run_command(doc! { "isMaster": 1 }).await?;
         let count = |role| hello.get_array(role).map_or(0, Vec::len);
         let with_data = count("hosts") + count("passives");
@@ -221,7 +221,7 @@ impl MongoLockService {
 fn allows(privilege: &Bson, database: &str, collection: &str, action: &str) -> Option<bool> {
     let privilege = privilege.as_document()?;
     let resource = privilege.get_document("resource").ok()?;
-    // An empty name stands for all.
+    // An empty name in a privilege matches every database or collection.
     let covers = |field, name| {
         resource
             .get_str(field)

@@ -29,7 +29,8 @@ use crate::{
 /// How many locks are read at once.
 const PAGE: usize = 100;
 
-/// A run may begin and fail between two listings. So free locks are read again after this time, or later if there are more than 1,000.
+/// How long a listing skips a lock that was free. The skip must end, because a run may begin and fail between two listings.
+/// The time is multiplied by the number of free locks in thousands, rounded up.
 const READ_FREE_AGAIN: Duration = Duration::from_secs(10);
 
 static RIGHTS: Script = Script::new(include_str!("rights.lua"));
@@ -52,7 +53,7 @@ impl Admin for RedisAdmin {
 
     async fn records(&self) -> Result<BTreeMap<StreamName, StoredLock>, LockError> {
         let (found, now) = (self.scan().await?, self.now().await?);
-        // An acquisition or a renewal writes the first key. Until that is back, a lock that was free is seldom read again.
+        // Skip the locks that were recently found free, unless their lock key is back. Each acquisition or renewal writes that key.
         let mut free = std::mem::take(&mut *lock(&self.listed_as_free));
         let again = READ_FREE_AGAIN * u32::try_from(free.len().div_ceil(1000)).unwrap_or(u32::MAX);
         free.retain(|stream, read| found.get(stream) == Some(&false) && read.elapsed() < again);
@@ -148,7 +149,7 @@ impl RedisAdmin {
             .await
     }
 
-    /// The streams that have a key, and whether they have the first one. A lock stays held if that is deleted.
+    /// The streams that have a key, and whether each has its first key, the lock key. Deleting that key does not free the lock.
     async fn scan(&self) -> Result<BTreeMap<StreamName, bool>, LockError> {
         let stream = |key: &str| StreamName::new(key.strip_prefix(&self.locks.prefix)?).ok();
         let mut found = BTreeMap::new();
@@ -184,7 +185,7 @@ impl RedisAdmin {
         now: SystemTime,
     ) -> Result<Option<StoredLock>, LockError> {
         if !has_first_key {
-            // Nearly all of these are free, which a plain read shows at less cost than the script.
+            // A lock without its first key is nearly always free. Check that with a plain read, which costs less than the script.
             let key = own_key(&self.locks.key(stream));
             let fields: HashMap<String, Vec<u8>> = self
                 .locks

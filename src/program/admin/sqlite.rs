@@ -54,7 +54,7 @@ impl LockFile {
         Ok(self.service.get_or_init(|| service))
     }
 
-    /// Runs `work` in a transaction. An unused file has the default answer.
+    /// Runs `work` in a transaction. If the file is unused, returns `T::default()` instead.
     async fn call<T: Default + Send + 'static>(
         &self,
         work: impl FnOnce(&mut Table<'_>) -> Result<T> + Send + 'static,
@@ -65,9 +65,9 @@ impl LockFile {
         self.open()?.queue.call(move |_, table| work(table)).await
     }
 
-    /// The path may be that of another program's database, which must not get our table.
+    /// Whether the file lacks the table `locks`. It may be another program's database, to which a read must not add our table.
     fn lacks_table(&self) -> Result<bool> {
-        // A read-only connection would leave the files of a write-ahead log behind.
+        // Open the file for writing, because a read-only connection would leave the files of a write-ahead log behind.
         let connection = Connection::open_with_flags(&self.path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         connection.busy_timeout(Duration::ZERO)?;
         connection.query_row(
@@ -138,7 +138,7 @@ impl Admin for LockFile {
 
     async fn check(&self) -> Vec<Finding> {
         if let Some(unused) = self.unused() {
-            // The default folder may be missing too, so its first leader checks it.
+            // Report an unusable location only if the folder exists. The default folder may be missing until the first leader creates it.
             let is_in_place = folder(&self.path).exists();
             return match locate(&self.path) {
                 Err(error) if is_in_place => vec![Finding::Fix(error.to_string())],
@@ -173,7 +173,7 @@ fn page(table: &mut Table<'_>, after: &str) -> Result<Page> {
 }
 
 fn names(table: &Table<'_>) -> Result<BTreeSet<StreamName>> {
-    // The first release of a lock creates that table.
+    // The table `past_streams` may be missing, because the first release of a lock creates it.
     let mut past = table
         .connection
         .prepare("SELECT 1 FROM sqlite_schema WHERE name = 'past_streams'")?;

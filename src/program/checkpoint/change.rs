@@ -10,7 +10,7 @@ pub(crate) struct Change {
     /// Describes the events that will be lost or repeated.
     pub(crate) warnings: Vec<String>,
     pub(crate) question: &'static str,
-    /// The message after it is written.
+    /// The message to print after the change is written.
     pub(crate) result: &'static str,
     set: Document,
     unset: &'static [&'static str],
@@ -19,9 +19,9 @@ pub(crate) struct Change {
 
 /// A follower may move the position after it was shown. This decides whether the change is still written.
 enum IfMoved {
-    /// The obstacle is gone, so the change would lose events for nothing.
+    /// Refuse the change. The stream is no longer blocked, so the change would lose events for nothing.
     Refuse,
-    /// The change does not depend on the position.
+    /// Write the change anyway, because it does not depend on the position.
     Write,
     /// The later position wins, so that no event is handled twice. If another leader has got the stream going, the change is refused.
     KeepLater,
@@ -56,7 +56,7 @@ impl Change {
         })
     }
 
-    /// Sets the position. If it were only removed, a starting point in the follower's options would apply again.
+    /// Sets the position to `now`. If the position were only removed, a starting point in the follower's options would apply again.
     pub(crate) fn from_now(checkpoint: &Checkpoint, now: &Document) -> Self {
         let from = checkpoint.position().or(checkpoint.rebuild_position());
         let span = match (from.and_then(time_of), time_of(now)) {
@@ -89,12 +89,12 @@ impl Change {
         }
     }
 
-    /// Asks for a rebuild. The position stays, for a follower without a rebuild hook.
+    /// Asks for a rebuild. The position is kept, because a follower without a rebuild hook still needs it.
     pub(crate) fn rebuild(checkpoint: &Checkpoint) -> Self {
         let since = checkpoint.position().and_then(time_of);
         let since = since.map(|time| format!(" from {time}")).unwrap_or_default();
         let mut set = doc! { "rebuild": {} };
-        // Such a follower must still refuse a foreign position.
+        // A null `origin` keeps a copied checkpoint marked as a copy, so that a follower without a rebuild hook still refuses it.
         if checkpoint.is_foreign() == Some(true) {
             set.insert("origin", Bson::Null);
         }
@@ -144,7 +144,8 @@ impl Change {
         match self.if_moved {
             IfMoved::Refuse => vec![if_unmoved],
             IfMoved::Write => vec![write(&[], "$set")],
-            // Positions of one source sort in the order of the stream. One that no leader can move may be from another source.
+            // `$max` keeps the later position, because positions of one source sort in the order of the stream. An unmoved position
+            // is overwritten instead, because it may be from another source.
             IfMoved::KeepLater => vec![if_unmoved, write(&["token", "rebuild"], "$max")],
         }
     }

@@ -25,7 +25,7 @@ use crate::{
 
 /// A write that waits for this long is taken to be blocked by a transaction.
 const WRITE_LIMIT: Duration = Duration::from_secs(2);
-/// A follower may begin another transaction before the write gets its turn.
+/// How often a blocked write is tried. After an abort, the follower may begin another transaction before the write gets its turn.
 const WRITE_ATTEMPTS: usize = 5;
 /// How many streams an error names.
 const NAMES_MAX: u8 = 20;
@@ -39,9 +39,9 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// This sends no request yet.
+    /// Sets up the connection, but sends no request yet.
     pub(crate) fn new(url: &str) -> Result<Self, Box<dyn Error>> {
-        // The URL is usually the follower's. Its options for reads and writes are not meant for us, so they need no warning.
+        // Discard the warnings about the URL's options for reads and writes. The URL is usually the follower's, so they are not for us.
         let server = MongoLockService::with_warnings(url, |_| {})?;
         let database = server
             .database()
@@ -74,7 +74,7 @@ impl Checkpoints {
         Ok(Some(Checkpoint { document, origin }))
     }
 
-    /// The dead letters in this database, or why they cannot be counted. That must not keep anybody from repairing the checkpoint.
+    /// The dead letters of `stream`, or why they cannot be counted. Such an error must not keep anybody from repairing the checkpoint.
     pub(crate) async fn letters(&self, stream: &StreamName) -> Result<Letters, String> {
         let sum_up = self.server.connection.call(|store| async {
             let letters = store.database.collection::<Document>(DEAD_LETTERS);
@@ -115,7 +115,7 @@ impl Checkpoints {
     /// The position of a change stream that begins now.
     pub(crate) async fn current_position(&self) -> Result<Document, Box<dyn Error>> {
         let watch = self.server.connection.call(|store| async {
-            // Only an empty batch tells the position before the first event.
+            // Ask for an empty batch, because only then does the server tell the position before the first event.
             match store.database.watch().batch_size(0).await {
                 Ok(events) => Ok(events.resume_token().ok_or("this server does not tell its position")),
                 Err(error) if code(&error) == Some(NO_REPLICA_SET) => Ok(Err(

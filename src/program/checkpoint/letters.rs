@@ -21,12 +21,12 @@ pub(crate) struct Letters {
     pub(crate) query: String,
     /// The replay in Rust, given a `client` and a function `handle`.
     pub(crate) rust: String,
-    /// The same in Python.
+    /// The replay in Python, given a `client` and a function `handle`.
     pub(crate) python: String,
 }
 
 impl Letters {
-    /// Yields one document, or none if there are no letters.
+    /// The aggregation that sums up the letters of `stream`. It yields one document, or none if there are no letters.
     pub(super) fn pipeline(stream: &StreamName) -> [Document; 2] {
         let sums = doc! {
             "_id": null,
@@ -54,7 +54,7 @@ impl Letters {
             rust: format!(
                 "DeadLetters::new(&client.database({database:?})).replay({stream:?}, handle).await"
             ),
-            // A string of JSON is one of Python too.
+            // Quote the names as JSON, because a JSON string is also a valid Python string.
             python: format!(
                 "DeadLetters(client[{}]).replay({}, handle)",
                 json!(database),

@@ -42,13 +42,13 @@ impl Checkpoint {
         self.document.contains_key("rebuild")
     }
 
-    /// Where the stream goes on after the pending rebuild. `None` until a leader has begun that.
+    /// Where the stream goes on after the pending rebuild. `None` until a leader has begun the rebuild.
     pub(crate) fn rebuild_position(&self) -> Option<&Document> {
         let rebuild = self.document.get_document("rebuild").ok()?;
         rebuild.get_document("resumeToken").ok()
     }
 
-    /// Whether it was copied from another collection. `None` if that cannot be checked.
+    /// Whether the checkpoint was copied from another collection. `None` if that cannot be checked.
     pub(crate) fn is_foreign(&self) -> Option<bool> {
         match self.document.get("origin")? {
             Bson::Null => Some(true),
@@ -67,7 +67,7 @@ impl Checkpoint {
         })
     }
 
-    /// Matches the document while these fields are as they were read.
+    /// A filter that matches this checkpoint only while `fields` still have the values that were read.
     pub(super) fn with_same(&self, fields: &[&str]) -> Document {
         let same = |field: &str| {
             let condition = match self.document.get(field) {

@@ -122,7 +122,7 @@ impl Args {
                 Some(given) => &Checkpoints::new(&read_url(given, "the URL of --source")?).map_err(usage)?,
                 None => database,
             };
-            // Before the question, so that no more is lost than it says.
+            // Read the position before asking for confirmation, so that no more events are lost than the warning says.
             Some(Change::from_now(shown, &source.current_position().await?))
         } else if self.rebuild {
             Some(Change::rebuild(shown))
@@ -138,7 +138,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let (place, now) = (without_secrets(&url), database.now().await?);
     let letters = database.letters(&args.stream).await;
     let checkpoint = database.read(&args.stream).await?;
-    // The letters may have a database of their own.
+    // Show dead letters even without a checkpoint, because they may be kept in a database of their own.
     let has_letters = letters.as_ref().is_ok_and(|letters| letters.count > 0);
     if checkpoint.is_none() && !(has_letters && args.only_shows()) {
         return Err(database.explain_missing(&args.stream).await?.into());
@@ -264,7 +264,7 @@ fn letter_fields(letters: &Result<Letters, String>, now: Timestamp) -> Fields {
     fields
 }
 
-/// Scripts rely on this shape.
+/// The output of `--output json`. Scripts rely on its shape.
 fn document(
     stream: &StreamName,
     place: &str,

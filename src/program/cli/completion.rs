@@ -35,7 +35,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args, mut command: clap::Command) -> Result<(), Box<dyn Error>> {
-    // Not directly to standard output, because `generate` panics if that is closed.
+    // Generate into a buffer, because `generate` panics if it writes to a closed standard output.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "leasewarden", &mut script);
     io::stdout().write_all(&script)?;

@@ -83,7 +83,7 @@ impl Locks {
                 error
             }
         })?;
-        // A variable may be set but empty.
+        // Ignore an empty namespace, because its variable may be set but empty.
         if let Some(namespace) = self.namespace.filter(|name| !name.is_empty()) {
             config.default_namespace = namespace;
         }

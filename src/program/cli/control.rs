@@ -193,7 +193,7 @@ fn user() -> String {
     names.next().unwrap_or_else(|| "unknown user".to_owned())
 }
 
-/// After Ctrl-C too, the command must withdraw its request.
+/// Completes after `timeout` or on a stop signal. The signal is caught so that the command also withdraws its request after Ctrl-C.
 fn give_up(timeout: Duration) -> io::Result<impl Future<Output = ()>> {
     let signal = stop_signal()?;
     Ok(async move {

@@ -26,7 +26,7 @@ other one takes over. Without --store, the lock is a Lease in your cluster."
 This shows who leads in your cluster. The command `run` needs Linux."
 };
 
-/// `program` is what the user types to start it.
+/// Gives `command` a help with an example and with the subcommands in groups. `program` is what the user types to start it.
 pub(super) fn grouped(command: Command, program: &str) -> Command {
     let style = command.get_styles().get_header();
     let heading = |text: &str| format!("{style}{text}:{style:#}");

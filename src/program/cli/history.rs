@@ -84,7 +84,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// `work` is about the present leader. During a minimum hold, its work has ended although its leadership has not.
+/// The cell OUTCOME. The present term takes it from `work`, because in a minimum hold the work has ended but the leadership has not.
 fn outcome(term: &Term, work: Option<&WorkRecord>) -> Option<String> {
     let (outcome, failure) = match &term.end {
         Some(end) => (end.outcome?, &end.failure),

@@ -1,7 +1,7 @@
 //! Lets `verify` find the lock of the `leasewarden run` that started it.
 //!
-//! `run` passes its options in variables of their own. With `LEASEWARDEN_NAMESPACE` or `KUBECONFIG`, a nested `run` would take another
-//! lock than without us, and kubectl would use another cluster.
+//! `run` passes its options in separate `LEASEWARDEN_RUN_*` variables. If it set `LEASEWARDEN_NAMESPACE` or `KUBECONFIG` instead, a
+//! nested `run` would take a different lock, and kubectl would use a different cluster.
 
 use std::{env, ffi::OsString};
 
@@ -40,7 +40,7 @@ pub(crate) fn export(store: &super::store::Store, command: &mut std::process::Co
     }
 }
 
-/// Parses the arguments. If they verify the stream of `run`, its options are the defaults.
+/// Parses the arguments. For a `verify` of the stream that the enclosing `run` leads, the options of that `run` are the defaults.
 pub(crate) fn parse(command: &Command, args: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let matches = command.clone().try_get_matches_from(args)?;
     let verify = matches.subcommand_matches("verify");

@@ -201,7 +201,7 @@ pub(crate) struct Args {
     pub(crate) log: Log,
 }
 
-/// A trait, because the attribute `arg` can only call methods.
+/// Adds `switch()` to `clap::Arg`. It is a trait, because the attribute `arg` can only call methods.
 trait Switch {
     /// Accepts `--name`, `--name=true` and `--name=false`.
     fn switch(self) -> Self;
@@ -237,7 +237,7 @@ fn address(text: &str) -> Result<Bind, String> {
 /// An entry of a list such as `shop, billing,`. It may be empty.
 fn namespace(text: &str) -> Result<String, String> {
     let is_blank = text.trim().is_empty();
-    // Spaces alone must not stand for all namespaces.
+    // Do not trim a value of only spaces. It would become empty, which stands for all namespaces.
     let text = if is_blank { text } else { text.trim() };
     if text.is_empty() || is_namespace(text) {
         Ok(text.to_owned())
@@ -257,7 +257,7 @@ fn lease(text: &str) -> Result<String, String> {
     }
 }
 
-/// Users copy the name into a shell, as part of a command.
+/// Accepts only characters that need no quoting, because users copy the name into a shell as part of a command.
 fn role(text: &str) -> Result<String, String> {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "-.:_".contains(char);
     if !text.is_empty() && text.chars().all(is_plain) {
@@ -310,7 +310,7 @@ impl Args {
         Ok(self)
     }
 
-    /// For objects that have no policy of their own.
+    /// The status policy for objects that have none of their own.
     pub(crate) fn status_policy(&self) -> StatusPolicy {
         match self.status_policy {
             Policy::Full => StatusPolicy::Full,

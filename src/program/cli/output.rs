@@ -139,7 +139,7 @@ impl<'a> Printer<'a> {
         let mut lines = Vec::new();
         for row in rows {
             let mut cells = self.cells(row, &nodes, now);
-            // These come last, because scripts count the columns.
+            // The columns about the work come last, because scripts select columns by their position.
             cells.extend(self.work_cells(row, now));
             if !std::mem::replace(&mut self.has_header, true) {
                 lines.push(cells.iter().map(|(column, _)| (*column).to_owned()).collect());
@@ -166,7 +166,7 @@ impl<'a> Printer<'a> {
         cells
     }
 
-    /// A narrow table has no room for the causes of trouble.
+    /// Prints why streams are failing, overdue or skipping events below the table, because a narrow table has no room for that.
     fn note_causes(&self, rows: &[ObservedStream], now: Timestamp) {
         let states = rows.iter().map(|row| (row, row.state(now)));
         let (failing, others): (Vec<_>, Vec<_>) =
@@ -224,7 +224,7 @@ impl<'a> Printer<'a> {
         let end = row.timeline.previous().and_then(|term| term.end.as_ref());
         cells.push(match (self.output, row.holder()) {
             (Output::Wide, _) => ("PREVIOUS", end.map(ToString::to_string)),
-            // Readers would take the end of the previous leader for that of this one.
+            // Leave REASON empty while the lock is held. Readers would think that it is about the present leader, not the previous one.
             (_, Some(_)) => ("REASON", None),
             (_, None) => ("REASON", end.map(reason)),
         });
@@ -252,7 +252,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// Failed work releases its lock too, but "Released" would sound as if all was well.
+/// The cell REASON. It shows the outcome of failed work, which releases its lock too: "Released" would sound as if all was well.
 fn reason(end: &End) -> String {
     match end.outcome {
         Some(outcome) if outcome.is_failure() && end.crash_reason.is_none() => outcome.name().to_owned(),
@@ -317,7 +317,8 @@ fn json_array(
     write!(out, "{}]", if rows.is_empty() { "" } else { newline })
 }
 
-/// `None` if a text needs escapes, which YAML has only in quotes. Then use JSON, which is YAML with quotes around all texts.
+/// Encodes the document as YAML. `None` if a text needs escapes, which YAML allows only in quotes. The caller then prints JSON,
+/// which is valid YAML and quotes every text.
 fn yaml(document: &Value) -> Option<String> {
     let yaml = serde_saphyr::to_string(document).ok()?;
     (printable_lines(&yaml) == yaml).then(|| yaml.trim_end().to_owned())

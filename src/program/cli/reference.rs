@@ -77,7 +77,7 @@ fn section(mut command: Command, common: &Command) -> String {
         .filter(|arg| is_common(arg))
         .filter_map(|arg| Some(format!("`--{}`", arg.get_long()?)))
         .collect();
-    // Otherwise, the usage of a command that has only common options would lose its `[OPTIONS]`.
+    // Render the usage before hiding options. Otherwise, a command that has only common options would lose its `[OPTIONS]`.
     let usage = command.render_usage().to_string().replacen("Usage: ", "", 1);
     let help = help(command.override_usage(usage).mut_args(|arg| {
         let hide = arg.is_hide_set()
@@ -102,7 +102,7 @@ fn help(command: Command) -> String {
     format!("```text\n{}\n```\n", lines.join("\n"))
 }
 
-// The page has `run`, which other systems lack.
+// These tests need Linux, because the page includes `run`, which other systems lack.
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     #[test]

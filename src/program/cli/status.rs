@@ -89,7 +89,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
     let mut rows = streams.list(&selection).await?;
     match (rows.first(), leases) {
         (None, _) => {
-            // A watch may wait for the namespace to be created.
+            // A watch accepts a missing namespace, because it may be waiting for the namespace to be created.
             if !everywhere && !args.watch {
                 streams.require_namespace().await?;
             }
@@ -128,9 +128,9 @@ pub(crate) async fn run(args: Args) -> Result<(), Box<dyn Error>> {
         printer.print(&rows).await
     } else {
         printer.print_list(&rows).await?;
-        // Scripts rely on this exit code, also if the stream is shown for its failures.
+        // Fail if the named stream has no leader, even if it has a row for its failures. Scripts rely on this exit code.
         if is_named && rows.iter().all(|row| row.leader().is_none()) {
-            // A job is between its runs most of the time. Its row shows that the store is the right one.
+            // If there is a row, the store is the right one, so omit the advice on --store. The stream may be a job between two runs.
             return Err(if rows.is_empty() {
                 NO_LEADER
             } else {

@@ -59,8 +59,8 @@ impl Store {
         }
     }
 
-    /// Like [`connect`](Self::connect), for subcommands that control the replicas of `stream`. It creates a lock file only if it
-    /// `allows_unknown` streams. On Kubernetes, it also returns a reader.
+    /// Like [`connect`](Self::connect), for subcommands that control the replicas of `stream`. It creates a lock file only if
+    /// `allows_unknown` is set. On Kubernetes, it also returns a reader.
     pub(crate) async fn connect_for(
         &self,
         stream: &StreamName,
@@ -83,8 +83,8 @@ impl Store {
         Ok((Arc::new(locks), Some(leases)))
     }
 
-    /// Like [`connect`](Self::connect), for subcommands that only read or release locks: that of `stream`, or else all. It creates no
-    /// lock file.
+    /// Like [`connect`](Self::connect), for subcommands that only read or release locks. `stream` is `None` if they need all streams.
+    /// It creates no lock file.
     pub(crate) async fn own_streams(&self, stream: Option<&StreamName>) -> Result<Reader, Box<dyn Error>> {
         if let Some(store) = self.outside_kubernetes()? {
             return Ok(Reader::Records(store));
@@ -120,7 +120,7 @@ impl Store {
         Ok(streams)
     }
 
-    /// A value of `--store` that means this store in any folder. A password in a file stays there.
+    /// A value of `--store` that names this store from any working directory. `@FILE` is not expanded, so its password stays in the file.
     pub(crate) fn absolute(&self) -> std::ffi::OsString {
         match (
             self.file.get(),
@@ -138,7 +138,7 @@ impl Store {
         let url = self.url()?;
         let scope = match url.split(':').next() {
             Some("" | "kubernetes") => return Ok(None),
-            // On another node, the same path is another file.
+            // Include the boot id, because on another node the same path is another file.
             Some("local") => fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
             _ => self.locks.name_prefix().unwrap_or_default().to_owned(),
         };
@@ -175,7 +175,7 @@ impl Store {
                         "--store ignores the text after the colon, and uses Kubernetes. Use --namespace or --context",
                     );
                 } else if store.is_empty() {
-                    // Scripts pass `--store "$STORE"`, and may rely on the default.
+                    // Only warn, because scripts that pass `--store "$STORE"` may rely on the default.
                     warn(
                         "--store is empty, so the locks are in Kubernetes. If you want that, use --store kubernetes",
                     );
@@ -217,7 +217,7 @@ impl Store {
                 Some(Arc::new(locks))
             }
             _ => {
-                // The value may have a password.
+                // Do not repeat the value in the error, because it may contain a password.
                 return Err(usage(
                     "--store must be kubernetes, local, local:FILE for a SQLite file, redis://HOST, mongodb://HOST/DATABASE, or @FILE with \
                      one of these in a file. Without --store, the value comes from LEASEWARDEN_STORE",
@@ -235,7 +235,8 @@ pub(super) fn read_url(given: &str, what: &str) -> Result<String, Box<dyn Error>
         return Ok(trim(given));
     };
     match fs::read_to_string(file).map(|text| trim(&text)) {
-        // A Secret may not be filled yet. With a default, this replica could lead beside those on the intended store.
+        // Refuse an empty file, such as a Secret that is not filled yet. With the default store, this replica could lead at the same
+        // time as one that uses the intended store.
         Ok(url) if url.is_empty() => Err(usage(format!(
             "cannot read {what} from {file}: the file is empty. Write the URL into it, or name another file after the @"
         ))),
@@ -264,7 +265,7 @@ fn local(given: Option<&str>, found: &OnceLock<PathBuf>) -> Result<LockFile, Box
         )));
     }
     let folder = folder(&full);
-    // A folder that this user may not enter is no typo.
+    // Report the folder only if it is certainly missing, or is a file. If this user may not look it up, the path may still be right.
     let is_no_folder = folder.is_file() || folder.try_exists().is_ok_and(|exists| !exists);
     if is_no_folder && !name.is_empty() {
         return Err(usage(format!(

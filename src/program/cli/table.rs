@@ -14,7 +14,7 @@ use crate::{
     program::{print::note, text::printable},
 };
 
-/// For a terminal that does not tell its width.
+/// The width to assume for a terminal that does not tell its own.
 const COLUMNS: usize = 80;
 const GAP: usize = 2;
 
@@ -33,7 +33,7 @@ const OPTIONAL: [&str; 7] = [
     "LED FOR",
     "FROM",
 ];
-/// A last column with a word and a cause. A shortened cause is of no use, so a long one continues below its row.
+/// The header of a last column whose cells have a word and a cause. A long cause is not shortened, but continues below its row.
 const OUTCOME: &str = "OUTCOME";
 
 /// A table whose columns stay aligned when more rows follow later.
@@ -196,7 +196,7 @@ impl Column {
     fn text(&self, cell: &str) -> String {
         let (cell, _) = self.split_cause(cell);
         let replica = replica_name(cell);
-        // Other tools may name their instances worker_1 and worker_2.
+        // Drop only a suffix that looks random, because other tools may name their instances worker_1 and worker_2.
         let is_random = |end: &str| end.len() >= 12 && end.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
         let is_left_out = self.shows_replicas
             && !replica.is_empty()

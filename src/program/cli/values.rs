@@ -17,7 +17,8 @@ pub(crate) fn lenient(command: Command) -> Command {
             .get_env()
             .and_then(std::env::var_os)
             .is_some_and(|value| value.is_empty());
-        // An empty address switches a port of the operator off. The default of the token file would switch authentication off.
+        // Treat an empty variable as unset, with two exceptions. An empty address switches a port of the operator off. An empty token
+        // file must stay an error, because the default would switch authentication off.
         if is_empty && arg.get_id() != "token_file" && !is::<Option<Address>>(&arg) {
             arg = arg.env(None);
         }
@@ -34,7 +35,7 @@ fn is<T: 'static>(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
-/// Checks the stream of a subcommand without a log. The others must start their log first.
+/// Warns of a typo in the stream name, unless the subcommand has a log. Such a subcommand must start its log before it can warn.
 pub(crate) fn check_stream(matches: &ArgMatches) {
     if let Some((_, matches)) = matches.subcommand()
         && !matches.ids().any(|id| id == "log")

@@ -84,13 +84,14 @@ impl FromStr for Goal {
 }
 
 impl Goal {
-    /// Whether it is reached, and a sentence about the stream.
+    /// Whether the goal is reached, and a sentence about the stream.
     async fn check(&self, streams: &Reader, row: ObservedStream) -> (bool, String) {
         let holder = row.working_holder();
         let is_reached = match self {
             Self::State(wanted) => {
                 let mut rows = [row];
-                // Only its ChangeStreamLeader tells whether a stream without a leader is declared. Without one, it is not.
+                // The state of a stream without a leader depends on whether it is declared, which only its ChangeStreamLeader tells. If
+                // that cannot be read, the stream counts as not declared.
                 if let Some(leases) = streams.leases().filter(|_| rows[0].leader().is_none()) {
                     let _ = leases.add_history(false, &mut rows).await;
                 }
@@ -107,7 +108,7 @@ impl Goal {
     }
 }
 
-/// Returns whether the stream was in that state in time.
+/// Returns whether the stream reached the goal before the timeout.
 pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
     let streams = args.store.streams(Some(&args.stream)).await?;
     let begun = Instant::now();
@@ -124,7 +125,8 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                 has_answered = true;
                 let (is_reached, summary) = args.goal.check(&streams, stream).await;
                 if let Some(problem) = problem {
-                    // A leader may still come with its namespace. But in a misspelt one, every stream is free.
+                    // Require the namespace before reporting success, because every stream is free in a misspelt one. While we still
+                    // wait, a missing namespace is no error: it may be created later.
                     if is_reached {
                         streams.require_namespace().await?;
                     }
@@ -144,7 +146,7 @@ pub(crate) async fn run(args: Args) -> Result<bool, Box<dyn Error>> {
                     return Ok(false);
                 }
             }
-            // The store may be restarting.
+            // Keep polling if the store has answered before, because it may be restarting.
             Err(_) if has_answered && !is_over => {}
             Err(error) => return Err(error.into()),
         }

@@ -1,4 +1,4 @@
-//! Runs the checks and prints their findings. Those of Kubernetes as a whole are here too.
+//! Runs the checks and prints their findings. The checks of the cluster as a whole are here too.
 
 use std::{error::Error, time::Duration};
 
@@ -119,7 +119,7 @@ fn server(url: &http::Uri, version: &str, minor: &str) -> Finding {
 }
 
 fn clock(server: Timestamp) -> Finding {
-    // The server's time is rounded down to a second.
+    // Add half a second, because the server's time is rounded down to a second.
     let Some(difference) = clock_difference(server.checked_add(Duration::from_millis(500)).unwrap_or(server))
     else {
         return Fine("the clock of this machine agrees with that of the API server".to_owned());
@@ -133,7 +133,7 @@ fn clock(server: Timestamp) -> Finding {
 async fn latency(streams: &LeaseReader, ttl: Ttl) -> Finding {
     let request = async || match get_if_exists(&streams.api::<ObservedLease>(false), OPERATOR).await {
         Ok(_) => Ok(()),
-        // Programs need no permission for this Lease.
+        // A 403 counts as a reply, because programs need no permission for this Lease.
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(()),
         Err(error) => Err(format!("{}. {UNREACHABLE}", explain(error))),
     };
@@ -159,7 +159,7 @@ async fn operator(streams: &LeaseReader) -> Vec<Finding> {
         Ok(leases) => leases.items,
         Err(error) => return vec![Hint(format!("cannot check the operator: {}", explain(error)))],
     };
-    // The chart names it after the release, and adds its own name if that lacks it.
+    // The chart names the operator's Lease after the Helm release, and appends "-leasewarden" if the release's name lacks that word.
     leases.retain(|lease| lease.name_any() == OPERATOR || lease.name_any().ends_with("leasewarden"));
     let finding = |lease: &ObservedLease| {
         let namespace = lease.namespace().unwrap_or_default();
@@ -198,7 +198,7 @@ async fn webhooks(client: &Client, ttl: Ttl) -> Vec<Finding> {
 async fn webhooks_of(client: &Client, kind: &str) -> kube::Result<impl Iterator<Item = ValidatingWebhook>> {
     let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
     let request = http::Request::get(path).body(Vec::new());
-    // Both kinds have the same fields.
+    // Parse mutating webhooks as validating ones, because both kinds have the fields that we read.
     let list: ObjectList<ValidatingWebhookConfiguration> =
         client.request(request.map_err(kube::Error::HttpError)?).await?;
     let webhooks = list.items.into_iter().filter_map(|item| item.webhooks);
@@ -228,7 +228,7 @@ fn judge(webhook: &ValidatingWebhook, kind: &str, ttl: Ttl) -> Finding {
     let may_refuse = webhook.failure_policy.as_deref() != Some("Ignore");
     // A leader renews after a third of the TTL, and needs time for a second try.
     let is_slow = limit > ttl.as_duration() / 4;
-    // Selectors may exclude Leases. This does not evaluate them.
+    // The webhook's selectors or conditions may exclude Leases. We only check whether it has any, and do not evaluate them.
     let selectors = [&webhook.namespace_selector, &webhook.object_selector];
     let has_conditions = webhook
         .match_conditions

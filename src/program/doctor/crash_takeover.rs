@@ -1,4 +1,4 @@
-//! Checks both halves of crash takeover. The Lease shows the leader's half, and a condition shows the operator's.
+//! Checks that the leader has asked for crash takeover, which its Lease shows, and that the operator offers it, which a condition shows.
 
 use std::{
     borrow::Borrow,
@@ -77,7 +77,7 @@ pub(super) fn first_few(names: &[impl Borrow<str>]) -> String {
     }
 }
 
-/// Returns the operator's promise, or the missing steps.
+/// Returns the message of the operator's condition if crash takeover is in effect, or else what is missing.
 fn judge(lease: &ObservedLease, operator: Option<&Condition>) -> Result<String, String> {
     let mut missing = Vec::new();
     if lease.container.is_none() {

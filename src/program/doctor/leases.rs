@@ -45,7 +45,7 @@ pub(super) async fn check(
                 now,
             ));
         }
-        // The check of the operator reports why these cannot be read.
+        // Ignore an error here. The check of the operator reports why the ChangeStreamLeaders cannot be read.
         let declared = streams.declared(false).await.unwrap_or_default();
         if let [row] = &mut rows[..] {
             row.is_declared = declared
@@ -54,7 +54,7 @@ pub(super) async fn check(
             if !row.is_declared
                 && let Err(problem) = streams.require(row).await
             {
-                // A Role that lists Leases by name allows no list.
+                // Ignore an error here, because a Role that names its Leases does not allow listing them.
                 let others = read(streams, &[]).await.unwrap_or_default();
                 let others = others.iter().filter(|lease| !lease.is_hidden);
                 return vec![unknown::hint(

@@ -20,7 +20,7 @@ use crate::{
 /// Checks the stream that the user has named, or else all. Those with the same message share a finding.
 pub(super) async fn check(streams: &LeaseReader, only: Option<&StreamName>) -> Vec<Finding> {
     let objects = streams.api::<ChangeStreamLeader>(false);
-    // The check of the operator reports why these cannot be read.
+    // Ignore an error here. The check of the operator reports why the ChangeStreamLeaders cannot be read.
     let objects = objects.list(&ListParams::default()).await.into_iter().flatten();
     let mut problems = BTreeMap::<_, Vec<_>>::new();
     for ChangeStreamLeader { spec, status, .. } in objects {

@@ -15,7 +15,7 @@ use crate::{
 
 const GROUP: &str = "coordination.k8s.io";
 
-/// `judge` relies on the optional verbs being last.
+/// The verbs to check on Leases. `judge` relies on the optional ones, `list` and `watch`, being last.
 const VERBS: [&str; 5] = ["get", "create", "update", "list", "watch"];
 
 pub(super) struct Permissions<'a> {
@@ -30,7 +30,7 @@ impl Permissions<'_> {
         if let Some(problem) = self.streams.namespace_problem().await {
             return Some(problem);
         }
-        // Few programs may read namespaces, but a dry run tells them too.
+        // Few programs may read namespaces, so also create a Lease in a dry run. That fails with 404 if the namespace is missing.
         let mut lease = Lease::default();
         lease.metadata.generate_name = Some("leasewarden-doctor-".to_owned());
         let dry_run = PostParams {

@@ -1,4 +1,4 @@
-//! The checks for Redis, MongoDB and a file. Each store adds those of its own settings.
+//! The checks for Redis, MongoDB and a file. Each store adds checks of its own settings.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const UNREACHABLE: &str = "Check that the store runs, and that this machine can 
 pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl: Ttl) -> Vec<Finding> {
     let now = match store.now().await {
         Ok(now) => now,
-        // Each further request would wait for the same time-out.
+        // Skip the other checks, because each further request would wait for the same time-out.
         Err(LockError::Unknown(problem)) => return vec![Fix(format!("{problem}. {UNREACHABLE}"))],
         Err(error) => {
             return [Fix(error.to_string())]
@@ -68,7 +68,7 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
         ..Selection::default()
     };
     let reader = Reader::Records(Arc::clone(&store));
-    // An error is the same as above.
+    // Ignore an error here. It would repeat the one that `store.records()` has reported above.
     let mut streams = reader.list(&selection).await.unwrap_or_default();
     if work::wait_for_takeovers(&streams, reader.now().await).await {
         streams = reader.list(&selection).await.unwrap_or(streams);
@@ -85,7 +85,7 @@ pub(super) async fn check(store: Arc<dyn Admin>, only: Option<&StreamName>, ttl:
     findings
 }
 
-/// These stores delete a released lock, so only the name of its stream is left.
+/// The finding for a stream without a record. These stores delete a released lock, so only the name of its stream may be left.
 async fn without_record(store: &dyn Admin, stream: &StreamName) -> Finding {
     match store.names().await {
         Ok(names) if names.contains(stream) => Hint(format!(

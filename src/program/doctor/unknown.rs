@@ -9,7 +9,7 @@ use crate::{
 
 /// How many similar names a hint has.
 const NAMES: usize = 3;
-/// The share of a name that a typo leaves as it is. One wrong letter out of three is still within it.
+/// How alike two names must be, from 0 to 1, to suggest a typo. A name with one wrong letter out of three still qualifies.
 const LIKENESS_MIN: f64 = 0.6;
 
 /// `problem` says that there is no such stream, and `known` are the streams that exist.
@@ -23,9 +23,9 @@ pub(super) fn hint<'a>(problem: &str, stream: &StreamName, known: impl Iterator<
     })
 }
 
-/// The most similar comes first.
+/// The known names that resemble `wanted`, the most similar first.
 fn similar<'a>(wanted: &str, known: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    // With name prefixes, several Leases can have the same stream.
+    // Remove duplicates: with name prefixes, several Leases can have the same stream.
     let known: BTreeSet<_> = known.filter(|name| *name != wanted).collect();
     let wanted = wanted.to_lowercase();
     let judge = |name: &'a str| {

@@ -16,7 +16,7 @@ use crate::{
 /// A standby takes over within this time after a lock has become free, even if it has to poll.
 const TAKEOVER: SignedDuration = SignedDuration::from_secs(5);
 
-/// Gives standbys time to take over the locks that were lost just now. Returns whether it did, so that the caller reads them again.
+/// Gives standbys time to take over the locks that were lost just now. Returns whether it waited, so that the caller reads again.
 pub(super) async fn wait_for_takeovers(streams: &[ObservedStream], now: Timestamp) -> bool {
     let is_due = streams.iter().any(|stream| may_be_taken_over(stream, now));
     if is_due {
@@ -26,7 +26,7 @@ pub(super) async fn wait_for_takeovers(streams: &[ObservedStream], now: Timestam
 }
 
 fn may_be_taken_over(stream: &ObservedStream, now: Timestamp) -> bool {
-    // This is in the future if a crash has freed the lock early.
+    // The expiry is in the future if a crash has freed the lock early. That counts as recent.
     let expiry = stream.lease().and_then(|lease| lease.lock.expiry);
     let is_recent = |at| now.duration_since(at) < TAKEOVER;
     is_lost(stream, now) && expiry.or(stream.timeline.since()).is_none_or(is_recent)

@@ -16,7 +16,6 @@ use crate::{
 /// How many bytes of metadata are kept, as JSON. The annotations alone may have 256 kB.
 const METADATA_MAX: usize = 4096;
 
-/// A `ChangeStreamLeader` in the cache.
 #[derive(Debug, Clone, Deserialize, Resource)]
 #[resource(inherit = "ChangeStreamLeader")]
 #[serde(from = "ChangeStreamLeader")]

@@ -62,7 +62,6 @@ impl Change {
         }
     }
 
-    /// Sends the Event.
     pub(crate) async fn publish(&self, context: &Context, regarding: &ObjectReference) {
         if let Some(events) = &context.events {
             events

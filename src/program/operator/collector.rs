@@ -115,7 +115,6 @@ fn skips(controller: &Controller, object: &CachedObject) -> Option<Skips> {
     work.skips.or(work.lag_s.map(|_| Skips::default()))
 }
 
-/// A stream that has metrics.
 struct Stream<'a> {
     object: &'a CachedObject,
     status: &'a ChangeStreamLeaderStatus,
@@ -253,7 +252,7 @@ struct StreamEncoder<'a, 'e> {
 
 impl<'a> StreamEncoder<'a, '_> {
     fn locks(&mut self, standbys: &Standbys) -> fmt::Result {
-        // Users alert if this is 0.
+        // Users alert if `stream_held` is 0.
         let held = "1 if an instance leads the stream, or else 0";
         self.gauge("stream_held", held, Stream::held)?;
         let expires = "When the lock expires if the leader does not renew it";

@@ -15,9 +15,9 @@ pub(crate) const FIELD_MANAGER: &str = "leasewarden-operator";
 /// The context of the reconcilers. There is one for the process.
 pub(crate) struct Context {
     pub(crate) client: Client,
-    /// For requests that the operator can do without. Their failures affect neither alerts nor readiness.
+    /// The client for requests that the operator can do without. Their failures affect neither alerts nor readiness.
     pub(crate) optional_client: Client,
-    /// For lock services, which have clients of their own.
+    /// The configuration for lock services, which build clients of their own.
     pub(crate) config: Config,
     pub(crate) connection: Arc<Connection>,
     pub(crate) started: jiff::Timestamp,

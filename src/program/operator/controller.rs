@@ -357,7 +357,6 @@ impl Controller {
     }
 }
 
-/// The cached objects of one namespace.
 pub(super) fn in_namespace<K: Resource<DynamicType = ()> + Clone>(
     store: &Store<K>,
     namespace: &str,

@@ -82,7 +82,7 @@ pub(crate) fn watch_listed(controller: &Controller) -> impl Future<Output = ()> 
     watches.then(|_| pending())
 }
 
-/// The same for a namespace that has opted in. This does nothing if the namespace is listed too.
+/// Like [`watch_listed`], for a namespace that has opted in. This does nothing if the namespace is listed too.
 pub(crate) fn watch_opted_in(
     controller: &Controller,
     offer: &Offer,
@@ -188,7 +188,7 @@ impl Takeover {
     }
 }
 
-/// By default, a leader has the name of its Pod.
+/// The presumed name of the leader's Pod. By default, a leader is named after its Pod.
 fn leaders_pod(lease: &ObservedLease) -> Option<&str> {
     lease.lock.term.as_ref()?.replica()
 }
@@ -249,7 +249,7 @@ pub(crate) fn condition(
     }
     let takeover = match opt_in::ask(controller, namespace, listed) {
         Permission::Granted => Takeover::of(controller, namespace)?,
-        // A restart of the operator must not change the status.
+        // Keep the stored condition until the first access review ends, so that a restart of the operator does not change the status.
         Permission::Pending => return resource::condition(&object.status, CRASH_TAKEOVER),
         Permission::Unknown => return Some(Condition::new(Reason::RequestRefused, REVIEWS_FAIL, now)),
         Permission::Denied => {

@@ -35,7 +35,7 @@ impl CrdProbe {
             .send_if_modified(|known| std::mem::replace(known, is_kept) != is_kept);
     }
 
-    /// Whether a dry run may be sent now. If so, this counts it.
+    /// Whether a dry run may be sent now. If so, the next one is allowed only after [`INTERVAL`].
     pub(crate) fn admit(&self, now: Instant) -> bool {
         let mut last = lock(&self.last_checked);
         let is_due = !self.has_expires() && last.is_none_or(|last| last + INTERVAL <= now);

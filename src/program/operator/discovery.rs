@@ -98,7 +98,7 @@ async fn create(lease: &ObservedLease, controller: &Controller) -> kube::Result<
     let stream = lease.stream();
     let namespace = lease.namespace().unwrap_or_default();
     if let Err(error) = StreamName::new(stream) {
-        // The API server would refuse each attempt.
+        // Do not create the object, because the API server would refuse its invalid stream name each time.
         tracing::warn!(target: targets::OPERATOR_DISCOVERY, namespace, lease = name, %error, "cannot show this Lease. Correct its annotation leasewarden.dev/stream");
         return Ok(());
     }
@@ -188,7 +188,7 @@ pub(crate) async fn delete_if_obsolete(
 
 /// Whether an earlier run with `--all-leases` created this object for a foreign Lease, and that option is now off.
 fn is_left_over(object: &CachedObject, lease: &ObservedLease, controller: &Controller) -> bool {
-    // An object that was created after our start may come from a second operator, which would create it again at once.
+    // Keep an object that was created after our start. It may come from a second operator, which would create it again at once.
     let created = object.metadata.creation_timestamp.as_ref();
     let is_old = created.is_some_and(|created| created.0 <= controller.context.started);
     !controller.context.args.all_leases && lease.foreign.is_some() && is_old && !object.was_ours()
@@ -233,7 +233,7 @@ impl ObservedLease {
         let since = self.lock.expiry.max(self.lock.written)?;
         let by_clocks =
             Duration::try_from(since.checked_add(age).ok()?.duration_since(now)).unwrap_or_default();
-        // The clock of a leader or of an API server may be wrong. Deleting a Lease that is held would allow a second leader.
+        // Also wait by our own clock. A leader's or an API server's clock may be wrong, and deleting a held Lease allows a second leader.
         let observed_at = self
             .certainly_free_at?
             .checked_add(age.min(LONGEST_OBSERVATION))?;

@@ -42,7 +42,7 @@ const PER_NAMESPACE: u64 = 1000;
 pub(crate) struct Events {
     client: Client,
     instance: String,
-    /// By the namespace and the type.
+    /// The current window of each namespace and Event type.
     periods: Mutex<HashMap<(String, &'static str), Period>>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Events {
 #[derive(Default)]
 struct Period {
     window: FixedWindow,
-    /// By the uid of the object.
+    /// The Events that were sent, by the uid of their object.
     sent: HashMap<String, Vec<Sent>>,
     has_warned: bool,
 }

@@ -1,4 +1,4 @@
-//! Rate-limits status writes by their [`Priority`]. A change of leader or state is never limited, except that to `Overdue`.
+//! Rate-limits status writes by their [`Priority`]. A change of leader or state is never limited, except a change to `Overdue`.
 //!
 //! A status that shows an `expirationTime` must be refreshed before that time passes, so it has a steady cost in writes per
 //! second. The budget limits the sum of these costs. Writes that only update the lag or the count of skipped events get the rest.

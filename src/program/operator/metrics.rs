@@ -14,7 +14,6 @@ const SECONDS: [f64; 10] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1
 
 type Label = [(&'static str, String); 1];
 
-/// Counts what the operator does.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     reconcile_seconds: Histogram,
@@ -57,7 +56,6 @@ impl Metrics {
         self.crash_releases.get_or_create(&labels).inc();
     }
 
-    /// All metrics, to be served.
     pub(crate) fn registry(&self, requests: &Requests, streams: impl Collector) -> Registry {
         let mut registry = Registry::with_prefix("leasewarden");
         let seconds = "How long it took to reconcile an object or a Lease";

@@ -28,8 +28,8 @@ use crate::{
     support::{backoff::backoff, mutex::lock},
 };
 
-/// The rules of the chart's role, as group, resource and verb. They are ordered so that a namespace in only one of the two lists is
-/// denied by the first or the second review.
+/// The rules of the chart's role, as group, resource and verb. They are ordered so that a namespace that is listed for only one
+/// feature, crash takeover or pauses, is denied by the first or the second review.
 const RULES: [(&str, &str, &str); 4] = [
     ("coordination.k8s.io", "leases", "create"),
     ("", "pods", "list"),
@@ -37,14 +37,14 @@ const RULES: [(&str, &str, &str); 4] = [
     ("coordination.k8s.io", "leases", "update"),
 ];
 
-/// These have the Leases of the control plane and of the nodes.
+/// These namespaces cannot opt in, because they have the Leases of the control plane and of the nodes.
 const SYSTEM_NAMESPACES: [&str; 2] = ["kube-system", "kube-node-lease"];
 
 /// The longest time between two reviews of a namespace. Jitter shortens it by up to a quarter.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(20);
 /// The backoff after the first review that has failed.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// After this many failures of its first review, a namespace's statuses say so. That takes about ten seconds.
+/// After this many failures of a namespace's first review, its statuses say that the reviews fail. That takes about ten seconds.
 const FAILURES_MAX: u32 = 5;
 /// Reviews continue for at least this long after the last [`ask`], because a job holds its lock only while it runs.
 const LINGER: Duration = Duration::from_secs(300);
@@ -115,7 +115,7 @@ pub(crate) enum Permission {
 /// The namespaces that one controller reviews.
 #[derive(Default)]
 pub(crate) struct OptIns {
-    /// Its keys have only a namespace.
+    /// The namespaces to review. The name in each key is empty.
     queue: WorkQueue,
     namespaces: Mutex<HashMap<Arc<str>, Reviewed>>,
 }
@@ -178,7 +178,7 @@ pub(crate) fn how_to_enable(controller: &Controller, namespace: &str, list: &str
 /// Reviews the namespaces that [`ask`], until dropped.
 pub(crate) fn run(controller: &Controller) -> impl Future<Output = ()> {
     let opt_ins = &controller.opt_ins;
-    // Permissions may have changed while another replica was elected.
+    // Forget earlier results, because permissions may have changed while another replica was elected.
     lock(&opt_ins.namespaces).clear();
     opt_ins.queue.run(usize::MAX, pending(), async move |key| {
         let namespace = &key.namespace;
@@ -202,7 +202,7 @@ async fn until_unused(controller: &Controller, namespace: &Arc<str>) {
         if !controller.opt_ins.update(namespace, has_asked) {
             return;
         }
-        // A quiet stream is rarely reconciled. This lets it ask again.
+        // Reconcile the namespace, so that its streams call `ask` again. A quiet stream is rarely reconciled otherwise.
         controller.enqueue_namespace(namespace);
     }
 }

@@ -324,7 +324,7 @@ fn report(controller: &Controller, key: &Key, problem: Option<(Reason, String)>)
     }
     problems.remove(key);
     if let Some((reason, why)) = problem {
-        // In a namespace that has opted in, a deleted binding or namespace is routine. Its statuses show why a request fails.
+        // Do not log failed requests in a namespace that has opted in. A deleted binding or namespace is routine, and the statuses say why.
         let is_listed = controller
             .context
             .args

@@ -197,7 +197,7 @@ fn priority(
     let is_due = refresh_at(before).is_none_or(|due| due <= now);
     let refresh = match (&before.expiration_time, &wanted.expiration_time) {
         (None, wanted) => wanted.is_some() && !is_over_budget,
-        // The server records a write only to the second, so the expiry after a renewal can seem a second earlier than the one before.
+        // Allow one second, because the server records a write only to the second. So a renewal can seem to move the expiry back.
         (Some(shown), Some(wanted)) => {
             wanted.0.as_second() + 1 < shown.0.as_second() || (is_due && wanted != shown)
         }

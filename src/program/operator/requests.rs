@@ -103,7 +103,6 @@ impl Requests {
         }
     }
 
-    /// A client that sends its requests through this middleware.
     pub(crate) fn client(self: &Arc<Self>, connection: &Arc<Connection>) -> Client {
         let requests = Arc::clone(self);
         connection.client(move |connection, request| Arc::clone(&requests).send(connection, request))

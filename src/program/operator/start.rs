@@ -71,7 +71,7 @@ async fn operate(args: Args) -> Result<(), Box<dyn Error>> {
     let args = &context.args;
     let candidate = args.leader_election.then(|| Candidate::new(&context, &name));
     let candidate = candidate.transpose()?.map(Arc::new);
-    // A namespace that is given twice would have each of its metrics twice.
+    // Remove duplicates, because a namespace that is given twice would have each of its metrics twice.
     let namespaces: BTreeSet<_> = match args.namespace.as_slice() {
         [] => [None].into(),
         some => some.iter().cloned().map(Some).collect(),

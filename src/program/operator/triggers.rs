@@ -21,7 +21,7 @@ use crate::{crd::ChangeStreamLeaderStatus, lock::random_below, program::observe:
 /// too. A requeue could also miss an overdue leader, because a renewal may arrive late.
 pub(super) async fn enqueue_overdue(controller: &Controller) {
     loop {
-        // The controllers of listed namespaces share the limit. With a fixed interval, the same one would always use it up first.
+        // Sleep for a random time. The controllers share the limit on `Overdue`, and otherwise the same one would always use it up first.
         tokio::time::sleep(Duration::from_millis(500) + random_below(Duration::from_secs(1))).await;
         let now = controller.context.connection.now();
         let leases = controller

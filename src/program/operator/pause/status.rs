@@ -76,7 +76,7 @@ fn obstacle(
 
 /// Why the operator may not take the step that this object's Lease needs, if it may not.
 fn missing_permission(controller: &Controller, object: &CachedObject, key: &Key) -> Option<(Reason, String)> {
-    // A restart of the operator must not change the status.
+    // Keep a stored denial until the first access review ends, so that a restart of the operator does not change the status.
     let was_denied = reason(&object.status, READY) == Some(Reason::PauseNotEnabled);
     Some(match permission(controller, key) {
         Permission::Granted => return None,
