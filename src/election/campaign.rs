@@ -283,8 +283,8 @@ impl Election {
 
     /// Watches who leads, to show that or to route requests. It may lag by up to the TTL, so never decide by it whether to work.
     ///
-    /// Calling and reading this sends no request. On Leases, the standby's watch keeps it current. With other stores, a standby reads the
-    /// lock once a second for it.
+    /// Calling this and reading the channel send no request. On Leases, the standby's watch keeps the value current. With other stores, a
+    /// standby reads the lock once a second to update the value.
     ///
     /// The channel cannot change while you borrow its value, so clone that before you await anything.
     pub fn leader(&self) -> watch::Receiver<Leader> {

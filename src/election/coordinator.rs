@@ -59,7 +59,7 @@ use crate::{
 /// # Ok(()) }
 /// ```
 pub struct LeaderElectionCoordinator {
-    /// This field is dropped first. Otherwise, the thread of the probes would drop the user's work, outside the user's runtime.
+    /// Keep this field first, so that it is dropped first. Otherwise, the probe thread would drop the user's work, outside the user's runtime.
     probes: Probes,
     elector: Arc<LeaderElector>,
     drain_timeout: Option<Duration>,

@@ -162,7 +162,7 @@ impl LeaderElector {
     ///
     /// # Cancellation
     /// You can drop the future at any time. This process then no longer competes, and releases the lock if it has just acquired it.
-    /// So [`tokio::time::timeout`] can limit the wait. Add the stream and the limit to its error, which names neither.
+    /// So [`tokio::time::timeout`] can limit the wait. Tokio's error does not name the stream or the limit, so add them yourself.
     pub async fn lead(&self, stream: impl AsRef<str>) -> Result<Leadership, LockError> {
         self.lead_with(stream.as_ref(), Call::default()).await
     }
@@ -294,7 +294,6 @@ impl LeaderElector {
     }
 }
 
-/// Rejects a watchdog timeout below [`WATCHDOG_MIN`].
 pub(crate) fn check_watchdog(time: Duration) -> Result<Duration, InvalidInput> {
     if time < WATCHDOG_MIN {
         return Err(InvalidInput(format!(

@@ -43,7 +43,6 @@ pub enum ElectionEvent {
 
 type Callback = dyn Fn(ElectionEvent) + Send + Sync;
 
-/// The callback for election events, if one is set.
 #[derive(Clone, Default)]
 pub(super) struct Listener(pub(super) Option<Arc<Callback>>);
 

@@ -47,8 +47,8 @@ impl LeaderElectionCoordinator {
 
 impl Leadership {
     /// [Runs](Self::run) `work`, and then [releases](Self::release) the lock, however the work has ended. If it returns an error, the
-    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job or a plain lock. If you leave those
-    /// with `?` instead, a job counts as finished, and your program may exit before the release.
+    /// stream shows as `Failing`, unless the work was asked to stop. Use this for a job or a plain lock. If you instead return early
+    /// with `?` and drop the leadership, a job counts as finished, and your program may exit before the release.
     ///
     /// The error may have secrets in it, so the lock says only `returned an error`. To show a cause there, call [`fail`](Self::fail) first.
     ///
@@ -92,7 +92,7 @@ impl Leadership {
     }
 
     fn returned_error(&self) {
-        // Cancelled work often ends with an error. That must not count as a failure in each rolling update.
+        // Ignore an error after a stop request. Cancelled work often ends with one, and a rolling update must not count as a failure.
         if !self.is_stop_requested() {
             // Prefer the more specific cause that a change stream follower may have recorded with `suspect_failure`.
             self.fail(self.work().suspected(self.now()).unwrap_or("returned an error"));

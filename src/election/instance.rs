@@ -75,7 +75,7 @@ impl Instance {
         self.clock().runtime().spawn(async move {
             // `run` borrows `self`, because moving it would store a second copy in this task's future.
             let missed = self.run(elected).await.map(|hold| (hold, self.miss_hold()));
-            // The program may exit as soon as it learns of the release. Its last log lines must be out by then.
+            // Flush the log first, because the program may exit as soon as it learns of the release.
             flush().await;
             drop(guard);
             if let Some((hold, saved)) = missed {
@@ -130,7 +130,8 @@ impl Instance {
             end: held_until,
             report,
         };
-        // After a move, a minimum hold would keep the next leader waiting. But a job that has run to its end must not run again.
+        // After a move, leave no minimum hold, because it would keep the next leader waiting. The exception is a job that has run to its
+        // end, which must not run again.
         let is_complete = self.call.is_finite() && hold.report.outcome == Some(Outcome::Finished);
         if was_accepted && (is_complete || !stop.has(StopReason::Moved)) && self.clock().now() < hold.end {
             let reason = state.borrow().why_lost(&self.stream).reason;
@@ -202,7 +203,7 @@ impl Instance {
                 Err(error) => drop(elected.send(Err(error))),
             },
         }
-        // No request has succeeded, but one without an answer may still be applied.
+        // No request has succeeded. Release the lock anyway if a request without an answer may still be applied.
         if may_hold && self.settings.locks.may_hold(&self.stream, &self.id).await {
             let report = WorkReport {
                 outcome: Some(Outcome::Stopped),

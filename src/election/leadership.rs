@@ -82,7 +82,6 @@ impl WeakLeadership {
     }
 }
 
-/// Shared by all clones.
 struct Shared {
     stream: StreamName,
     instance: String,
@@ -243,7 +242,7 @@ impl Leadership {
 
     /// Completes when the work should end: another clone was [released](Self::release), a
     /// [coordinator](super::LeaderElectionCoordinator) stops or moves the stream, or leadership is lost. Then finish the current piece of work, and
-    /// drop this. Cancellation safe.
+    /// drop this leadership. Cancellation safe.
     ///
     /// **Inside [`run`](Self::run) or the work of a coordinator, the code after this does not run on a loss**, because lost work is dropped.
     /// So do not clear a flag or cancel a token there. Use [`Election::is_leader`](super::Election::is_leader) or
@@ -261,9 +260,9 @@ impl Leadership {
     }
 
     /// A token for tasks that you spawn. It is cancelled when [a stop is requested](Self::stop_requested), when leadership is lost, and when
-    /// the last clone of this is dropped. If you cancel it, that affects only this token.
+    /// the last clone of this leadership is dropped. If you cancel the token, that affects only this token.
     ///
-    /// **It only signals, and does not keep the lock.** So await the tasks before your work returns, or give each a clone of this.
+    /// **The token only signals, and does not keep the lock.** So await the tasks before your work returns, or give each a leadership clone.
     /// [This guide](https://github.com/leasewarden/leasewarden/blob/main/docs/rust.md#tasks-with-a-cancellation-token) shows how.
     pub fn stop_token(&self) -> CancellationToken {
         self.0.stop.signal.child_token()

@@ -8,7 +8,7 @@ use std::{collections::HashMap, sync::Mutex, time::Duration};
 use super::leadership::{Leadership, WeakLeadership};
 use crate::{lock::StreamName, support::mutex::lock};
 
-/// Only a coordinator with a watchdog has this.
+/// Tracks a coordinator's leaderships for the liveness probe. Only a coordinator with a watchdog has one.
 pub(super) struct Liveness {
     watchdog: Duration,
     ttl: Duration,

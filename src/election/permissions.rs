@@ -32,7 +32,7 @@ const BACKOFF: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
 
 /// How long a probe waits for the first answer. The kubelet probes right after the start, and then only after its period, which is 10 s by
-/// default. It waits a second for the reply.
+/// default. The kubelet waits a second for the reply.
 const PROBE_WAIT: Duration = Duration::from_millis(500);
 
 /// A check of permissions. It ends when this is dropped.

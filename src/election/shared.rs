@@ -50,7 +50,7 @@ pub(super) struct Stall {
 }
 
 /// How long a shutdown retries releases that get only 401 or 403. `kubectl delete` removes a Role before its Pods have ended, and
-/// they would retry until they are killed. A binding that is only being replaced is back within this time.
+/// without a limit the Pods would retry until they are killed. A binding that is only being replaced is back within this time.
 const DENIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Releases {
@@ -64,7 +64,7 @@ pub(crate) struct Releases {
 impl Default for Releases {
     fn default() -> Self {
         let in_flight = TaskTracker::new();
-        // `wait` completes whenever a closed tracker is empty.
+        // Close the tracker at once, so that `wait` completes whenever no release is in flight.
         in_flight.close();
         Self {
             in_flight,
@@ -87,7 +87,7 @@ impl Releases {
         }
         let mut denied = lock(&self.denied);
         let denial = match (error, *denied) {
-            // After a 401, the API server closes the connection, so the releases of other streams get no answer.
+            // Count a missing answer after a 401 as another 401. The API server closes the connection, so other releases get no answer.
             (Some(LockError::Unknown(_)), Some((_, Denial::Unauthorized))) => Some(Denial::Unauthorized),
             _ => error.and(denial),
         };

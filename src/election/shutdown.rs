@@ -100,7 +100,7 @@ impl Shutdown {
 }
 
 async fn wait(limit: Duration, event: impl Future<Output = ()>) {
-    // Even a timeout of zero takes a millisecond, and there may be thousands of streams.
+    // Skip a timeout of zero, because even that takes a millisecond, and there may be thousands of streams.
     if !limit.is_zero() {
         let _ = timeout(limit, event).await;
     }

@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use futures_util::FutureExt;
 
-/// Suits a Pod's default grace period of 30 s.
+/// The default and minimum timeout of a shutdown. It fits into a Pod's default grace period of 30 s.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Installs the signal handlers immediately, and returns a future that completes on SIGTERM or Ctrl-C.
@@ -33,7 +33,7 @@ pub(crate) fn named_stop_signal() -> io::Result<impl Future<Output = &'static st
     })
 }
 
-/// The timeout of a shutdown. Work is dropped after nine tenths of it, so it is at least an eighth longer than `drain_timeout`.
+/// The timeout of a shutdown. It is at least an eighth longer than `drain_timeout`, because work is dropped after nine tenths of the timeout.
 pub(super) fn shutdown_limit(drain_timeout: Option<Duration>) -> Duration {
     let drain = drain_timeout.unwrap_or_default();
     drain.saturating_add(drain / 8).max(SHUTDOWN_TIMEOUT)

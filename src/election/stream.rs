@@ -99,7 +99,6 @@ pub enum WorkEnd {
 
 pub(super) type Work = Box<dyn Fn(Leadership) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
-/// A registered stream.
 pub(super) struct RegisteredStream {
     pub(super) name: StreamName,
     pub(super) mode: DeploymentMode,
@@ -154,7 +153,7 @@ impl RegisteredStream {
                 Box::pin(stop.run_until_cancelled(sleep(backoff(ttl() / 15, ttl() * 4, failures)))).await;
             }
         }
-        // The lock may have been won just as the stream was stopped.
+        // Forget the leadership here too, because the lock may have been won just as the stream was stopped.
         self.forget_leadership();
         self.set_role(Role::Stopped, None);
     }
@@ -170,7 +169,8 @@ impl RegisteredStream {
             .unwrap_or(self.elector.settings.ttl.as_duration())
     }
 
-    /// The release waits for all clones of the leadership. This process does not compete meanwhile, so the status must say why.
+    /// Releases the lock once all clones of the leadership are dropped. If a clone outlasts the drain timeout, the status says that this
+    /// process does not compete because of that clone.
     async fn release(&self, leadership: Leadership) {
         let weak = leadership.downgrade();
         let mut release = pin!(leadership.release());
@@ -247,7 +247,7 @@ impl RegisteredStream {
             .await;
         };
         let ended = || {
-            // Work may stop its own stream and return at once, or be stopped while it already drains.
+            // Check `stop` again: work may stop its own stream and return at once, or be stopped while it already drains.
             if stop.is_cancelled() {
                 leadership.stop().request(StopReason::Shutdown);
             }
@@ -332,7 +332,7 @@ impl RegisteredStream {
 pub(super) fn panic_message(payload: Box<dyn Any + Send>) -> String {
     let text = payload.downcast_ref::<&str>().map(ToString::to_string);
     let text = text.or_else(|| payload.downcast_ref::<String>().cloned());
-    // Dropping the panic's payload may panic again.
+    // Leak the panic's payload, because dropping it may panic again.
     std::mem::forget(payload);
     text.unwrap_or_else(|| "no message".to_owned())
 }

@@ -79,7 +79,7 @@ struct State {
     failure: Option<Message>,
     /// The last panic or error that the program may survive, and its time.
     suspected: Option<(Moment, &'static str)>,
-    /// Since when the work has had some problem, and the latest one.
+    /// Since when the work has had problems without a break, and the latest problem.
     problem: Option<(Moment, &'static str)>,
     /// When the watchdog ended the leadership. Later progress does not undo a stall.
     stalled: Option<Moment>,

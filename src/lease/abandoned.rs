@@ -90,12 +90,11 @@ impl Abandoned {
         ))
     }
 
-    /// The instance that held the lock.
     pub(crate) fn holder(&self) -> &str {
         &self.holder
     }
 
-    /// For how long the holder has at least not renewed the lock, unless `wait` has ended the watch.
+    /// The minimum time for which the holder has not renewed the lock. It may not have passed yet if `wait` ended the watch early.
     pub(crate) fn silence(&self) -> Duration {
         self.silence
     }

@@ -75,7 +75,7 @@ pub(super) struct Api {
 /// The Lease as it is now. `None` if a read has found no Lease, or if a write was not applied because the Lease has changed.
 pub(super) type Reply = Result<Option<Box<Lease>>, Failure>;
 
-/// An error, with the kind of denial if the API server has denied the request. [`LockError`] is public, and has no room for that.
+/// An error, with the kind of denial if the API server has denied the request. The public [`LockError`] has no field for the denial.
 #[derive(Debug)]
 pub(super) struct Failure(pub(super) LockError, pub(super) Option<Denial>);
 
@@ -229,8 +229,8 @@ impl Api {
         self.classify(method, name, head.status, server_time(&head.headers), &body)
     }
 
-    /// A failure proves something only if it has a `Status`, which comes from the API server itself. A plain 404 may come from a
-    /// proxy.
+    /// Turns an HTTP response into a [`Reply`]. An error code is trusted only if the body is a `Status`, which comes from the API server
+    /// itself. A plain 404 may come from a proxy.
     fn classify(
         &self,
         method: &Method,
@@ -325,7 +325,7 @@ fn params() -> PostParams {
 }
 
 fn body(lease: &Lease) -> Vec<u8> {
-    // A struct of strings always serialises.
+    // The default is never used, because a struct of strings always serialises.
     serde_json::to_vec(lease).unwrap_or_default()
 }
 

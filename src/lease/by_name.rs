@@ -20,7 +20,7 @@ use crate::{
     support::{last_logged::LastLogged, log::emit, mutex::lock, telemetry::LEASE},
 };
 
-/// The watches share a connection, and an API server allows 100 requests on each.
+/// The most Leases that are watched by name. The watches share one connection, and an API server allows 100 requests on a connection.
 const MAX_WATCHES: usize = 90;
 /// How often an unused watch is looked for and stopped. A standby drops its handle for each request, which should not restart the watch.
 const LINGER: Duration = Duration::from_secs(5);
@@ -90,7 +90,7 @@ impl NamedWatches {
             .is_watched_by_name
             .store(!matches!(update, Update::Forbidden(_)), Relaxed);
         let learn = |lease| match lease {
-            // If the Lease cannot be used, the next call that wants to lock it returns the error.
+            // Ignore the error of an unusable Lease. The next call that wants to lock it returns that error.
             Some(lease) => drop(stream.known().learn(self.clock.now(), self.clock.wall(), lease)),
             None => stream.known().mark_stale(),
         };

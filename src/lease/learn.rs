@@ -39,8 +39,8 @@ impl LeaseLockService {
         stream
     }
 
-    /// Logs where the first lock is, because a laptop may have another namespace or cluster than the Pods. Also logs each Lease whose name
-    /// differs from its stream's, because its user may expect to share it with another library.
+    /// Logs the namespace and server of the first lock, because a laptop may use another namespace or cluster than the Pods. Also logs each
+    /// Lease whose name differs from its stream's, because the user may expect to share that Lease with another library.
     pub(super) fn announce(&self, state: &StreamState) {
         let stream = state.known().stream().clone();
         let lease = Arc::clone(&state.lease);
@@ -57,7 +57,7 @@ impl LeaseLockService {
         }
     }
 
-    /// Learns a version of the Lease. `known_before` is the version that was known when the request was sent. The watch has none.
+    /// Learns a version of the Lease. `known_before` is the version that was known when the request was sent, or `None` for a watch event.
     pub(super) fn learn(
         &self,
         stream: &StreamState,
@@ -104,7 +104,7 @@ impl LeaseLockService {
         let learn = |lease: Lease, is_new| match find(&lease.metadata.name) {
             Some(stream) => {
                 stream.is_listed.store(true, Relaxed);
-                // If the Lease cannot be used, the next call that wants to lock it returns the error.
+                // Ignore the error of an unusable Lease. The next call that wants to lock it returns that error.
                 drop(self.learn(&stream, lease, None));
             }
             None => self.notes.learn(&lease, is_new),

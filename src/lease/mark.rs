@@ -21,7 +21,7 @@ use crate::support::{log::emit, telemetry::LEASE};
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const PREFIX: &str = "leasewarden-ended:";
 const DIGITS: usize = 32;
-/// The kubelet copies no more bytes than this.
+/// The most bytes of a termination log that the kubelet copies into the Pod's status.
 const LOG_MAX: u64 = 4096;
 /// A disk that hangs delays an acquisition by no more than this.
 const DISK_LIMIT: Duration = Duration::from_secs(10);
@@ -32,9 +32,9 @@ pub(crate) fn hash_in(message: &str) -> Option<MarkHash> {
     is_hex(&mark[PREFIX.len()..]).then(|| HEXLOWER.encode(&Sha256::digest(mark)).into())
 }
 
-/// The hash of this container's mark. If it cannot have one, the first call logs why.
+/// The hash of this container's mark. `None` if the container cannot be marked. The first failure logs why.
 pub(super) async fn of_this_container() -> Option<MarkHash> {
-    // Streams that start together must not add a mark each.
+    // Mark under a mutex, so that streams that start together do not each add a mark.
     static MARKING: Mutex<()> = Mutex::const_new(());
     static WARNING: Once = Once::new();
     let marking = async {
@@ -73,7 +73,7 @@ fn ensure(log: &Path, mountinfo: &str) -> io::Result<MarkHash> {
             .open(log)?
             .write_all(line.as_bytes())?;
     }
-    // Another process of this container may have been first.
+    // Read the mark back from the log, because another process of this container may have written its mark first.
     let mut message = Vec::new();
     File::open(log)?.take(LOG_MAX).read_to_end(&mut message)?;
     hash_in(&String::from_utf8_lossy(&message))

@@ -46,7 +46,7 @@ impl Naming {
         }
     }
 
-    /// The naming with which `stream` has this Lease. `None` if another tool has named it.
+    /// The naming that turns `stream` into the name `lease`. `None` if another tool has named the Lease.
     pub(crate) fn of(lease: &str, stream: &str) -> Option<Self> {
         let prefixed = Self::new(Some(prefix_of(lease)), false).ok();
         let mut all = [Self::Derived, Self::Exact].into_iter().chain(prefixed);
@@ -103,7 +103,7 @@ impl Naming {
         Some(twin)
     }
 
-    /// Whether this derives a name for `stream`, while replicas with exact names would use another Lease.
+    /// Whether this naming derives a Lease name for `stream` that differs from the one that replicas with exact names would use.
     pub(crate) fn has_exact_twin(&self, stream: &str) -> bool {
         *self == Self::Derived && self.twin(stream).is_some()
     }
@@ -144,7 +144,6 @@ pub(crate) fn prefix_of(lease: &str) -> &str {
     start.split_once('.').map_or("", |(prefix, _)| prefix)
 }
 
-/// Whether the text can be the name of a namespace.
 pub(crate) fn is_namespace(text: &str) -> bool {
     is_dns_label(text, 63)
 }

@@ -26,7 +26,6 @@ use crate::lock::{
     StreamName,
 };
 
-/// The time limit of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the first list, which may have thousands of Leases.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +69,7 @@ impl NoteLeases {
         }
     }
 
-    /// Remembers the Lease if it is one of our notes. `is_new` says that it has only just been written.
+    /// Remembers the Lease if it is one of our notes. `is_new` says that the note has only just been written.
     pub(super) fn learn(&self, lease: &Lease, is_new: bool) {
         let Some(slot) = note_slot(self.naming.prefix(), &lease.metadata.name) else {
             return;
@@ -162,7 +161,7 @@ impl NoteLeases {
                 self.learn(&written, true);
                 return Ok(true);
             }
-            // After a restore of etcd, the present version may be lower than the known one.
+            // Forget the cached Lease before reading it again, because after a restore of etcd, the current version may be the lower one.
             self.seen.send_modify(|seen| drop(seen.slots.remove(&slot)));
             if let Some(present) = api.get(&name, REQUEST_TIMEOUT).await? {
                 self.learn(&present, false);

@@ -25,9 +25,9 @@ use crate::{
 
 const GROUP: &str = "coordination.k8s.io";
 
-/// A leader cannot do without these. `list` and `watch` only save requests.
+/// The verbs that a leader needs. `list` and `watch` only save requests.
 const NEEDED: [&str; 3] = ["get", "create", "update"];
-/// Even a Lease that exists already needs these.
+/// The verbs that a leader needs even if its Lease already exists.
 const ALWAYS_NEEDED: [&str; 2] = ["get", "update"];
 
 /// The time limit of all requests of one check.
@@ -54,12 +54,12 @@ struct Verdict {
     evaluation_error: String,
 }
 
-/// All that a user may do in a namespace. Its `evaluationError` is left out, because a binding of a deleted Role causes one.
+/// All that a user may do in a namespace. The reply's `evaluationError` is ignored, because a binding of a deleted Role causes one.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Rules {
     resource_rules: Option<Vec<Rule>>,
-    /// An authorizer, such as a webhook, cannot list its rules.
+    /// True if an authorizer, such as a webhook, cannot list its rules.
     incomplete: bool,
 }
 
@@ -72,7 +72,7 @@ struct Rule {
 }
 
 impl Rule {
-    /// Whether it allows `verb` on at least one Lease.
+    /// Whether this rule allows `verb` on at least one Lease.
     fn allows(&self, verb: &str) -> bool {
         let has = |list: &[String], item: &str| list.iter().any(|one| one == item || one == "*");
         has(&self.api_groups, GROUP) && has(&self.resources, "leases") && has(&self.verbs, verb)
@@ -89,7 +89,7 @@ impl Access<'_> {
         let mut missing = Vec::new();
         for &verb in verbs {
             let is_fine = match (verb, lease) {
-                // A Role cannot limit this verb to a name, and a Lease that exists does not need it.
+                // Ask about `create` without a name, because a Role cannot limit it to one. If the Lease exists, `create` is not needed.
                 ("create", Some(lease)) => self.may(verb, None).await? || self.finds(lease).await?,
                 _ => self.may(verb, lease).await?,
             };
@@ -106,7 +106,7 @@ impl Access<'_> {
         if missing.is_empty() {
             return Ok(missing);
         }
-        // A Role may name single Leases, and only the list of rules shows those.
+        // Check the user's rules too: a Role may grant a verb only for named Leases, which the check above does not show.
         let spec = json!({"namespace": self.namespace});
         let rules: Rules = self.review("SelfSubjectRulesReview", spec).await?;
         missing.retain(|verb| {
@@ -201,7 +201,7 @@ impl LeaseLockService {
                 Ok(Ok(missing)) => Err(LockError::ActionRequired(
                     access.denial(&missing, lease.as_deref()),
                 )),
-                // This cluster forbids or lacks access reviews, so a retry would not help.
+                // Let the check pass: this cluster forbids or lacks access reviews, so a retry would not help.
                 Ok(Err(error)) if is_forbidden_or_absent(&error) => Ok(()),
                 Ok(Err(error)) => Err(LockError::Unknown(chain(&error))),
                 Err(_) => Err(LockError::Unknown(format!(

@@ -36,11 +36,10 @@ use crate::{
 /// The most requests of one call. If many contenders write at once, some requests get a conflict.
 const MAX_STEPS: usize = 16;
 
-/// The timeout for reading a lock's record.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time limit of a call. Only a renewal may take longer, if the lock is still valid for longer. Without the maximum, and with a
-/// TTL of an hour, a few calls that get no reply could keep all others from acquiring for an hour.
+/// The time limit of a call. Only a renewal may take longer, if the lock is still valid for longer. The limit is capped at 60 s. Otherwise,
+/// with a TTL of an hour, a few calls that get no reply could keep all others from acquiring for an hour.
 fn call_limit(ttl: Ttl) -> Duration {
     ttl.holder_share().min(Duration::from_secs(60))
 }
@@ -334,12 +333,12 @@ impl LeaseLockService {
                     let reply = pin!(self.api.create(&lease, limit));
                     let reply = warn_if_slow(&self.api, &stream.lease, reply).await;
                     if let Err(Failure(LockError::ActionRequired(_), _)) = reply {
-                        // Somebody may now create the Lease by hand. Neither the watch nor a refused create would show it.
+                        // Make the next call read first. Somebody may create the Lease by hand, which no watch or refused create would show.
                         stream.known().mark_stale();
                     }
                     reply?
                 }
-                // This renewal would probably be too late. Without an overload it is still worth a try, because the delay may just have ended.
+                // In an overload, skip a renewal that would probably be too late. Without an overload, send it: the delay may just have ended.
                 Step::Write(_)
                     if operation == Operation::Renew
                         && self.api.admission.is_overloaded()

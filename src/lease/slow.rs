@@ -23,7 +23,7 @@ pub(super) struct SlowWrites {
     quick_read: Option<(String, Duration)>,
 }
 
-/// Waits for the reply to a write. If it is slow, this logs a warning.
+/// Waits for the reply to a write, and logs a warning if the reply is slow.
 pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Output = Reply>) -> Reply {
     let take_quick_read = || lock(&api.slow).quick_read.take_if(|(read, _)| read == lease);
     let mut reply = pin!(reply);
@@ -43,14 +43,14 @@ pub(super) async fn warn_if_slow(api: &Api, lease: &str, reply: impl Future<Outp
                  validatingwebhookconfigurations,mutatingwebhookconfigurations"
             );
         });
-    // An overload has a warning of its own.
+    // Do not warn during an overload, which has a warning of its own.
     } else if !api.admission.is_overloaded() && lock(&api.slow).warned.is_due((), EVERY) {
         let name = lease.to_owned();
         let began = Instant::now();
         emit(
             move || tracing::warn!(target: LEASE, lease = name, "the API server has not answered for {SLOW:?}"),
         );
-        // A read that ends after the write shows only that a stall is over.
+        // Time a read while the write is pending. Drop the read if the write ends first: its reply would show only that a stall is over.
         tokio::select! {
             biased;
             reply = &mut reply => return reply,

@@ -85,7 +85,7 @@ impl LeaseLockService {
         let stream = lock(&twin.seen).known.stream().clone();
         wait_for_retry_after(&stream, self.api.retry_after.end(&twin.lease), limit).await?;
         let reply = match self.api.get(&twin.lease, deadline.since(self.clock.now())).await {
-            // A Role may list only the Lease that its programs use.
+            // Treat a forbidden twin as missing, because a Role may list only the Lease that its programs use.
             Err(Failure(_, Some(Denial::Forbidden))) => None,
             reply => reply?,
         };
@@ -116,7 +116,7 @@ impl LeaseLockService {
                 twin.warn(seen, holder, problem);
                 seen.refusal = Some((error.clone(), now + HEAD_START));
             }
-            // The twin locks another stream, or its token is unusable.
+            // Ignore a twin that locks another stream, or whose token is unusable.
             Step::Done(Err(LockError::ActionRequired(_))) => return Ok(None),
             _ => {}
         }

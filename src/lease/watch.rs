@@ -56,7 +56,7 @@ struct Position {
     version: Option<String>,
 }
 
-/// A namespace may have many thousands of old Leases. In one reply, they would exhaust the memory of a Pod, and delay its renewals.
+/// Lists are paged, because many thousands of old Leases in one reply would exhaust the memory of a Pod, and delay its renewals.
 const PAGE_SIZE: u32 = 500;
 /// The server ends a watch after this long, which shows that the watch is alive.
 const WATCH_SECONDS: u32 = 40;
@@ -70,7 +70,7 @@ const UNANSWERED_PING: Duration = Duration::from_millis(5500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF_MIN: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// A watch that lasts this long resets the backoff. This exceeds [`REQUEST_TIMEOUT`], so that a list that times out does not.
+/// A watch that lasts this long resets the backoff. This exceeds [`REQUEST_TIMEOUT`], so that a list that times out does not reset it.
 const STABLE: Duration = Duration::from_secs(40);
 const FORBIDDEN_BACKOFF: Duration = Duration::from_secs(60);
 
@@ -100,7 +100,7 @@ pub(super) async fn watch(
             kube::Error::Api(status) => Some(status.code),
             _ => None,
         };
-        // A watch that was only closed shows no outage: some proxies close each one.
+        // Report an outage only after silence or a failed list. A closed watch is not enough, because some proxies close every watch.
         let updated_at = *lock(&last_update);
         let was_silent = code.is_none() && updated_at.elapsed() > UNANSWERED_PING;
         let list_failed = position.version.is_none() && !matches!(code, Some(403 | 429));

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 #[derive(Debug, Clone)]
 pub(crate) struct Address {
     text: String,
-    /// The first one that this machine has is used.
+    /// The candidates that `bind` tries in order.
     addresses: Vec<SocketAddr>,
 }
 
@@ -22,7 +22,7 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let all = if text.starts_with(':') {
-            // On Linux, an IPv6 socket accepts IPv4 too. The second one is for machines without IPv6.
+            // On Linux, an IPv6 socket accepts IPv4 too. `0.0.0.0` is the fallback for machines without IPv6.
             vec![format!("[::]{text}"), format!("0.0.0.0{text}")]
         } else {
             vec![text.to_owned()]
@@ -33,7 +33,7 @@ impl FromStr for Address {
                 format!("not an address with a port, such as :8080 or 127.0.0.1:8080: {error}")
             });
             let mut found: Vec<_> = found?.collect();
-            // Clients of `localhost` often connect to 127.0.0.1 only.
+            // Try IPv4 first, because clients of `localhost` often connect to 127.0.0.1 only.
             found.sort_by_key(SocketAddr::is_ipv6);
             addresses.extend(found);
         }
@@ -55,7 +55,7 @@ impl Address {
         let mut listener = Err(ErrorKind::AddrNotAvailable.into());
         for address in &self.addresses {
             listener = TcpListener::bind(address).await;
-            // Otherwise two servers would share `localhost:7070`, one on IPv4 and one on IPv6.
+            // Stop if a specific address is in use. Otherwise two servers would share `localhost:7070`, one on IPv4 and one on IPv6.
             if !listener
                 .as_ref()
                 .is_err_and(|error| error.kind() != ErrorKind::AddrInUse || address.ip().is_unspecified())

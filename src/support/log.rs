@@ -35,7 +35,7 @@ pub(crate) fn emit(event: impl FnOnce() + Send + 'static) {
 pub(crate) async fn flush() {
     const LIMIT: Duration = Duration::from_secs(1);
     if super::runtime::paused().is_some() {
-        // Paused time would jump while a task waits for another thread.
+        // Block instead of awaiting, because paused time would jump while a task waits for another thread.
         let (done, emitted) = sync_channel::<()>(0);
         emit(move || drop(done));
         let _ = emitted.recv_timeout(LIMIT);

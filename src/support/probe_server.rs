@@ -23,7 +23,7 @@ use super::{
 pub(crate) const HEAD_LIMIT: Duration = Duration::from_secs(10);
 /// The largest head, in bytes. With hyper's default of 408 KiB, a few hundred connections would use up a Pod's memory.
 pub(crate) const HEAD_MAX: usize = 32 * 1024;
-/// A further connection closes the oldest one. If it had to wait instead, idle clients could make a liveness probe fail.
+/// At this limit, a new connection closes the oldest one. If new connections had to wait, idle clients could make a liveness probe fail.
 const CONNECTIONS_MAX: usize = 64;
 /// The pause after a failed `accept`, which usually means that the process has no file descriptor left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ pub(crate) async fn serve<F, B>(
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_LIMIT)
         .max_buf_size(HEAD_MAX)
-        // `nc` closes its half of the connection before it reads the reply.
+        // Allow half-closed connections, because `nc` closes its half before it reads the reply.
         .half_close(true);
     let mut connections = VecDeque::<AbortOnDropHandle<_>>::new();
     let mut last_logged = LastLogged::default();

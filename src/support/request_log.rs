@@ -1,6 +1,6 @@
 //! The debug log of requests, and of the waits before them. It shows why a free lock is not taken.
 //!
-//! It never has a header, the body of a request, or a URL, because those may have secrets.
+//! The log never contains a header, the body of a request, or a URL, because those may have secrets.
 
 use std::fmt::Display;
 
@@ -51,7 +51,7 @@ pub(crate) async fn logged<T, E: Display>(
     answer
 }
 
-/// Logs a request when it is dropped, so also one that its caller gives up.
+/// Logs a request on drop, so that a request is logged even if its caller cancels it.
 pub(crate) struct RequestLog(Option<Box<Request>>);
 
 struct Request {

@@ -16,10 +16,11 @@ use tower::service_fn;
 
 use super::mutex::lock;
 
-/// An API server asks for about half a minute at most. One wrong reply of a proxy must not leave a stream without a leader for hours.
+/// The cap on a pause, so that one wrong reply of a proxy cannot leave a stream without a leader for hours. An API server asks for about
+/// half a minute at most.
 pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 
-/// When each pause ends, by the name of what was asked for.
+/// When each pause ends, keyed by the name or path of the requested object or list.
 #[derive(Debug, Default)]
 pub(crate) struct Pauses(Mutex<HashMap<String, Instant>>);
 
@@ -31,7 +32,7 @@ impl Pauses {
             let now = Instant::now();
             if pauses.len() == pauses.capacity() {
                 pauses.retain(|_, end| now < *end);
-                // Otherwise a sweep that frees little is repeated at once.
+                // Leave spare capacity, or a sweep that frees few entries would run again after a few inserts.
                 let kept = pauses.len();
                 pauses.reserve(kept);
             }
@@ -41,7 +42,7 @@ impl Pauses {
         }
     }
 
-    /// `None` if there is no pause now.
+    /// When the pause for `name` ends. `None` if there is no pause now.
     pub(crate) fn end(&self, name: &str) -> Option<Instant> {
         lock(&self.0)
             .get(name)

@@ -53,16 +53,17 @@ thread_local! {
     static IS_OUR_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs a task here, and blocks the calling thread until it has ended. `None` if it has panicked.
+/// Runs a task on our [`runtime`], and blocks the calling thread until the task has ended. `None` if the task has panicked.
 ///
-/// The caller may run here itself, as a user's lock service does. Then another thread takes over the renewals and all other tasks.
+/// The caller may itself run on that runtime, as a user's lock service does. Then another thread takes over the renewals and all other tasks.
 pub(crate) fn wait_for<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Option<T> {
     let wait = || {
         let (sender, output) = mpsc::channel();
         runtime().spawn(async move { drop(sender.send(task.await)) });
         output.recv().ok()
     };
-    // On a runtime of the user, `block_in_place` may panic. One may also run inside `spawn_blocking`, on another thread of ours.
+    // Use `block_in_place` only on our thread and in a multi-thread runtime, because it panics in a current-thread runtime. The user may run
+    // such a runtime even on one of our threads, inside `spawn_blocking`.
     let has_threads = |handle: Handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread;
     if IS_OUR_THREAD.get() && Handle::try_current().is_ok_and(has_threads) {
         block_in_place(wait)
@@ -82,11 +83,11 @@ pub(crate) fn return_after(permit: impl Send + 'static, time: Duration) {
     });
 }
 
-/// kube and its HTTP stack would log on this thread, and a subscriber may block. So they log nothing here. Our own events go
+/// Turns off `tracing` on this thread, because kube and its HTTP stack would log here, and a subscriber may block. Our own events go
 /// through [`emit`](crate::support::log::emit).
 fn silence_dependencies() {
-    // If the program has no subscriber, `tracing` may pass events on to the `log` crate. Setting one here would end that for the
-    // whole program.
+    // Do nothing if the program has no subscriber. `tracing` may then pass events on to the `log` crate, and setting a subscriber here
+    // would end that for the whole program.
     if !dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
         std::mem::forget(dispatcher::set_default(&Dispatch::none()));
     }

@@ -18,13 +18,13 @@ pub(crate) fn quote(text: &str) -> String {
     if !text.contains(needs_escape) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
-    // A terminal would obey these characters when they are pasted, and the page would hide them.
+    // Use hex escapes: a terminal would obey control characters when they are pasted, and the dashboard would hide them.
     let mut escaped = String::new();
     for byte in text.bytes() {
         if is_plain(byte.into()) {
             escaped.push(byte.into());
         } else {
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(escaped, "\\x{byte:02x}");
         }
     }

@@ -8,12 +8,12 @@ pub(crate) fn needs_escape(c: char) -> bool {
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes such characters as JSON does.
+/// Replaces each character for which [`needs_escape`] is true with a JSON escape, such as `\u001b`.
 pub(crate) fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         if needs_escape(c) {
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(escaped, "\\u{:04x}", u32::from(c));
         } else {
             escaped.push(c);
@@ -22,7 +22,7 @@ pub(crate) fn printable(text: &str) -> String {
     escaped
 }
 
-/// Like [`printable`], but keeps the lines. JSON keeps its meaning.
+/// Like [`printable`], but keeps newlines. If the text is JSON, the escapes do not change its value.
 pub(crate) fn printable_lines(text: &str) -> String {
     text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
 }

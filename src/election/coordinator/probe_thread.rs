@@ -1,6 +1,6 @@
 //! The thread that serves a coordinator's probes.
 //!
-//! On the user's runtime, one blocking call would silence them. On the thread that renews the locks, their clients could delay a renewal.
+//! On the user's runtime, one blocking call would silence the probes. On the thread that renews the locks, their clients could delay a renewal.
 
 use std::{
     convert::Infallible,
@@ -70,7 +70,7 @@ fn listen(address: &Address) -> io::Result<(Runtime, Vec<TcpListener>, SocketAdd
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut listeners = vec![runtime.block_on(address.bind())?];
     let local = listeners[0].local_addr()?;
-    // On Windows, an IPv6 socket does not accept IPv4. Where it does, this fails, because the port is taken.
+    // Listen on IPv4 too, because on Windows an IPv6 socket does not accept IPv4. Where it does, this bind fails, and the error is ignored.
     if local.is_ipv6() && local.ip().is_unspecified() {
         listeners.extend(runtime.block_on(TcpListener::bind((Ipv4Addr::UNSPECIFIED, local.port()))));
     }

@@ -57,7 +57,8 @@ impl LeaderElectionCoordinator {
     ///
     /// With a [watchdog](crate::LeaderElector::watchdog), this notices work that blocks its thread, and so keeps this process from competing.
     /// After a stall, the work has the longest of the watchdog, the TTL and the drain timeout to end, and to drop all clones of its
-    /// [`Leadership`](crate::Leadership). Then this is false until it has done so. It is also false while the thread that renews the locks is blocked.
+    /// [`Leadership`](crate::Leadership). If it takes longer, this is false until the work has ended and the clones are dropped. This is also
+    /// false while the thread that renews the locks is blocked.
     pub fn is_alive(&self) -> bool {
         self.health().why_dead().is_none()
     }
@@ -105,7 +106,7 @@ impl Health {
             return Some("stopping".to_owned());
         }
         let (name, permissions) = streams.permissions.as_ref()?;
-        // The check retries with backoff, so its denial may be stale. Leading the stream shows that the permission has been granted.
+        // Ignore a denial while this process leads the checked stream. The check retries with backoff, so its denial may be stale.
         let leads = |entry: &Entry| entry.stream.status.borrow().role == Role::Leader;
         permissions
             .problem()

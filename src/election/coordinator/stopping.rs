@@ -28,7 +28,7 @@ use crate::{
 #[error("these streams did not stop in time, and their locks will expire once this process has exited: {}", list(.streams))]
 #[non_exhaustive]
 pub struct Unfinished {
-    /// Their names.
+    /// The names of the streams that did not stop.
     pub streams: Vec<StreamName>,
 }
 
@@ -71,7 +71,7 @@ impl LeaderElectionCoordinator {
         second_signal: impl Future<Output = io::Result<()>>,
     ) -> Result<(), CoordinatorError> {
         match self.start_all() {
-            // Another task may call `shutdown` before this one has begun.
+            // `ShutDown` is no error here, because another task may already have called `shutdown`.
             Ok(()) | Err(CoordinatorError::ShutDown) => {}
             Err(error) => return Err(error),
         }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Instance {
-    /// Releases the lock. Tries again until the lock would have expired anyway, or until a shutdown has been denied for too long.
+    /// Releases the lock. Retries until the lock would have expired anyway. In a shutdown, it gives up sooner if it keeps getting 401 or 403.
     pub(super) async fn release(&self, report: &WorkReport, is_held: bool) {
         let _in_flight = self.shared.releases.in_flight.token();
         let clock = self.clock();

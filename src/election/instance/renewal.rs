@@ -86,7 +86,7 @@ impl Instance {
         };
         if lost {
             self.report_lost(state, stop);
-            // From this moment on, a contender whose clock runs too fast may take the lock.
+            // Count the work's overrun from now, because a contender whose clock runs too fast may already take the lock.
             self.log_if_work_outlasts(state, now()).await;
             let drain_timeout = work.drain_timeout().unwrap_or(Duration::MAX);
             let _ = Box::pin(timeout(drain_timeout, state.closed())).await;
@@ -114,7 +114,7 @@ impl Instance {
     }
 
     /// Makes the leadership invalid, and reports the stall with a last renewal. Work that cannot be stopped keeps its clone, so its lock
-    /// expires. Returns the same as [`renew_until_end`](Self::renew_until_end).
+    /// expires. Returns the end of the last grant, or `None` if the lock was lost or has expired.
     async fn end_stalled(
         &self,
         state: &watch::Sender<LeadershipState>,

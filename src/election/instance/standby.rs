@@ -90,8 +90,8 @@ impl Instance {
         }
     }
 
-    /// Whether to acquire again, because the work would lose its lock if its first renewal were as slow as this acquisition. That can
-    /// take two such writes. If they do not fit before `limit`, a late grant is still better than an error.
+    /// Whether to acquire again, because the work would lose its lock if its first renewal were as slow as this acquisition. Acquiring
+    /// again can take two writes that are just as slow. If they do not fit before `limit`, the late grant is kept instead of risking an error.
     fn should_acquire_again(&self, grant: &Grant, limit: Moment) -> bool {
         let now = self.clock().now();
         let latency = now.since(grant.sent);
@@ -207,7 +207,7 @@ impl Instance {
                 if error.is_definite() {
                     *may_hold = false;
                     if action_required_since.is_some() {
-                        // The log must show that the problem is solved, even if the holder is the same.
+                        // Log the holder again even if it has not changed, so that the log shows that the problem is solved.
                         *logged = Logged::default();
                     }
                     return Err(error);
@@ -215,8 +215,8 @@ impl Instance {
                 waiter.failed();
                 if matches!(error, LockError::ActionRequired(_)) {
                     self.log_standby(&mut logged_action, &error);
-                    // Replacing a RoleBinding takes a permission away for a moment. That must not end every standby. A request without an
-                    // answer neither resets this time nor ends the wait: the problem may or may not be solved.
+                    // Retry for up to a TTL, because replacing a RoleBinding takes a permission away for a moment. A request without an
+                    // answer neither restarts that TTL nor ends the wait: the problem may or may not be solved.
                     if asked - *action_required_since.get_or_insert(asked) >= self.ttl()
                         || self.clock().now() >= retry_until
                     {

@@ -70,7 +70,7 @@ impl Leadership {
     /// dashboard and the alert `LeasewardenLagging` show that.
     ///
     /// **The lag grows until your next call**, so that work which hangs falls behind. So keep reporting [`Duration::ZERO`] while there is
-    /// nothing to do. The next renewal carries the lag, so you can call this for each message. It is no [progress](Self::progress).
+    /// nothing to do. The next renewal carries the lag, so you can call this for each message. It does not count as [progress](Self::progress).
     ///
     /// ```
     /// # use std::time::{Duration, SystemTime};

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use super::wire::Lease;
 use crate::lock::Moment;
 
-/// How far the clocks of API servers may differ (5 s), and 2 s for rounding and for a node's clock that runs too fast.
+/// The allowance for clock errors: 5 s for skew between API servers, and 2 s for rounding and for a node's clock that runs too fast.
 pub(crate) const ALLOWANCE: Duration = Duration::from_secs(7);
 
 /// The moment from which the expiry is proven, if `lease` does not change until then. `None` if the reply proves nothing.

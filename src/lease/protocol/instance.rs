@@ -62,8 +62,8 @@ impl InstanceState {
 
     /// Remembers a write that is about to be sent, and returns the Lease to send.
     pub(crate) fn sending(&mut self, write: Box<Write>) -> &Lease {
-        // The write may be applied even if no reply comes, and contenders then wait for the new TTL. So a shorter TTL applies at
-        // once.
+        // If the write has a shorter TTL, shorten the current grant now. The write may be applied even if no reply comes, and contenders
+        // then wait only for the new TTL.
         if let (Some(grant), Some(new)) = (&mut self.grant, &write.grant) {
             grant.valid_until = grant.valid_until.min(new.valid_until);
         }
@@ -99,8 +99,8 @@ impl InstanceState {
         self.grant.as_ref().is_none_or(has_ended) && self.unconfirmed.as_deref().is_none_or(is_dead)
     }
 
-    /// False if another process with the same instance id wrote the Lease. True if nobody can tell, because our annotations were
-    /// removed.
+    /// Whether this instance wrote the Lease, and not another process with the same instance id. Also true if nobody can tell, because
+    /// our annotations were removed.
     pub(crate) fn has_written(&self, lease: &Lease) -> bool {
         lease.writer().is_none_or(|writer| writer == self.writer)
     }

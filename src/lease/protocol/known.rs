@@ -3,7 +3,7 @@
 //! [`Known`] remembers one Lease as this process has seen it. [`InstanceState`] remembers the grant of one instance id.
 //! [`Known::decide`] says what to do next, and it is the only place that does. Nothing here does I/O or reads a clock, so
 //! the model in `model` runs the same code through every schedule. The caller passes two times: `now`, which decides, and `wall`, the
-//! wall clock. It is written into Leases for people, and is one part of the proof that a lock has expired.
+//! wall clock. `wall` is written into Leases for people, and is one part of the proof that a lock has expired.
 //!
 //! Three rules prevent two leaders:
 //! * Every write is a compare-and-set on the version of the Lease that the decision was made on.
@@ -91,7 +91,6 @@ impl Known {
         &self.stream
     }
 
-    /// The highest resourceVersion seen.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -119,7 +118,7 @@ impl Known {
         }
         let date = lease.date.take();
         match self.lease.take() {
-            // No renewal: the same version again, or an edit such as a new label. Neither may keep a dead holder's lock alive.
+            // The same version again, or an edit such as a new label. Do not restart the wait, or a dead holder's lock would stay alive.
             Some(before) if is_same_write(&before, &lease) => {
                 let ttl_before = self.contender_ttl(&before);
                 self.holder_ttl = self.holder_ttl.max(lease.holder_ttl());
@@ -148,8 +147,8 @@ impl Known {
         if let Some(date) = date
             && let Some(hold) = lease.minimum_hold()
         {
-            // No work runs during a minimum hold, so clock skew cannot cause a second leader. An allowance for skew would make a new
-            // process skip the job's next run.
+            // Prove the end of a minimum hold without an allowance for clock skew, which would make a new process skip the job's next run.
+            // No work runs during the hold, so skew cannot cause a second leader.
             let proven = evidence::at_age(&lease, hold, date, now, wall);
             self.proven_expiry = proven.unwrap_or(Moment::NEVER);
         } else if let Some(date) = date
@@ -185,7 +184,7 @@ impl Known {
         true
     }
 
-    /// Learns from a reply that is older than `known_before`, the [`version`](Self::version) when the request was sent. That happens only
+    /// Checks whether `reply` is older than `known_before`, the [`version`](Self::version) when the request was sent. That happens only
     /// after somebody restored etcd from a backup. Then the Lease seen before counts as deleted, and versions start again.
     pub(crate) fn notice_restore(&mut self, now: Moment, reply: &Lease, known_before: u64) {
         if (1..known_before).contains(&reply.version()) && self.learn_missing(now, known_before) {
@@ -228,7 +227,7 @@ impl Known {
         }
     }
 
-    /// `id` has stopped acting, so nobody has to wait for it.
+    /// Learns that `id` has stopped acting, so that nobody waits for it as the holder of a deleted Lease.
     pub(crate) fn stopped(&mut self, id: &InstanceId) {
         self.deleted.retain(|deleted| deleted.id != id.as_str());
     }
@@ -237,7 +236,7 @@ impl Known {
     /// usually prove the expiry again.
     pub(crate) fn is_forgettable(&self, now: Moment) -> bool {
         let held = self.lease.as_ref().is_some_and(|lease| {
-            // The server's time is rounded down to whole seconds.
+            // Add a second, because the server's time is rounded down to whole seconds.
             let until_proven = evidence::ALLOWANCE + Duration::from_secs(1);
             let keep = self.contender_ttl(lease).max(until_proven);
             lease.holder_who_may_act().is_some() && now < self.expires() + keep
@@ -260,7 +259,7 @@ impl Known {
         operation: Operation,
         is_fresh: bool,
     ) -> Step {
-        // A fresh reply is good enough. If the Lease has changed since, a write gets a conflict.
+        // Skip the read after a fresh reply, even if the Lease was marked stale since. If it has changed, a write gets a conflict.
         if self.stale && !is_fresh {
             return Step::Read;
         }

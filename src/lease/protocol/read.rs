@@ -1,8 +1,8 @@
 //! Interprets the fields of a Lease: its holder, its TTL and its fencing token.
 //!
 //! Other tools change the spec but not our annotations. So the annotations `term` and `ttl-ms` count only while they match the
-//! spec: `leaseTransitions` must be the same as in `term`, and the holder must be the same or empty. Otherwise only the spec
-//! counts.
+//! spec: the spec's `leaseTransitions` must equal the one in `term`, and the spec's holder must equal the one in `term` or be empty.
+//! Otherwise only the spec counts.
 //!
 //! [`known`](super::known) decides who may take a Lease.
 
@@ -114,7 +114,7 @@ impl Lease {
             .unwrap_or(Ttl::DEFAULT.as_duration())
     }
 
-    /// The length of the minimum hold, if the holder has announced one. `leaseDurationSeconds` is rounded up, so it counts a second less.
+    /// The length of the minimum hold, if the holder has announced one. `leaseDurationSeconds` is rounded up, so a second is taken off it.
     pub(crate) fn minimum_hold(&self) -> Option<Duration> {
         if !self.work()?.minimum_hold {
             return None;

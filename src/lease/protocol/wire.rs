@@ -25,7 +25,7 @@ pub(crate) const LABELS: [(&str, &str); 2] = [
 pub(crate) const LABEL_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=stream-lock";
 
-/// Selects the notes of replicas. Their component differs, so that older versions do not take them for locks.
+/// Selects the notes of replicas. Their `component` label differs from that of locks, so that older versions do not take them for locks.
 pub(crate) const NOTE_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=replica";
 
@@ -42,7 +42,7 @@ pub(crate) struct Lease {
     pub(crate) metadata: Metadata,
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) spec: Spec,
-    /// When the API server sent this: the reply's `Date` header, in whole seconds, rounded down. A watch has none.
+    /// When the API server sent this Lease: the reply's `Date` header, in whole seconds, rounded down. `None` for a watch event.
     #[serde(skip)]
     pub(crate) date: Option<SystemTime>,
 }
@@ -72,7 +72,6 @@ pub(crate) struct Metadata {
     rest: Map<String, Value>,
 }
 
-/// The labels of a Lease. See [`LABELS`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Labels {
@@ -179,7 +178,6 @@ impl Lease {
         (self.metadata.labels.component.as_deref() == Some(NOTE_COMPONENT)).then(|| text.unwrap_or_default())
     }
 
-    /// Whether the Lease has our labels.
     pub(crate) fn is_labelled(&self) -> bool {
         let labels = &self.metadata.labels;
         [labels.managed_by.as_deref(), labels.component.as_deref()] == LABELS.map(|(_, value)| Some(value))
@@ -208,7 +206,6 @@ fn spec_written<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Sys
         .and_then(|times| times.into_iter().max()))
 }
 
-/// Stores a value as JSON text.
 fn to_json_text<T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     let text = serde_json::to_string(value).map_err(ser::Error::custom)?;
     serializer.serialize_str(&text)

@@ -57,7 +57,7 @@ pub(crate) fn acquisition(
 ) -> Result<Write, LockError> {
     let grant = Grant::new(now, own.ttl, Some(next_token(lease, own)?));
     let mut body = with_new_renew_time(lease, wall, own, MICROSECOND);
-    // Another tool may have created the Lease.
+    // Set the stream's annotation, which is missing if another tool created the Lease.
     body.metadata.annotations.stream = Some(stream.to_string());
     body.spec.acquire_time = time::micro_time(wall);
     let transitions = lease.transitions().saturating_add(1);
@@ -73,7 +73,8 @@ pub(crate) fn renewal(
     own: &InstanceState,
     current: &Grant,
 ) -> Write {
-    // client-go notices only a change by whole seconds. With a TTL below 3 s, renewals are too frequent for that.
+    // Advance `renewTime` to a later whole second, because client-go notices no smaller change. With a TTL below 3 s, renewals are too
+    // frequent for that.
     let whole_seconds = own.ttl.as_duration() >= Duration::from_secs(3);
     let body = with_new_renew_time(lease, wall, own, if whole_seconds { SECOND } else { MICROSECOND });
     let grant = Grant::new(now, own.ttl, current.token);
@@ -140,7 +141,7 @@ fn first_work(lease: &Lease, own: &InstanceState) -> Option<WorkRecord> {
 }
 
 fn next_work(lease: &Lease, own: &InstanceState) -> Option<WorkRecord> {
-    // A release also follows an acquisition that may never have been applied.
+    // Start a new record if the Lease does not name this instance: a release may follow an acquisition that was never applied.
     if lease.holder_who_may_act() != Some(own.id.as_str()) {
         return first_work(lease, own);
     }
@@ -168,8 +169,8 @@ fn with_holder(mut body: Lease, own: &InstanceState, grant: Grant, work: Option<
     }
 }
 
-/// The Lease with a new, unique `renewTime`. It shows later whether this write was applied. The API server also ignores a PUT
-/// that changes nothing.
+/// The Lease with a new, unique `renewTime`, which later shows whether this write was applied. It also makes each PUT a change, because
+/// the API server ignores a PUT that changes nothing.
 fn with_new_renew_time(lease: &Lease, wall: SystemTime, own: &InstanceState, step: Duration) -> Lease {
     let mut body = lease.clone();
     let sent = own

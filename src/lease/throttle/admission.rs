@@ -83,7 +83,7 @@ impl Admission {
             // At `end`, the elector cancels this call to make its last attempt.
             let end = Instant::now() + limit.saturating_sub(ttl.last_reply_margin());
             if let Some(retry_at) = retry_at {
-                // This long before `end`, a renewal ignores `Retry-After`, because one refusal must not cost the leadership.
+                // Obey `Retry-After` only until `last_try` before `end`, because one refusal must not cost the leadership.
                 let last_try = Duration::from_secs(1).clamp(ttl.as_duration() / 15, ttl.as_duration() / 4);
                 sleep_until(retry_at.min(end.checked_sub(last_try).unwrap_or(end))).await;
             }
@@ -92,7 +92,8 @@ impl Admission {
             wait_for_retry_after(stream, retry_at, limit).await?;
         }
         let asked = Instant::now();
-        // A grant runs out while its renewal waits for a slot. The timeout of an acquisition starts only once it has a slot.
+        // `due` is when the call's timeout starts. A renewal's timeout includes the wait for a slot, because its grant runs out meanwhile.
+        // The timeout of a job or an acquisition starts after that wait.
         let (slot, due) = match call {
             Call::Renewal => (self.window.slot(limit).await, asked),
             Call::Release => (None, asked),
@@ -110,7 +111,7 @@ impl Admission {
             ttl: ttl.as_duration(),
             due,
             waited: due.elapsed(),
-            // The caller's own timer may end the call a moment before its limit.
+            // Count a timeout from 9/10 of the limit on, because the caller's own timer may end the call a moment early.
             times_out: (streams > FEW_STREAMS).then(|| due + limit * 9 / 10),
             slot,
         })
@@ -134,7 +135,7 @@ impl Admission {
                 {
                     return slot;
                 }
-                // The detector also changes its answer as time passes.
+                // Check again even without a notification, because the detector's answer also changes as time passes.
                 let _ = timeout(Duration::from_millis(250), changed).await;
             }
         });
@@ -166,7 +167,7 @@ pub(crate) struct Permit {
     due: Instant,
     /// How long a renewal has waited in the window.
     waited: Duration,
-    /// A call that ends without an answer at or after this time counts as timed out. `None` if it must not count.
+    /// A call that ends without an answer at or after this time counts as timed out. `None` if this call never counts as timed out.
     times_out: Option<Instant>,
     slot: Slot,
 }

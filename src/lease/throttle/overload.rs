@@ -102,7 +102,8 @@ impl Detector {
             }
             Some(overload) if !overload.is_confirmed && overload.best < Latency::Late => PROBES,
             Some(_) => 1,
-            // Many unanswered requests would use up the hedges, and then hang on after the outage.
+            // After a timeout, allow only one acquisition at a time until the server answers. Many unanswered requests would use up the
+            // hedges, and would still hang after the outage.
             None => return (in_flight > 0 && self.awaits_answer).then_some(NO_ANSWER),
         };
         (in_flight >= limit).then_some(OVERLOAD)
@@ -114,7 +115,8 @@ impl Detector {
         self.ttls.truncate(255);
         self.ttls.push_front(ttl);
         let latency = match sent.elapsed() {
-            // With hundreds of locks, the window keeps writes quick until the server is full, so only the wait for it shows the queue.
+            // A long wait in the window counts as late. With hundreds of locks, the window keeps writes quick until the server is full, so
+            // only that wait shows the queue.
             _ if sent - due > TARGET => Latency::Late,
             took if took > IDLE && took > self.usual_ttl() * 3 / 10 => Latency::Late,
             took if took > RENEWAL_INTERVAL / 2 => Latency::Slow,
@@ -123,14 +125,15 @@ impl Detector {
             took if took > IDLE => Latency::Quick,
             _ => Latency::Idle,
         };
-        // A queue seldom silences the server for so long. After a stall, what was learned about it no longer holds.
+        // After a long time without a sample, forget what was learned about the overload. The server has probably stalled, because a
+        // queue seldom silences it for so long.
         if !self.has_sample_within(SUSTAINED * 2)
             && let Some(overload) = &mut self.overload
         {
             overload.is_confirmed = false;
             overload.best = Latency::Late;
         }
-        // An erratic server often has ten seconds of merely slow writes, but a queue grows beyond that.
+        // Count only a late or very slow reply as queued. An erratic server is often merely slow for ten seconds, but a queue gets slower.
         let may_be_queued = latency == Latency::Late || sent.elapsed() > RENEWAL_INTERVAL * 7 / 10;
         let since = self.queued_since.filter(|_| self.has_sample_within(SUSTAINED));
         self.queued_since = may_be_queued.then(|| since.unwrap_or_else(Instant::now));
@@ -149,8 +152,8 @@ impl Detector {
         let now = Instant::now();
         let is_late = self.late_samples() >= 2;
         let is_sustained = match self.queued_since.zip(self.last_sample) {
-            // Writes have long been slow without a timeout, so this one probably has another cause, such as a stall. Restart the count: a
-            // real overload will cause another timeout.
+            // Writes have long been slow without a timeout, so this timeout probably has another cause, such as a stall. Restart the
+            // count: a real overload will cause another timeout.
             Some((first, last)) if last - first > SUSTAINED + RENEWAL_INTERVAL => {
                 self.queued_since = Some(now);
                 false
@@ -194,7 +197,8 @@ impl Detector {
             overload.best = reached;
             overload.best_since = now;
         }
-        // A queue delays every write. Single late ones would keep an overload alive on a server that is merely slow and uneven.
+        // Record congestion only if most recent writes were late, because a queue delays every write. Single late writes would keep an
+        // overload alive on a server that is merely slow and uneven.
         if overload.is_confirmed && late >= 3 {
             overload.last_congestion = now;
         }

@@ -25,7 +25,7 @@ pub(crate) struct Races {
     leaders: Vec<u64>,
     /// Whether the latest holder has led before. If so, any replica that has not led yet has waited longer.
     is_repeat: bool,
-    /// Whether another process with this one's name has won a race since this one last did. The name then says nothing about who has waited.
+    /// Whether another process with our replica name has won a race since our last win. The name then says nothing about who has waited.
     shares_name: bool,
 }
 
@@ -54,7 +54,7 @@ impl Races {
         let leader = hash(replica_name(holder));
         let position = self.position(leader);
         self.is_repeat = position.is_some();
-        // A replica that has missed its turn may be gone, and must not block the line. If it still waits, it now counts as new.
+        // Drop the first replica in line if it has missed its turn, because it may be gone. If it still waits, it now counts as new.
         let has_overtaken = position.is_some_and(|position| position > 0);
         self.leaders.retain(|&other| other != leader);
         if has_overtaken || self.leaders.len() == LEADERS_MAX {
@@ -75,7 +75,7 @@ impl Races {
         self.record(winner);
         self.shares_name = false;
         self.backoff /= 4;
-        // Even a millisecond loses most races against a standby that does not wait.
+        // Round a small backoff down to zero, because even a millisecond loses most races against a standby that does not wait.
         if self.backoff < BACKOFF_MIN {
             self.backoff = Duration::ZERO;
         }
