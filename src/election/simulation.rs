@@ -187,7 +187,9 @@ impl Store {
         };
         match outage.filter(|(_, end)| Instant::now() < *end) {
             Some((Outage::Fails, _)) => return Err(LockError::Unknown("503".to_owned())),
-            Some((Outage::Refuses | Outage::Forbids, _)) => {
+            Some((Outage::Refuses, _)) => return Err(LockError::ActionRequired("refused".to_owned())),
+            Some((Outage::Forbids, _)) => {
+                Denial::Forbidden.report();
                 return Err(LockError::ActionRequired("refused".to_owned()));
             }
             Some((Outage::Waits, end)) => sleep_until(end).await,
@@ -217,15 +219,10 @@ impl LockService for Store {
         self.state()
             .hints
             .push((request.operation, request.grace_period, request.crash_takeover));
-        let deny = |_: &LockError| {
-            if let (Some(cell), Some((Outage::Forbids, _))) = (request.denial, self.state().outage) {
-                cell.get_or_init(|| Denial::Forbidden);
-            }
-        };
         let grant = match request.operation {
             Operation::Acquire => Some(self.try_acquire(stream, id, ttl).await?),
             Operation::Renew => Some(self.renew(stream, id, ttl).await?),
-            Operation::Release => self.release(stream, id).await.inspect_err(deny).map(|()| None)?,
+            Operation::Release => self.release(stream, id).await.map(|()| None)?,
         };
         self.state()
             .reports

@@ -140,8 +140,8 @@ lock_service!(
         async fn lock_request(&self, request: LockRequest<'_>) -> Result<Option<Grant>, LockError> {
             self.naming.check(request.stream.as_str())?;
             self.start_call(&request).await.map_err(|Failure(error, denial)| {
-                if let Some((cell, denial)) = request.denial.zip(denial) {
-                    cell.get_or_init(|| denial);
+                if let Some(denial) = denial {
+                    denial.report();
                 }
                 error
             })

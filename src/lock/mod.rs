@@ -12,6 +12,7 @@
 
 mod backend;
 mod clock;
+mod denial;
 mod error;
 pub mod flamingock;
 mod holder;
@@ -30,6 +31,7 @@ pub(crate) use backend::{
 };
 pub(crate) use clock::random_below;
 pub use clock::{Clock, ManualClock, Moment, SystemClock, TokioClock};
+pub(crate) use denial::Denial;
 pub use error::{InvalidInput, LockError, NotHeld};
 pub(crate) use error::{chain, chain_of};
 pub(crate) use holder::{
@@ -39,8 +41,8 @@ pub(crate) use last_error::LastError;
 pub use memory::InMemoryLockService;
 pub use noop::NoopLockService;
 pub(crate) use phase::{Phase, Vacancy};
-pub(crate) use request::{Denial, granted, send};
 pub use request::{LockRequest, Operation};
+pub(crate) use request::{granted, send};
 pub use service::{Grant, LockService, LockState};
 pub use types::{FencingToken, InstanceId, StreamName, Ttl};
 pub(crate) use work::{Message, Outcome, Skips, WorkProblem, WorkRecord, WorkReport};

@@ -1,6 +1,6 @@
 //! [`LockRequest`]: a change of a lock, with everything that the caller can tell the store about it.
 
-use std::{sync::OnceLock, time::Duration};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
@@ -51,15 +51,6 @@ pub struct LockRequest<'a> {
     pub(crate) replaces: Option<FencingToken>,
     /// Whether the caller waits for the lock without a limit, as a service does. A busy store may hold back only such an acquisition.
     pub(crate) may_wait: bool,
-    /// The store sets this if it has denied the request.
-    pub(crate) denial: Option<&'a OnceLock<Denial>>,
-}
-
-/// The API server's 401 and 403.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Denial {
-    Unauthorized,
-    Forbidden,
 }
 
 impl<'a> LockRequest<'a> {
@@ -75,7 +66,6 @@ impl<'a> LockRequest<'a> {
             report: None,
             replaces: None,
             may_wait: false,
-            denial: None,
         }
     }
 }

@@ -1,12 +1,10 @@
 //! The part of an [`Instance`] that releases the lock, and decides how long it tries.
 
-use std::sync::OnceLock;
-
 use tokio::time::{Instant, sleep};
 
 use super::Instance;
 use crate::{
-    lock::{LockError, Operation, WorkReport, send},
+    lock::{Denial, LockError, Operation, WorkReport, send},
     support::{log::emit, telemetry::ELECTION},
 };
 
@@ -18,19 +16,18 @@ impl Instance {
         let expired = clock.now() + self.ttl();
         let mut was_refused = None;
         for failures in 1.. {
-            let (began, denial) = (Instant::now(), OnceLock::new());
-            let mut request = self.request(Operation::Release, report.clone());
-            request.denial = Some(&denial);
-            let error = tokio::select! {
+            let began = Instant::now();
+            let call = send(
+                &*self.settings.locks,
+                self.request(Operation::Release, report.clone()),
+            );
+            let (error, denial) = tokio::select! {
                 biased;
-                answer = send(&*self.settings.locks, request) => answer.err(),
+                (answer, denial) = Denial::during(call) => (answer.err(), denial),
                 () = clock.sleep_until(expired) => return,
             };
             self.report_request(Operation::Release, began, error.as_ref());
-            let time_left = self
-                .shared
-                .releases
-                .time_left_after(error.as_ref(), denial.get().copied());
+            let time_left = self.shared.releases.time_left_after(error.as_ref(), denial);
             let Some(error) = error else { return };
             if error.is_definite() || clock.now() >= expired {
                 return;
