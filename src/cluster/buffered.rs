@@ -15,7 +15,7 @@ use hyper_util::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// Enough for the first frames. Larger writes bypass the buffer.
+/// Enough for the HTTP/2 preface and the first SETTINGS frame. Larger writes bypass the buffer.
 const CAPACITY: usize = 1024;
 
 pub(super) struct Buffered<T>(BufWriter<T>);

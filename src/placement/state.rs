@@ -28,7 +28,7 @@ pub(super) type Mover = Box<dyn FnOnce() + Send>;
 pub(super) struct State {
     /// The note without streams and claims.
     pub(super) identity: Note,
-    /// The earliest time at which this replica may claim. `None` if it does not spread.
+    /// The earliest time at which this replica may ask a leader for a stream. `None` if it does not spread streams over replicas.
     pub(super) settled_at: Option<Instant>,
     pub(super) view: Arc<View>,
     pub(super) claims: Claims,

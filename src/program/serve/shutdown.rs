@@ -35,8 +35,8 @@ struct Drain {
 pub(super) struct Shutdown {
     /// The drain that begins with the stop signal.
     first: Drain,
-    /// Set if a job or a plain lock outlasts the first drain. Services may then lead until that work ends, because their clients
-    /// may have no other server.
+    /// Set if a job or a plain lock outlasts the first drain. Until that work ends, the server grants locks for services again,
+    /// because a client may have no other server to ask. This drain then stops the holders of those locks.
     second: OnceLock<Drain>,
     /// Tracks each job and plain lock that has begun. A shutdown waits for these without a timeout.
     pub(super) finite_leads: TaskTracker,
