@@ -1,7 +1,7 @@
 //! [`Denial`]: how a store tells the election that the server has denied a request.
 //!
 //! [`LockError`](super::LockError) is public, and has no room for this. A field of the request would get lost in a user's wrapper that
-//! implements only `release`. So the denial is a task-local value.
+//! implements only `release`. So the denial is a task-local value. If a wrapper spawns the call, the denial counts as an outage.
 
 use std::cell::Cell;
 
