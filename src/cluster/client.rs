@@ -4,6 +4,7 @@
 //! detects a dead connection within 6 s, not after minutes. `pool` detects connections that are alive, but lead to a broken server.
 
 use std::{
+    error::Error,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -49,7 +50,7 @@ const HANDSHAKE: Duration = Duration::from_secs(1);
 
 /// A client for `config`. Call it inside the runtime that drives the connections.
 ///
-/// The client never retries, whatever `config` says. If a credential plugin has not run yet, this call blocks until it answers.
+/// It repeats no request that a server may have processed, whatever `config` says. This call blocks while a credential plugin first runs.
 pub(crate) fn client(config: &Config) -> Result<Client, ClusterError> {
     let [client] = clients(config, &Handle::current())?;
     Ok(client)
@@ -114,7 +115,18 @@ impl Connection {
         }
     }
 
-    async fn send(&self, mut request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
+    /// Sends the request once more if a GOAWAY says that it was not processed. The API server sends one with each 401, and when it stops.
+    async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
+        let (head, body) = request.into_parts();
+        let copy = body.try_clone();
+        let reply = self.attempt(Request::from_parts(head.clone(), body)).await;
+        match copy.filter(|_| reply.as_ref().is_err_and(is_go_away)) {
+            Some(body) => self.attempt(Request::from_parts(head, body)).await,
+            None => reply,
+        }
+    }
+
+    async fn attempt(&self, mut request: Request<Body>) -> Result<Response<Incoming>, HttpError> {
         // Let only one request connect. Until a handshake has negotiated HTTP/2, hyper would open a connection for each request.
         let Ok(permit) = self.opening.acquire().await else {
             return self.client.request(request).await;
@@ -139,6 +151,12 @@ impl Connection {
             reply = self.client.request(request) => reply,
         }
     }
+}
+
+fn is_go_away(error: &HttpError) -> bool {
+    std::iter::successors(error.source(), |&cause| cause.source())
+        .filter_map(|cause| cause.downcast_ref::<h2::Error>())
+        .any(|h2| h2.is_go_away() && h2.is_remote() && h2.reason() == Some(h2::Reason::NO_ERROR))
 }
 
 #[derive(Clone)]

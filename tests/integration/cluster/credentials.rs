@@ -1,7 +1,7 @@
 //! Tokens, files and impersonation.
 
-use leasewarden::LeaseLockService;
-use leasewarden_harness::{kubectl, output};
+use leasewarden::{LeaseLockService, LockError};
+use leasewarden_harness::{kubectl, notice_standstill, output};
 use serde_json::{Value, json};
 
 use super::Access;
@@ -99,6 +99,22 @@ async fn tokens_and_impersonation_work_as_with_kubectl() {
     access
         .fails("without permissions", nobody, &[], "missing permission (403)")
         .await;
+}
+
+/// The API server closes a connection after a 401. A new service also lists the Leases, so about every second first call meets a GOAWAY.
+#[tokio::test]
+async fn the_first_call_with_a_wrong_token_names_the_credentials() {
+    let access = Access::new("wrong-token").await;
+    for _ in 0..20 {
+        let locks = access.locks(&json!({"token": "wrong"})).await;
+        let (answer, standstill) = notice_standstill(acquire(&locks, "orders", "a", secs(60))).await;
+        let names_them = matches!(&answer, Err(LockError::ActionRequired(why)) if why.contains("(401)"));
+        assert!(
+            names_them
+                || answer.is_err() && standstill.excuses("a request met the GOAWAY of a later list too"),
+            "{answer:?}"
+        );
+    }
 }
 
 #[tokio::test]

@@ -150,8 +150,8 @@ fn result(output: Output) -> Result<(), String> {
     output.status.success().then_some(()).ok_or(output.stderr)
 }
 
-/// It tries again for a minute while there is no reply. Three times are enough here. Once is not: the API server sometimes closes the
-/// connection of a user without credentials, and then has no reply for the first request.
+/// It tries again for a minute while there is no reply. Three times are enough here. Once is not: the API server closes the
+/// connection of a user without credentials, and our client resends a request only once.
 async fn selftest(mut program: Process) -> Result<(), String> {
     let problems = |program: &Process| {
         let printed = program.stdout();
