@@ -46,7 +46,7 @@ endif
 
 CHECK_QUICK := fmt-check lint-scripts spelling links dependencies
 CHECK_COMPILED := clippy docs released-api lint-clients
-RELEASE_CHECK := test-release test-recovery test-1.32 test-bare test-newest test-oldest recording-check released-api features \
+RELEASE_CHECK := test-release test-recovery test-1.32 test-bare test-newest test-oldest recording-check features \
   consumer package lint-rivals oldest-rust other-systems install-check docker-build-check dist dist-check e2e-release
 
 help:
@@ -83,7 +83,7 @@ generate: build ## Update the CRD, the chart's files and the command reference
 
 ##@ Longer tests
 
-test-long: ## Test faults, clients and earlier releases, as CI does
+test-long: ## Test faults, clients and the previous release, as CI does
 	@hack/test.sh long $(ARGS)
 
 # Go takes minutes to build kube-router, so only `e2e-release` tests the network and admission policies of strict platforms.
@@ -102,7 +102,7 @@ soak: ## Run many leaders under random faults (ARGS=--help)
 	cargo build --locked --release -p leasewarden-soak -p leasewarden-controlplane --bins
 	$(TARGET)/release/leasewarden-soak $(ARGS)
 
-# The help needs no optimized build, and `crash` measures the programs of `make e2e`. `stall` compares with releases, which are not optimized.
+# The help needs no optimized build, and `crash` measures the programs of `make e2e`. `stall` compares with the previous release, which is not optimized.
 # `parts` spends its time waiting.
 bench: ## Run a benchmark of docs/dev/benchmarks.md (ARGS=rivals)
 ifneq ($(filter crash -h --help,$(or $(ARGS),--help)),)
@@ -155,15 +155,14 @@ spelling:
 lychee = $(call tool,lychee) --offline --include-fragments --no-progress --remap '$(REPOSITORY)/(blob|tree)/main/ file://$(CURDIR)/'
 
 # The excluded sources have URLs with placeholders or for tests, which lychee takes for mistakes. The second command checks the links that
-# the releases print. The chart's tests have the URLs of the alerts.
+# the previous release prints. The chart's tests have the URLs of the alerts.
 links:
 	$(lychee) --hidden --exclude-path .git/ --exclude-path target/ \
 	  --exclude-path src/program/print.rs --exclude-path src/program/run/probe.rs \
 	  --exclude-path src/stores/mongodb/ --exclude-path src/stores/redis/ \
 	  '**/*.md' '**/*.yaml' '**/*.yml' '**/*.gotmpl' '**/NOTES.txt' 'src/**/*.rs'
-	unset LEASEWARDEN_TEST_RELEASES; grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' \
-	  $$(for version in $$(hack/released.sh versions); do echo "$$(hack/released.sh source $$version)"/{src,charts,tests/chart}; done) | \
-	  $(lychee) -
+	grep -rhoE '$(REPOSITORY)/(blob|tree)/main/[[:alnum:]_./#-]*[[:alnum:]]' \
+	  "$$(hack/released.sh source)"/{src,charts,clients,tests/chart} | $(lychee) -
 
 dependencies:
 	$(call tool,cargo-machete)

@@ -1,83 +1,101 @@
 #!/usr/bin/env bash
-# The releases that the checks of docs/upgrading.md compare with. They come from the git history, and are kept in
-# ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}. Without a version, this script takes the latest one.
+# The previous release, which the checks of docs/upgrading.md compare with. It comes from the git history, and is kept in
+# ${LEASEWARDEN_CACHE:-~/.cache/leasewarden}.
 #
-#   hack/released.sh [program [VERSION]]   prints the path of its program, and builds it if necessary
-#   hack/released.sh follower [VERSION]    does the same for its example `follow`
-#   hack/released.sh mirror [VERSION]      does the same for its example `mirror`
-#   hack/released.sh elector [VERSION]     does the same for today's `leasewarden-elector` with its library. Only benchmarks need this
-#   hack/released.sh source [VERSION]      prints the path of its files
-#   hack/released.sh versions              lists the releases, the latest first
-#   hack/released.sh prepare               builds the programs of these releases
-#   hack/released.sh api                   checks that their Rust programs compile with today's library
-#
-# LEASEWARDEN_TEST_RELEASES=ends chooses only the latest and the oldest release, so that a new release does not make CI longer.
+#   hack/released.sh source         prints the path of its files
+#   hack/released.sh program NAME   prints the path of its `leasewarden`, `follow` or `mirror`, and builds them if necessary
+#   hack/released.sh elector        builds today's `leasewarden-elector` with its library, and prints the path. Only benchmarks need this
+#   hack/released.sh examples       builds its examples with today's library. They lie beside today's, as `upgraded_NAME`
+#   hack/released.sh api            checks that the Rust code of its examples and guides compiles with today's library
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source hack/machine.sh
 
-readonly RELEASES="\
-0.1.5 2722ada6b217e37549ab80b0b190d5037ce08204
-0.1.4 8414ff325280d71b5ae65a5ab83dbcfd9fc3789a
-0.1.3 1e02140d9be69c438639138896a4fafd0023de3f
-0.1.2 ae85e2b378cb19f971d70b21ca81bf2e6e8453d5
-0.1.1 4b267a7eb74bbdafaa15c3ca328d210d7245ff61
-0.1.0 4f28e4cf6d5dd469557712abcc3e97e4792b36dd"
+# Version 0.1.6.
+readonly COMMIT=677edcfa58b4e45d86acbf5ddf3bd4377204fedb
 
 fail() {
   echo "hack/released.sh: $*" >&2
   exit 1
 }
 
-mapfile -t versions < <(cut -d ' ' -f 1 <<< "$RELEASES")
-case ${LEASEWARDEN_TEST_RELEASES:-} in
-  '') ;;
-  ends) versions=("${versions[0]}" "${versions[-1]}") ;;
-  *) fail "LEASEWARDEN_TEST_RELEASES is '$LEASEWARDEN_TEST_RELEASES'. Set it to 'ends' for the latest and the oldest release, or unset it for all" ;;
-esac
-
-cache=${LEASEWARDEN_CACHE:-$HOME/.cache/leasewarden}/released
-mkdir -p "$cache"
-cache=$(cd "$cache" && pwd)
+home=${LEASEWARDEN_CACHE:-$HOME/.cache/leasewarden}/released/$COMMIT
+mkdir -p "$home"
+home=$(cd "$home" && pwd)
 # Results are made here and then renamed, so that an interrupted or concurrent run never leaves half of one.
-scratch=$(mktemp -d "$cache/scratch.XXXXXX")
+scratch=$(mktemp -d "$home/scratch.XXXXXX")
 trap 'rm -rf "$scratch"' EXIT
 workspace=$scratch/workspace
 
-# Sets `home` to the folder of a release.
-unpack() { # version
-  local commit
-  commit=$(awk -v version="$1" '$1 == version { print $2 }' <<< "$RELEASES")
-  [ -n "$commit" ] || fail "there is no release $1. Choose one of: ${versions[*]}"
-  [[ " ${versions[*]} " = *" $1 "* ]] ||
-    fail "LEASEWARDEN_TEST_RELEASES=ends leaves out release $1." \
-      "If a test needs it, put middle_release into the test's name, and run 'make test-release'. Otherwise unset the variable"
-  home=$cache/$1-$commit
-  [ ! -d "$home/source" ] || return 0
-  git cat-file -e "$commit" ||
-    fail "the released commit $commit is not in the git history. In a shallow clone, run: git fetch --unshallow"
-  rm -rf "$scratch/source"
-  mkdir -p "$home" "$scratch/source"
-  git archive "$commit" | tar -x -C "$scratch/source"
+unpack() {
+  git cat-file -e "$COMMIT" ||
+    fail "the released commit $COMMIT is not in the git history. In a shallow clone, run: git fetch --unshallow"
+  mkdir "$scratch/source"
+  git archive "$COMMIT" | tar -x -C "$scratch/source"
   # A Cargo.lock cannot have two local packages with the same name and version.
-  git show "$commit:Cargo.toml" | sed "s/^version\.workspace = true/version = '0.0.0-$1'/" > "$scratch/source/Cargo.toml"
+  git show "$COMMIT:Cargo.toml" | sed "s/^version\.workspace = true/version = '0.0.0'/" > "$scratch/source/Cargo.toml"
   mv "$scratch/source" "$home/" 2> /dev/null || [ -d "$home/source" ] || fail "cannot create $home/source"
 }
 
-# Today's workspace, with manifests that may be changed. Its dependencies have the same versions and features as in the Makefile's
-# builds, so they are not compiled again.
-copy_workspace() {
+# Copies today's workspace, and adds the package `released`, which uses the library in a folder. The dependencies have the same versions and
+# features as in the Makefile's builds, so they are not compiled again.
+#
+# The release itself stays outside the workspace. As a member, it would share its files in target/ with today's library.
+new_package() { # folder
   share_build_folders
-  mkdir "$workspace"
-  cp Cargo.toml Cargo.lock "$workspace"
+  mkdir -p "$workspace/released"
+  cp Cargo.lock "$workspace"
+  sed 's,^members = \[,&"released"\,,' Cargo.toml > "$workspace/Cargo.toml"
   for file in *; do
     [ -e "$workspace/$file" ] || ln -s "$PWD/$file" "$workspace/$file"
   done
+  only_run released
+  [ "$1" = "$workspace" ] || only_run leasewarden@0.0.0
+  cat > "$workspace/released/Cargo.toml" << TOML
+[package]
+name = "released"
+edition.workspace = true
+
+# Otherwise, cargo warns that the package lacks the lints of the workspace.
+[lints]
+
+[dependencies]
+leasewarden = { path = '''$1''', features = ["cli"] }
+anyhow = "1"
+async-trait = "0.1"
+axum = { version = "0.8", default-features = false }
+clap.workspace = true
+futures-util = { version = "0.3", default-features = false }
+k8s-openapi.workspace = true
+kube.workspace = true
+rustix = { version = "1", default-features = false }
+serde.workspace = true
+serde_json.workspace = true
+sha2 = "0.11"
+tokio.workspace = true
+tokio-util = "0.7"
+tracing.workspace = true
+tracing-subscriber.workspace = true
+uuid = "1"
+TOML
 }
 
-copy_workspace_for_packages() {
-  copy_workspace
-  sed 's,^members = \[,&"released/*"\,,' Cargo.toml > "$workspace/Cargo.toml"
+# Debug information and checks would only make this code take longer to compile.
+only_run() { # package
+  printf '\n[profile.dev.package."%s"]\n' "$1"
+  printf '%s = false\n' debug debug-assertions overflow-checks incremental
+} >> "$workspace/Cargo.toml"
+
+# We build programs as examples, because that enables the features of the dev-dependencies, as the tests do.
+add() { # `example` or `test`, name, file
+  printf "\n[[%s]]\nname = '%s'\npath = '''%s'''\n" "$@" >> "$workspace/released/Cargo.toml"
+}
+
+add_examples() { # `example` or `test`
+  for file in "$home"/source/examples/*.rs; do
+    add "$1" "upgraded_$(basename "$file" .rs)" "$file"
+  done
+  add "$1" upgraded_shipping "$home/source/examples/shipping/src/main.rs"
 }
 
 cargo_in_copy() {
@@ -86,126 +104,59 @@ cargo_in_copy() {
   cargo "$@" --manifest-path "$workspace/Cargo.toml" --workspace --features leasewarden/cli,leasewarden/testkit >&2
 }
 
-# The programs of the release in `home`. The last one is stored last, so it marks a complete build.
-programs() {
-  local example
-  for example in follow mirror; do
-    [ ! -e "$home/source/examples/$example.rs" ] || echo "$example"
-  done
-  echo leasewarden
-}
-
-# Adds a package with the programs of the release in `home` to the copy of the workspace. The release itself is a dependency outside the
-# workspace. As a member, it would share its files in target/ with today's library.
-add_package() { # version
-  local name file package=released_${1//./_}
-  # This code is only run. Debug information and checks would only make it take longer to compile.
-  for name in "$package" "leasewarden@0.0.0-$1"; do
-    printf '\n[profile.dev.package."%s"]\n' "$name"
-    printf '%s = false\n' debug debug-assertions overflow-checks incremental
-  done >> "$workspace/Cargo.toml"
-  mkdir -p "$workspace/released/$1"
-  cat > "$workspace/released/$1/Cargo.toml" << TOML
-[package]
-name = "$package"
-edition.workspace = true
-
-# Otherwise, cargo warns that the package lacks the lints of the workspace.
-[lints]
-
-[dependencies]
-leasewarden = { path = '''$home/source''', features = ["cli"] }
-anyhow = "1"
-serde.workspace = true
-tokio.workspace = true
-tracing.workspace = true
-tracing-subscriber.workspace = true
-TOML
-  # An example enables the features of the dev-dependencies, as the tests do.
-  for name in $(programs); do
-    file=examples/$name.rs
-    [ "$name" != leasewarden ] || file=src/main.rs
-    printf "\n[[example]]\nname = '%s'\npath = '''%s'''\n" "${package}_$name" "$home/source/$file"
-  done >> "$workspace/released/$1/Cargo.toml"
-}
-
-# One run of cargo builds all missing releases, because a single crate leaves processors idle.
-build() { # versions...
-  local version program missing=()
-  # Many tests may ask for the same release at once.
-  ! type -P flock > /dev/null || { exec 9> "$cache/.lock" && flock 9; }
-  copy_workspace_for_packages
-  for version; do
-    unpack "$version"
-    [ ! -x "$home/leasewarden" ] || continue
-    add_package "$version"
-    missing+=("$version")
-  done
-  [ ${#missing[@]} != 0 ] || return 0
+build_programs() {
+  # Many tests may ask at once.
+  ! type -P flock > /dev/null || { exec 9> "$home/.lock" && flock 9; }
+  [ ! -x "$home/leasewarden" ] || return 0
+  new_package "$home/source"
+  add example released_follow "$home/source/examples/follow.rs"
+  add example released_mirror "$home/source/examples/mirror.rs"
+  add example released_leasewarden "$home/source/src/main.rs"
   cargo_in_copy build --example 'released_*'
-  for version in "${missing[@]}"; do
-    unpack "$version"
-    for program in $(programs); do
-      cp "$CARGO_TARGET_DIR/debug/examples/released_${version//./_}_$program" "$scratch/$program"
-      mv "$scratch/$program" "$home/"
-    done
+  # The last one marks a complete build.
+  for program in follow mirror leasewarden; do
+    cp "$CARGO_TARGET_DIR/debug/examples/released_$program" "$scratch/$program"
+    mv "$scratch/$program" "$home/"
   done
 }
 
-provide() { # program, version
-  unpack "$2"
-  [ -x "$home/$1" ] || build "$2"
-  [ -x "$home/$1" ] || fail "release $2 has no program $1"
-  echo "$home/$1"
+# The guides take their code from the examples, except for these.
+add_guides() {
+  add test upgraded_migrate "$home/source/tests/interop/migration_guide.rs"
+  # Each block that begins with its imports becomes a module.
+  awk 'BEGIN { print "#![allow(dead_code)]" }
+    inside && /^```/ { print "}"; inside = 0 }
+    begins && /^use / { print "mod line_" NR " {"; inside = 1 }
+    inside { print }
+    { begins = /^```rust/ }' "$home"/source/{README.md,docs/observability.md} > "$scratch/guides.rs"
+  add test upgraded_guides "$scratch/guides.rs"
 }
 
-# Both sides of a benchmark run the same source, so that only the library differs. That source changes, so the cache does not keep the result.
-provide_elector() { # version
-  local name=released_${1//./_}_elector
-  unpack "$1"
-  copy_workspace_for_packages
-  add_package "$1"
-  cat >> "$workspace/released/$1/Cargo.toml" << TOML
-
-[[example]]
-name = "$name"
-path = '''$PWD/tools/bench/src/elector.rs'''
-
-[dev-dependencies]
-clap.workspace = true
-kube.workspace = true
-rustix = { version = "1", default-features = false, features = ["time"] }
-serde_json.workspace = true
-TOML
-  cargo_in_copy build --example "$name"
-  echo "$CARGO_TARGET_DIR/debug/examples/$name"
-}
-
-check_api() {
-  local version file name
-  copy_workspace
-  for version in "${versions[@]}"; do
-    unpack "$version"
-    for file in "$home"/source/{examples/*.rs,tests/{consumer/src/*,contract/main,telemetry}.rs}; do
-      name=$version/${file#"$home/source/"}
-      printf "\n[[test]]\nname = 'released_%s'\npath = '''%s'''\n" "${name//[\/.]/_}" "$file"
-    done >> "$workspace/Cargo.toml"
-  done
-  cargo_in_copy check --locked --test 'released_*'
-}
-
-version=${2:-${versions[0]}}
-case ${1:-program} in
-  program) provide leasewarden "$version" ;;
-  follower) provide follow "$version" ;;
-  mirror) provide mirror "$version" ;;
-  elector) provide_elector "$version" ;;
-  source)
-    unpack "$version"
-    echo "$home/source"
+[ -d "$home/source" ] || unpack
+case ${1:-} in
+  source) echo "$home/source" ;;
+  program)
+    [ -x "$home/leasewarden" ] || build_programs
+    [ -f "$home/${2:-}" ] || fail "name one of the programs leasewarden, follow and mirror"
+    echo "$home/$2"
     ;;
-  versions) printf '%s\n' "${versions[@]}" ;;
-  prepare) build "${versions[@]}" ;;
-  api) check_api ;;
-  *) fail "unknown argument $1. Use program, follower, mirror, elector, source, versions, prepare or api" ;;
+  elector)
+    # Both sides of a benchmark run the same source, so that only the library differs. That source changes, so the cache does not keep the result.
+    new_package "$home/source"
+    add example released_elector "$PWD/tools/bench/src/elector.rs"
+    cargo_in_copy build --example released_elector
+    echo "$CARGO_TARGET_DIR/debug/examples/released_elector"
+    ;;
+  examples)
+    new_package "$workspace"
+    add_examples example
+    cargo_in_copy build --example 'upgraded_*'
+    ;;
+  api)
+    new_package "$workspace"
+    add_examples test
+    add_guides
+    cargo_in_copy check --test 'upgraded_*'
+    ;;
+  *) fail "use source, program NAME, elector, examples or api" ;;
 esac

@@ -49,9 +49,8 @@ case $level in
         ;;
     long)
         chosen="all() - $(profile quick) - $(profile release-only)" doctests=(tools/ tests/ --skip tests/chart/)
-        export LEASEWARDEN_TEST_RELEASES=ends
         ;;
-    release) chosen="($(profile release-only) | $(profile each-release))" ;;
+    release) chosen=$(profile release-only) ;;
     all) chosen='all()' ;;
     *) die "there is no level $level" ;;
 esac
@@ -150,7 +149,7 @@ with_nextest() {
     tests=$(list "$chosen & $(profile needs-kubernetes)" --cargo-quiet)
     [ -z "$tests" ] || server=(controlplane run --)
     if [ "$level" = quick ]; then
-        echo "For long fault scenarios, earlier releases and other languages: make test-long" >>"$work/notes"
+        echo "For long fault scenarios, the previous release and other languages: make test-long" >>"$work/notes"
         server+=("${without_proxy[@]}")
     fi
     # Linux would write the compiler's gigabytes to the disk during the tests. Meanwhile, a server that needs a page of its program stands still.

@@ -34,14 +34,13 @@ jobs:
       - uses: actions/checkout@v7.0.1
         with:
           persist-credentials: false
-          fetch-depth: 0 # the released commits are built from the history
+          fetch-depth: 0 # the previous release is built from the history
       - uses: ./.github/actions/setup
         with:
           cache: ${{ matrix.target }}
       - run: ${{ matrix.command }}
         env:
           CI: "true"
-          LEASEWARDEN_TEST_RELEASES: ends
       - uses: actions/upload-artifact@v7.0.1
         if: failure() || cancelled()
         with:

@@ -11,7 +11,7 @@
 //! | read and edit the Leases of a test | [`Namespace`] |
 //! | compete for a stream in the process of the test | [`Replica`], and [`log`] for the library's log |
 //! | configure, stop or break a server | [`Redis`], [`Mongo`], [`SecuredMongo`], [`Postgres`], [`Chromium`] |
-//! | compare with a released version | [`Release`] |
+//! | compare with the previous release | [`Release`] |
 //! | send an HTTP request | [`http`] |
 //! | do these things in code that is not async | [`blocking`] |
 //! | compare electors that run in processes of their own | [`electors`] |
