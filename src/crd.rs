@@ -266,7 +266,6 @@ pub enum StatusPolicy {
 #[serde(rename_all = "camelCase")]
 // Helm and Flux (kstatus) take an object without a status for ready. They wait while observedGeneration differs from the generation.
 #[schemars(extend("default" = {"observedGeneration": -1}))]
-// An older CRD prunes a new field. `priority` in `program/operator/plan.rs` must ignore that, or each reconcile causes a write.
 #[non_exhaustive]
 pub struct ChangeStreamLeaderStatus {
     /// The metadata.generation of this object that the status belongs to. -1 until an operator has written the status.
@@ -317,7 +316,7 @@ pub struct ChangeStreamLeaderStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_resource_version: Option<String>,
 
-    /// The report of the present or the last leader about its work. Absent for older versions and other tools, which report nothing.
+    /// The report of the present or the last leader about its work. Absent if it reports nothing, as with other tools.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work: Option<WorkStatus>,
 
@@ -406,7 +405,6 @@ pub struct PastLeader {
 
     /// Set if the leader crashed, and the operator released the lock for it. It says why the container ended: OOMKilled, Error, or
     /// Completed for exit code 0.
-    // Not a value of `ended`, because released programs cannot read an object with an unknown one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash_reason: Option<String>,
 
@@ -435,12 +433,12 @@ pub enum Ended {
     Wiped,
     /// The Lease was deleted.
     Deleted,
-    /// The leader acquired the lock again. Only older operators write this.
-    // serde needs `Unknown` to come last, and programs may rely on its number.
-    Reacquired = 6,
+    /// The leader acquired the lock again. No operator writes this any more, but a stored history may have it.
+    // The format of commit bb5ed98e has it.
+    Reacquired,
     /// The operator did not see it, or a newer operator wrote a reason that this version does not know.
     #[serde(other)]
-    Unknown = 5,
+    Unknown,
 }
 
 /// The `CustomResourceDefinition`, for programs that install it themselves. The chart does so too.

@@ -33,8 +33,6 @@ const FIELD_MAX: usize = 1000;
 
 /// Failed events, in the collection `_leasewarden_dead_letters` of a database. Pass this to
 /// [`Follower::dead_letters`](super::Follower::dead_letters).
-///
-/// A follower of version 0.1.1 gets dead letters as events. While you have such replicas, use a database that they do not follow.
 #[derive(Debug, Clone)]
 pub struct DeadLetters {
     collection: Collection<Document>,
@@ -100,7 +98,7 @@ impl DeadLetters {
     ///
     /// The stream has gone on, so the handler may have seen later changes of the same document. If this call is interrupted, the last
     /// letter may come again. It takes no lock, so run it in one process at a time.
-    pub async fn replay<T: DeserializeOwned>(
+    pub async fn replay<T: DeserializeOwned + 'static>(
         &self,
         stream: &str,
         mut handler: impl AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), HandlerError>,

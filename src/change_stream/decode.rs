@@ -2,7 +2,7 @@
 //!
 //! Serde alone cannot do that. It mistakes a key such as `$date` for extended JSON, and requires fields that a `$project` removes.
 
-use std::any::TypeId;
+use std::any::Any;
 
 use mongodb::{
     bson::{
@@ -13,7 +13,9 @@ use mongodb::{
 };
 use serde::de::DeserializeOwned;
 
-pub(super) fn decode<T: DeserializeOwned>(raw: &RawDocument) -> Result<ChangeStreamEvent<T>, Error> {
+pub(super) fn decode<T: DeserializeOwned + 'static>(
+    raw: &RawDocument,
+) -> Result<ChangeStreamEvent<T>, Error> {
     // The envelope is the event without the user's data, so serde can decode it.
     let mut envelope = RawDocumentBuf::new();
     let (mut key, mut after, mut before, mut update) = (None, None, None, None);
@@ -42,7 +44,7 @@ pub(super) fn decode<T: DeserializeOwned>(raw: &RawDocument) -> Result<ChangeStr
         (&mut event.full_document_before_change, before),
     ] {
         let Some(raw) = raw else { continue };
-        match as_document(target) {
+        match (target as &mut dyn Any).downcast_mut::<Option<Document>>() {
             Some(target) => *target = Some(raw.try_into()?),
             None => *target = Some(deserialize_from_slice(raw.as_bytes())?),
         }
@@ -66,12 +68,4 @@ fn without_values(update: &RawDocument) -> Result<RawDocumentBuf, Error> {
         names.append(cstr!("truncatedArrays"), truncated);
     }
     Ok(names)
-}
-
-/// Downcasts `target` if `T` is `Document`. `Any` would need the bound `T: 'static`, which would break generic callers of `Follower`.
-#[allow(unsafe_code)]
-fn as_document<T>(target: &mut Option<T>) -> Option<&mut Option<Document>> {
-    // SAFETY: `typeid::of` ignores only lifetimes, and `Document` has none. So `T` is `Document`.
-    (typeid::of::<T>() == TypeId::of::<Document>())
-        .then(|| unsafe { &mut *std::ptr::from_mut(target).cast() })
 }

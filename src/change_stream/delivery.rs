@@ -64,7 +64,7 @@ impl From<FollowError> for End {
     }
 }
 
-impl<'a, T: DeserializeOwned, H: Handler<T, Error = HandlerError>> Delivery<'a, T, H> {
+impl<'a, T: DeserializeOwned + 'static, H: Handler<T, Error = HandlerError>> Delivery<'a, T, H> {
     pub(super) async fn run(
         settings: &'a Settings,
         leadership: &'a Leadership,

@@ -13,7 +13,7 @@ use super::{
     delivery::Delivery,
     error::{FollowError, HandlerError},
     failure::{Decision, Failure},
-    handler::{Batches, BatchesInTransaction, Each, EachInTransaction, Hook, Plain},
+    handler::{Batches, BatchesInTransaction, Each, EachInTransaction, Hook},
     source::Source,
 };
 use crate::Leadership;
@@ -67,7 +67,7 @@ impl Follower {
     }
 }
 
-impl<T: DeserializeOwned + Send + Sync> Follower<T> {
+impl<T: DeserializeOwned + Send + Sync + 'static> Follower<T> {
     /// Follows one collection, and decodes its documents as `T`. Only `Document` and `RawDocumentBuf` keep keys such as `$date` as they
     /// are stored.
     pub fn collection(collection: &Collection<T>) -> Self {
@@ -109,14 +109,8 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
         self
     }
 
-    /// Keeps the checkpoint in another database of the same client. Default: the database that you follow.
-    pub fn checkpoint_database(self, name: &str) -> Self {
-        let database = self.settings.source.database.client().database(name);
-        self.checkpoint_in(&database)
-    }
-
     /// Keeps the checkpoint in a database of any client, so that you only need read access to the source. The session of a transaction then
-    /// belongs to that client.
+    /// belongs to that client. Default: the database that you follow.
     pub fn checkpoint_in(mut self, database: &Database) -> Self {
         self.settings.checkpoints = database.clone();
         self
@@ -211,22 +205,6 @@ impl<T: DeserializeOwned + Send + Sync> Follower<T> {
         handler: impl AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), HandlerError>,
     ) -> Result<(), FollowError> {
         Delivery::run(&self.settings, leadership, Each(handler)).await
-    }
-
-    /// Like [`run_each`](Self::run_each), for a plain closure that returns a future: `|event| async move { … }`. Such a future cannot
-    /// borrow from its closure. **If the compiler says that your async closure does not implement `FnMut`, call `run_each`.**
-    ///
-    /// # Errors
-    /// As for [`run_each`](Self::run_each).
-    pub async fn run<F>(
-        &self,
-        leadership: &Leadership,
-        handler: impl FnMut(ChangeStreamEvent<T>) -> F,
-    ) -> Result<(), FollowError>
-    where
-        F: Future<Output = Result<(), HandlerError>>,
-    {
-        Delivery::run(&self.settings, leadership, Plain(handler)).await
     }
 
     /// Like [`run_each`](Self::run_each), but handles each event in a transaction that also saves the checkpoint. Writes that use the

@@ -19,21 +19,10 @@ pub(super) trait Handler<T> {
     async fn handle(&mut self, events: Events<T>, session: &mut ClientSession) -> Result<(), Self::Error>;
 }
 
-pub(super) struct Plain<H>(pub(super) H);
 pub(super) struct Each<H>(pub(super) H);
 pub(super) struct EachInTransaction<H>(pub(super) H);
 pub(super) struct Batches<H>(pub(super) H);
 pub(super) struct BatchesInTransaction<H>(pub(super) H);
-
-impl<T, E, H: FnMut(ChangeStreamEvent<T>) -> F, F: Future<Output = Result<(), E>>> Handler<T> for Plain<H> {
-    type Error = E;
-    async fn handle(&mut self, events: Events<T>, _: &mut ClientSession) -> Result<(), E> {
-        for event in events {
-            self.0(event).await?;
-        }
-        Ok(())
-    }
-}
 
 impl<T, E, H: AsyncFnMut(ChangeStreamEvent<T>) -> Result<(), E>> Handler<T> for Each<H> {
     type Error = E;

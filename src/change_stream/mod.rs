@@ -8,7 +8,7 @@
 
 #![allow(
     clippy::result_large_err,
-    reason = "`FollowError` is released as it is, and one occurs at most once for each batch"
+    reason = "a `FollowError` occurs at most once for each batch"
 )]
 
 mod advice;

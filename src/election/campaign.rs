@@ -224,21 +224,11 @@ impl Election {
         F: Future,
     {
         let role_known = self.0.outage_tracker.role_known.clone();
-        let run = self.run(async move { work().await });
-        async move {
-            role_known.cancelled().await;
-            run.await
-        }
-    }
-
-    /// **Use [`if_leader`](Self::if_leader) instead.** With this method, a future that starts its work when it is created, such as that of
-    /// `tokio::spawn`, **runs on every standby too**. It also skips the work until the store has answered for the first time.
-    #[doc(hidden)]
-    pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Option<F::Output>> + use<F> {
         let state = self.0.state.subscribe();
         async move {
+            role_known.cancelled().await;
             let (term, _running) = state.borrow().enter()?;
-            term.run(work).await
+            term.run(async move { work().await }).await
         }
     }
 

@@ -35,7 +35,7 @@ use crate::{
 /// For each stream it waits until this process leads, runs the work, releases the lock, and starts over.
 ///
 /// When you stop a stream, its work is asked to end ([`Leadership::stop_requested`]) and is dropped after the
-/// [drain timeout](Self::drain_timeout). When leadership is lost, the work is dropped at once. If you drop the coordinator, it stops all
+/// [drain timeout](LeaderElector::drain_timeout). When leadership is lost, the work is dropped at once. If you drop the coordinator, it stops all
 /// streams, but does not wait for them.
 ///
 /// If a clone of a lost [`Leadership`] outlives the work, this process competes again after the drain timeout, as other replicas already may.
@@ -62,7 +62,6 @@ pub struct LeaderElectionCoordinator {
     /// Keep this field first, so that it is dropped first. Otherwise, the probe thread would drop the user's work, outside the user's runtime.
     probes: Probes,
     elector: Arc<LeaderElector>,
-    drain_timeout: Option<Duration>,
     streams: Arc<Mutex<Registry>>,
     /// The runs of unregistered streams, until they have stopped. A shutdown waits for them, and so does a new stream of the same name.
     leaving: Arc<Mutex<BTreeMap<StreamName, Run>>>,
@@ -134,7 +133,6 @@ impl LeaderElectionCoordinator {
             .watchdog
             .map(|watchdog| Arc::new(Liveness::new(watchdog, ttl)));
         Self {
-            drain_timeout: elector.settings.drain_timeout,
             elector: Arc::new(elector.with_placement()),
             streams: Arc::default(),
             leaving: Arc::default(),
@@ -156,16 +154,6 @@ impl LeaderElectionCoordinator {
     #[cfg(test)]
     pub(crate) fn spread_with_namesakes(self) -> Self {
         self.elector.spread(true);
-        self
-    }
-
-    /// Sets how long work may take to finish after it was asked to stop. The lock is renewed in the meantime. Default:
-    /// [that of the elector](LeaderElector::drain_timeout), which is the TTL unless you set it.
-    ///
-    /// This applies to streams that you register afterwards. The limit of a [`shutdown`](Self::shutdown) caps it.
-    #[must_use]
-    pub fn drain_timeout(mut self, timeout: Duration) -> Self {
-        self.drain_timeout = Some(timeout);
         self
     }
 
@@ -214,7 +202,6 @@ impl LeaderElectionCoordinator {
             mode,
             work: Box::new(move |leadership| Box::pin(work(leadership))),
             elector: Arc::clone(&self.elector),
-            drain_timeout: self.drain_timeout,
             shutdown: Arc::clone(&streams.shutdown),
             status: watch::Sender::new(status),
         });

@@ -123,7 +123,7 @@ impl LeaderElector {
     }
 
     /// Sets how long the work of an [`Election`](super::Election) or a coordinator may take to finish after it was asked to stop. The lock
-    /// is renewed in the meantime. Default: the TTL.
+    /// is renewed in the meantime. The limit of a [shutdown](super::LeaderElectionCoordinator::shutdown) caps it. Default: the TTL.
     #[must_use]
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.settings.drain_timeout = Some(timeout);

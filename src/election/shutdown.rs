@@ -14,6 +14,8 @@ use tokio_util::{
     task::TaskTracker,
 };
 
+use super::settings::Settings;
+
 /// Shared by all streams of a coordinator.
 #[derive(Default)]
 pub(super) struct Shutdown {
@@ -27,8 +29,6 @@ pub(super) struct Shutdown {
 pub(super) struct RunningStream {
     pub(super) stop: DropGuard,
     pub(super) stopped: CancellationToken,
-    /// `None` if the program has not chosen one.
-    pub(super) drain_timeout: Option<Duration>,
 }
 
 impl Shutdown {
@@ -54,9 +54,10 @@ impl Shutdown {
         &self,
         streams: Vec<RunningStream>,
         releases: &TaskTracker,
-        ttl: Duration,
+        settings: &Settings,
         limit: Duration,
     ) {
+        let ttl = settings.ttl.as_duration();
         let drain_limit = limit / 10 * 9;
         let abort_work = self.abort_work.clone();
         // Spawn the timer, so that it fires even if the caller drops this future.
@@ -72,10 +73,7 @@ impl Shutdown {
         // Reserve time for the default drain timeout, the TTL, only if it fits into the limit. Otherwise use the time to stagger
         // the stops.
         let default = if ttl < drain_limit { Some(ttl) } else { None };
-        let drain = streams
-            .iter()
-            .filter_map(|stream| stream.drain_timeout.or(default))
-            .max();
+        let drain = settings.drain_timeout.or(default);
         // All streams are asked to stop within this time, so that the last one can still drain.
         let stop_window = drain_limit
             .saturating_sub(drain.unwrap_or_default().max(limit / 10))

@@ -104,8 +104,6 @@ pub(super) struct RegisteredStream {
     pub(super) mode: DeploymentMode,
     pub(super) work: Work,
     pub(super) elector: Arc<LeaderElector>,
-    /// `None` stands for the TTL.
-    pub(super) drain_timeout: Option<Duration>,
     pub(super) shutdown: Arc<Shutdown>,
     pub(super) status: watch::Sender<StreamStatus>,
 }
@@ -165,8 +163,8 @@ impl RegisteredStream {
     }
 
     fn drain_timeout(&self) -> Duration {
-        self.drain_timeout
-            .unwrap_or(self.elector.settings.ttl.as_duration())
+        let settings = &self.elector.settings;
+        settings.drain_timeout.unwrap_or(settings.ttl.as_duration())
     }
 
     /// Releases the lock once all clones of the leadership are dropped. If a clone outlasts the drain timeout, the status says that this

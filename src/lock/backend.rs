@@ -130,17 +130,6 @@ macro_rules! lock_service {
                 $crate::lock::granted($crate::lock::send(self, request).await)
             }
 
-            async fn try_acquire_with_crash_takeover(
-                &self,
-                stream: &StreamName,
-                instance: &InstanceId,
-                ttl: Ttl,
-            ) -> Result<Grant, LockError> {
-                let mut request = LockRequest::new(Operation::Acquire, stream, instance, ttl);
-                request.crash_takeover = true;
-                $crate::lock::granted($crate::lock::send(self, request).await)
-            }
-
             async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {
                 let request = LockRequest::new(Operation::Renew, stream, instance, ttl);
                 $crate::lock::granted($crate::lock::send(self, request).await)

@@ -67,17 +67,6 @@ pub trait LockService: Send + Sync {
         ttl: Ttl,
     ) -> Result<Grant, LockError>;
 
-    /// Like `try_acquire`, with [`crash_takeover`](LockRequest::crash_takeover). In new code, use [`lock_request`](Self::lock_request).
-    #[doc(hidden)]
-    async fn try_acquire_with_crash_takeover(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        self.try_acquire(stream, instance, ttl).await
-    }
-
     /// Extends a lock that `instance` holds and that has not expired. Call it after a third of the TTL.
     ///
     /// If `ttl` is shorter than before, it applies from this call on, even if there is no answer. If the grant has a new token, `instance`
@@ -113,10 +102,6 @@ pub trait LockService: Send + Sync {
             ..
         } = request;
         match request.operation {
-            Operation::Acquire if request.crash_takeover => self
-                .try_acquire_with_crash_takeover(stream, instance, ttl)
-                .await
-                .map(Some),
             Operation::Acquire => self.try_acquire(stream, instance, ttl).await.map(Some),
             Operation::Renew => self.renew(stream, instance, ttl).await.map(Some),
             Operation::Release => self.release(stream, instance).await.map(|()| None),
@@ -251,17 +236,6 @@ impl<S: LockService + ?Sized> LockService for Arc<S> {
         ttl: Ttl,
     ) -> Result<Grant, LockError> {
         (**self).try_acquire(stream, instance, ttl).await
-    }
-
-    async fn try_acquire_with_crash_takeover(
-        &self,
-        stream: &StreamName,
-        instance: &InstanceId,
-        ttl: Ttl,
-    ) -> Result<Grant, LockError> {
-        (**self)
-            .try_acquire_with_crash_takeover(stream, instance, ttl)
-            .await
     }
 
     async fn renew(&self, stream: &StreamName, instance: &InstanceId, ttl: Ttl) -> Result<Grant, LockError> {

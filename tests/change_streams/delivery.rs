@@ -84,7 +84,7 @@ async fn a_crash_before_the_first_event_loses_nothing(shop: Shop) {
 async fn a_handover_within_a_batch_repeats_nothing(shop: Shop) {
     shop.backlog(0..10).await;
     let (follower, leadership) = (shop.orders(), &shop.lead().await);
-    let first = follower.run(leadership, |event| async move {
+    let first = follower.run_each(leadership, |event| async move {
         if event.document_key == Some(doc! { "_id": 3 }) {
             leadership.clone().release().await;
             tokio::task::yield_now().await;
@@ -128,7 +128,7 @@ async fn a_loss_within_a_batch_ends_the_delivery(shop: Shop) {
     shop.backlog(0..10).await;
     let leadership = LeaderElector::new(shop.locks.clone()).lead(STREAM).await.unwrap();
     let (follower, mut calls) = (shop.orders(), 0);
-    let blocked = follower.run(&leadership, |_| {
+    let blocked = follower.run_each(&leadership, |_| {
         calls += 1;
         shop.locks.take_over(leadership.stream(), "another");
         while leadership.is_valid() {
@@ -143,12 +143,12 @@ async fn a_loss_within_a_batch_ends_the_delivery(shop: Shop) {
 async fn a_former_leader_cannot_move_the_checkpoint(shop: Shop) {
     shop.backlog([0]).await;
     let (follower, former) = (shop.orders(), shop.lead().await);
-    let overtaken = follower.run(&former, |_| async {
+    let overtaken = follower.run_each(&former, |_| async {
         // The next leader claims the checkpoint, and leaves the position as it is.
         let next = shop
             .orders()
             .on_failure(async |_| Ok(Decision::Stop))
-            .run(&shop.lead().await, |_| ready(Err("no".into())))
+            .run_each(&shop.lead().await, |_| ready(Err("no".into())))
             .await;
         assert!(matches!(next, Err(FollowError::Handler(_))));
         Ok(())
@@ -164,7 +164,7 @@ async fn a_former_leader_cannot_move_the_checkpoint(shop: Shop) {
 async fn a_failed_event_comes_again(shop: Shop) {
     shop.backlog(0..6).await;
     let (follower, leadership) = (shop.orders(), shop.lead().await);
-    let failing = follower.run(&leadership, |event| async move {
+    let failing = follower.run_each(&leadership, |event| async move {
         if event.document_key == Some(doc! { "_id": 2 }) {
             return Err("out of stock".into());
         }

@@ -22,13 +22,14 @@ use crate::shop::{Shop, request_stop};
 type Event = ChangeStreamEvent<Document>;
 type Handled = Result<(), HandlerError>;
 
-/// Generic code as version 0.1.1 allowed it: no `'static`, and a closure that is only known to be `FnMut`.
-async fn forward<T: DeserializeOwned + Send + Sync, F: Future<Output = Handled>>(
+async fn forward<T: DeserializeOwned + Send + Sync + 'static>(
     collection: &Collection<T>,
     leadership: &Leadership,
-    handler: impl FnMut(ChangeStreamEvent<T>) -> F,
+    handler: impl AsyncFnMut(ChangeStreamEvent<T>) -> Handled,
 ) -> Result<(), FollowError> {
-    Follower::collection(collection).run(leadership, handler).await
+    Follower::collection(collection)
+        .run_each(leadership, handler)
+        .await
 }
 
 async fn refuse(_: Event) -> Handled {
@@ -87,7 +88,6 @@ pub(crate) async fn each_form_of_a_closure_works(shop: Shop) {
         });
         ends.push(moving.await);
         ends.push(follower.run_each(leadership, refuse).await);
-        ends.push(follower.run(leadership, refuse).await);
         ends.push(
             follower
                 .run_in_transactions(leadership, refuse_in_transaction)
@@ -95,12 +95,12 @@ pub(crate) async fn each_form_of_a_closure_works(shop: Shop) {
         );
         ends.push(
             follower
-                .run(leadership, |event| async move { refuse(event).await })
+                .run_each(leadership, |event| async move { refuse(event).await })
                 .await,
         );
         let boxed: Box<dyn FnMut(Event) -> BoxFuture<'static, Handled> + Send> =
             Box::new(|event| refuse(event).boxed());
-        ends.push(follower.run(leadership, boxed).await);
+        ends.push(follower.run_each(leadership, boxed).await);
         ends.push(forward(&orders, leadership, |_| ready(Err("no".into()))).await);
 
         let decision = Arc::new(Decision::Stop);
@@ -108,9 +108,9 @@ pub(crate) async fn each_form_of_a_closure_works(shop: Shop) {
             assert_eq!(failure.attempt(), 1);
             Ok(*decision)
         });
-        ends.push(hooked.run(leadership, refuse).await);
+        ends.push(hooked.run_each(leadership, refuse).await);
         let hooked = hooked.on_failure(|failure| async move { stop(failure).await });
-        ends.push(hooked.run(leadership, refuse).await);
+        ends.push(hooked.run_each(leadership, refuse).await);
         ends
     });
     let ends = task.await.unwrap();

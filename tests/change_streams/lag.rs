@@ -119,7 +119,7 @@ async fn the_lag_shows(shop: Shop) {
     // The lag counts from the change, and not from the start of the leadership.
     let (stage, ()) = join!(Stage::new("lag"), sleep(Duration::from_secs(3)));
     let (leadership, follower, gate) = (stage.lead().await, shop.orders(), Semaphore::new(0));
-    let following = follower.run(&leadership, |_| async {
+    let following = follower.run_each(&leadership, |_| async {
         let _permit = gate.acquire().await?;
         Ok(())
     });
@@ -175,7 +175,7 @@ async fn a_hook_that_retries_for_ever_shows_as_failing(shop: Shop) {
     let follower = shop
         .orders()
         .on_failure(async |_| Ok(Decision::Retry(Duration::from_millis(200))));
-    let following = follower.run(&leadership, |_| async { Err(SECRET.into()) });
+    let following = follower.run_each(&leadership, |_| async { Err(SECRET.into()) });
     let watching = async {
         let object = eventually("the object is failing", async || {
             let object = stage.object().await?;
@@ -221,7 +221,7 @@ async fn skipped_events_show_while_the_state_stays(shop: Shop) {
     let mut watch = Process::start(&mut stage.ns.command(&["status", "--watch", "-owide"]));
     watch.prints(STREAM).await;
     let follower = shop.orders().on_failure(async |_| Ok(Decision::Skip));
-    let following = follower.run(&leadership, |event| async move {
+    let following = follower.run_each(&leadership, |event| async move {
         match event.document_key.unwrap().get_i32("_id")? % 4 {
             0 => Ok(()),
             _ => Err("a bad order".into()),

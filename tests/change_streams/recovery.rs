@@ -56,7 +56,7 @@ async fn a_dropped_collection_is_an_error(shop: Shop, stage: Option<Document>) {
 }
 
 async fn a_checkpoint_elsewhere_outlives_the_database(shop: Shop, elsewhere: Shop) {
-    let follower = Follower::database(&shop.database).checkpoint_database(elsewhere.database.name());
+    let follower = Follower::database(&shop.database).checkpoint_in(&elsewhere.database);
     shop.database.create_collection("orders").await.unwrap();
     elsewhere.follow(follower.clone()).await.stop().await;
     shop.database.drop().await.unwrap();

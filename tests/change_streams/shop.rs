@@ -264,11 +264,11 @@ impl Running {
         let (sender, keys) = mpsc::unbounded_channel();
         let clone = leadership.clone();
         let task = tokio::spawn(async move {
-            let running = follower.run(&clone, |event| {
+            let running = follower.run_each(&clone, async move |event| {
                 if let Some(key) = event.document_key {
                     sender.send(key).unwrap();
                 }
-                ready(Ok(()))
+                Ok(())
             });
             running.await
         });

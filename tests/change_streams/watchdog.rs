@@ -49,7 +49,7 @@ async fn only_a_hang_stalls(shop: Shop) {
         .watchdog(WATCHDOG)
         .unwrap();
     let (leadership, follower) = (elector.lead(STREAM).await.unwrap(), shop.orders());
-    let mut following = Box::pin(follower.run(&leadership, |_| pending()));
+    let mut following = Box::pin(follower.run_each(&leadership, |_| pending()));
     let quiet = async {
         shop.checkpoint(doc! { "token": leadership.token().unwrap().get() })
             .await;
@@ -75,7 +75,7 @@ async fn on_leases_an_error_of_a_follower_of_mongodb_is_a_failure_without_its_te
     let leadership = LeaderElector::new(ns.locks()).ttl(Ttl::from_secs(3600).unwrap());
     let leadership = leadership.lead(STREAM).await.unwrap();
     let follower = shop.orders();
-    let failed = follower.run(&leadership, |_| async { Err("the card of kim".into()) });
+    let failed = follower.run_each(&leadership, |_| async { Err("the card of kim".into()) });
     assert!(matches!(
         within("it fails", failed).await,
         Err(FollowError::Handler(_))

@@ -62,7 +62,6 @@ mod other_tools;
 mod placement;
 mod reading;
 mod reports;
-mod rust;
 mod stored;
 mod stores;
 mod support;

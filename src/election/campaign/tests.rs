@@ -43,7 +43,7 @@ async fn running<T: Send + 'static>(
     election: &Election,
     work: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<Option<T>> {
-    let task = tokio::spawn(election.run(work));
+    let task = tokio::spawn(election.if_leader(|| work));
     tokio::task::yield_now().await;
     task
 }
@@ -57,7 +57,10 @@ fn resigning(election: &Election, limit: f64) -> JoinHandle<Result<(), Unfinishe
 async fn only_the_leader_runs_work_and_both_know_who_that_is() {
     let (_locks, a, b) = pair(|elector| elector).await;
     assert_eq!(
-        (a.run(async { 1 }).await, b.run(async { 2 }).await),
+        (
+            a.if_leader(|| async { 1 }).await,
+            b.if_leader(|| async { 2 }).await
+        ),
         (Some(1), None)
     );
     assert_eq!((a.is_leader(), b.is_leader()), (true, false));
@@ -114,7 +117,10 @@ async fn resign_starts_nothing_new_and_hands_over_when_the_running_work_is_done(
     .await;
     assert!(a.resign(secs(25.0)).now_or_never().is_none());
     assert!(!a.is_leader() && !a.is_ready() && a.leadership().is_none());
-    assert_eq!((a.run(async {}).await, elected.next().await), (None, None));
+    assert_eq!(
+        (a.if_leader(|| async {}).await, elected.next().await),
+        (None, None)
+    );
 
     leads(&b).await;
     assert_took(began, 3.0);
@@ -138,7 +144,7 @@ async fn work_that_does_not_end_is_dropped_after_the_drain_timeout_or_before_the
 #[tokio::test(start_paused = true)]
 async fn nothing_but_running_work_and_leaderships_delays_a_release() {
     let (_locks, a, b) = pair(|elector| elector).await;
-    let _kept = (a.clone(), a.elected(), a.leader(), a.run(async {}));
+    let _kept = (a.clone(), a.elected(), a.leader(), a.if_leader(|| async {}));
     let _token = a.leadership().unwrap().stop_token();
     let began = Instant::now();
     a.resign(secs(25.0)).await.unwrap();
@@ -158,7 +164,7 @@ async fn the_election_ends_with_its_last_clone_and_also_from_inside_its_work() {
     assert_eq!(elected.next().await, None);
     leads(&b).await;
 
-    assert_eq!(b.run(b.resign(secs(25.0))).await, Some(Ok(())));
+    assert_eq!(b.if_leader(|| b.resign(secs(25.0))).await, Some(Ok(())));
     sleep(secs(0.01)).await;
     assert_eq!(
         locks.lock_state(&StreamName::new("orders").unwrap()).await,
@@ -248,7 +254,7 @@ async fn the_watchdog_drops_work_without_progress() {
     let election = elector.campaign("orders").unwrap();
     leads(&election).await;
     let began = Instant::now();
-    let work = election.run(async {
+    let work = election.if_leader(|| async {
         sleep(secs(4.0)).await;
         election.leadership().unwrap().progress();
         pending::<()>().await;

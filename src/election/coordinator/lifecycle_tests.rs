@@ -21,7 +21,9 @@ fn coordinator() -> LeaderElectionCoordinator {
 #[tokio::test(start_paused = true)]
 async fn work_that_ends_its_own_leadership_does_not_wait_for_itself() {
     for call in ["release", "stop", "restart", "unregister", "shutdown"] {
-        let coordinator = Arc::new(coordinator().drain_timeout(Duration::MAX));
+        seed_jitter(1);
+        let elector = Store::new().elector(15).drain_timeout(Duration::MAX);
+        let coordinator = Arc::new(LeaderElectionCoordinator::new(elector));
         let shared = Arc::downgrade(&coordinator);
         let (returned, mut returns) = unbounded_channel();
         let work = move |leadership: Leadership| {

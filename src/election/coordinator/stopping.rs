@@ -44,7 +44,7 @@ impl LeaderElectionCoordinator {
     /// [Starts all streams](Self::start_all), waits for SIGTERM or Ctrl-C, and [shuts down](Self::shutdown): the work may finish, and
     /// the locks are released. If another task calls `shutdown`, this returns when that shutdown is over.
     ///
-    /// The work is cancelled after the [drain timeout](Self::drain_timeout), or on a second Ctrl-C. Unless you have set that timeout,
+    /// The work is cancelled after the [drain timeout](crate::LeaderElector::drain_timeout), or on a second Ctrl-C. Unless you have set that timeout,
     /// the shutdown ends within 25 s. Signals no longer end the process by themselves, so exit when this returns.
     ///
     /// Work that blocks its thread cannot be cancelled. It can also delay this call, and Tokio waits for it when `main` returns. So run
@@ -103,9 +103,7 @@ impl LeaderElectionCoordinator {
     }
 
     fn shutdown_limit(&self) -> Duration {
-        let streams = self.streams();
-        let drain_timeouts = streams.entries.values().map(|entry| entry.stream.drain_timeout);
-        shutdown_limit(drain_timeouts.fold(self.drain_timeout, Option::max))
+        shutdown_limit(self.elector.settings.drain_timeout)
     }
 
     async fn cancel_work_on(&self, signal: impl Future<Output = io::Result<()>>) -> Infallible {
@@ -126,7 +124,7 @@ impl LeaderElectionCoordinator {
     /// earlier if `limit` requires it. Work that is slow to stop delays the others by a tenth of the TTL at most. Work that still runs
     /// after nine tenths of `limit` is dropped, so that its lock can be released.
     ///
-    /// Choose a `limit` a few seconds above the [drain timeout](Self::drain_timeout), and add the time of two writes for each stream. If you
+    /// Choose a `limit` a few seconds above the [drain timeout](crate::LeaderElector::drain_timeout), and add the time of two writes for each stream. If you
     /// keep the default drain timeout and it does not fit, the last stream may get only a tenth of `limit` to finish. The Pod's
     /// `terminationGracePeriodSeconds` must cover `limit` and your `preStop` hook.
     ///
@@ -169,7 +167,6 @@ impl LeaderElectionCoordinator {
                     working.push(RunningStream {
                         stop,
                         stopped: run.stopped.clone(),
-                        drain_timeout: stream.drain_timeout,
                     });
                 }
             }
@@ -179,9 +176,9 @@ impl LeaderElectionCoordinator {
         let left = || limit.saturating_sub(begun.elapsed());
         let ask_all = async {
             self.elector.leave(limit / 10).await;
-            let ttl = self.elector.settings.ttl.as_duration();
+            let releases = &self.elector.shared.releases.in_flight;
             shutdown
-                .stop_staggered(working, &self.elector.shared.releases.in_flight, ttl, left())
+                .stop_staggered(working, releases, &self.elector.settings, left())
                 .await;
         };
         let _ = timeout(limit, ask_all).await;

@@ -31,7 +31,7 @@ async fn follow_advice(shop: &Shop, error: &FollowError, option: &str) -> String
 }
 
 /// Starts a leader. Returns the orders that it has handled up to `last`, or up to its error.
-async fn handled_until<T: DeserializeOwned + Send + Sync>(
+async fn handled_until<T: DeserializeOwned + Send + Sync + 'static>(
     shop: &Shop,
     follower: &Follower<T>,
     last: i32,
@@ -51,7 +51,7 @@ async fn handled_until<T: DeserializeOwned + Send + Sync>(
     (handled.into_inner().unwrap(), error)
 }
 
-async fn fails<T: DeserializeOwned + Send + Sync>(
+async fn fails<T: DeserializeOwned + Send + Sync + 'static>(
     shop: &Shop,
     follower: &Follower<T>,
     after: &[i32],
@@ -61,13 +61,17 @@ async fn fails<T: DeserializeOwned + Send + Sync>(
     error.unwrap()
 }
 
-async fn goes_on<T: DeserializeOwned + Send + Sync>(shop: &Shop, follower: &Follower<T>, with: &[i32]) {
+async fn goes_on<T: DeserializeOwned + Send + Sync + 'static>(
+    shop: &Shop,
+    follower: &Follower<T>,
+    with: &[i32],
+) {
     let (handled, error) = handled_until(shop, follower, with[with.len() - 1]).await;
     assert_eq!(handled, with, "{error:?}");
 }
 
 /// Makes the pauses of the default hook unnecessary.
-fn stopping<T: DeserializeOwned + Send + Sync>(follower: Follower<T>) -> Follower<T> {
+fn stopping<T: DeserializeOwned + Send + Sync + 'static>(follower: Follower<T>) -> Follower<T> {
     follower.on_failure(async |_| Ok(Decision::Stop))
 }
 

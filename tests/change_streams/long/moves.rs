@@ -121,7 +121,7 @@ async fn follow(shop: Database, leadership: Leadership, name: &'static str, in_t
         });
         following.await
     } else {
-        let following = follower.run(&leadership, |event| {
+        let following = follower.run_each(&leadership, |event| {
             entry.insert("inserted", event.full_document);
             let (audit, entry) = (audit.clone(), entry.clone());
             async move {

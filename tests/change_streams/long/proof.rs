@@ -28,7 +28,7 @@ async fn on_leases_followers_miss_no_event_of_mongodb_under_faults() {
     miss_no_event(&[("rust", Program::Rust), ("plain", this)]).await;
 }
 
-/// `examples/follow.rs`, with spreading, and with `run` instead of `run_in_transactions`.
+/// `examples/follow.rs`, with spreading, and with `run_each` instead of `run_in_transactions`.
 async fn audit_without_transactions() {
     tracing_subscriber::fmt().init();
     let mut terminate = signal(SignalKind::terminate()).unwrap();
@@ -41,7 +41,7 @@ async fn audit_without_transactions() {
             let audit = shop.collection::<Document>("audit");
             let result = Follower::database(&shop)
                 .pipeline([doc! { "$match": { "operationType": "insert", "ns.coll": { "$ne": "audit" } } }])
-                .run(&leadership, async |event| {
+                .run_each(&leadership, async |event| {
                     audit.insert_one(doc! { "inserted": event.full_document }).await?;
                     Ok(())
                 })

@@ -175,7 +175,7 @@ impl Consumer {
 
     async fn lead<T>(&'static self, follower: Follower<T>) -> Result<String, HandlerError>
     where
-        T: Serialize + DeserializeOwned + Send + Sync,
+        T: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
         let mut terminate = signal(SignalKind::terminate())?;
         let locks = SqliteLockService::open(&env::var("LEASEWARDEN_STORE")?["local:".len()..])?;
@@ -198,14 +198,19 @@ impl Consumer {
             let handler = async |event, session: &mut _| self.handle(event, Some(session)).await;
             follower.run_in_transactions(&leadership, handler).await
         } else {
-            follower.run(&leadership, |event| self.handle(event, None)).await
+            follower
+                .run_each(&leadership, |event| self.handle(event, None))
+                .await
         };
         leadership.release().await;
         stopper.await?;
         Ok(result.map(|()| "stopped".to_owned())?)
     }
 
-    fn configure<T: DeserializeOwned + Send + Sync>(&'static self, follower: Follower<T>) -> Follower<T> {
+    fn configure<T: DeserializeOwned + Send + Sync + 'static>(
+        &'static self,
+        follower: Follower<T>,
+    ) -> Follower<T> {
         let settings = &self.settings;
         let options = ChangeStreamOptions::builder()
             .start_at_operation_time(settings.since.map(|time| Timestamp { time, increment: 0 }))

@@ -61,7 +61,7 @@ async fn asks(election: &Election) {
 async fn runs(election: &Election) {
     let polled = Cell::new(0);
     loop {
-        let mut run = pin!(election.run(async {
+        let mut run = pin!(election.if_leader(|| async {
             let leadership = election.leadership()?;
             let (token, mut last_steps) = (leadership.token()?.get(), 0);
             println!("began {token}");

@@ -227,7 +227,7 @@ impl Reading {
                     black_box(event);
                     count(1)
                 };
-                follower.run(leadership, count_one).await?;
+                follower.run_each(leadership, count_one).await?;
             }
             Reader::Batches => {
                 let following =

@@ -94,7 +94,7 @@ impl Leader {
         let leadership = &self.leadership;
         let running = match call {
             Call::Run => follower
-                .run(leadership, |event| self.handle(vec![event], None))
+                .run_each(leadership, |event| self.handle(vec![event], None))
                 .boxed_local(),
             Call::Each => follower
                 .run_each(leadership, async |event| self.handle(vec![event], None).await)
