@@ -107,11 +107,6 @@ fn work_change(
 ) -> Found {
     let is = after.work.as_ref()?;
     let lock = &stream.lease()?.lock;
-    let [old, new] = [before, after].map(|status| status.condition(WORKING).map(|working| &working.message));
-    // An older CRD prunes `work`, so each failure would look new. Compare the messages of the condition `Working` then.
-    if before.work.is_none() && old == new {
-        return None;
-    }
     let was = before.work.clone().unwrap_or_default();
     let Some(text) = work::trouble(lock.work.as_ref()?) else {
         let had_trouble = was.failures > 0 || was.problem.is_some();

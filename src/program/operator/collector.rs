@@ -214,11 +214,7 @@ impl<'a> Stream<'a> {
         if matches!(self.object.state, Some(State::Idle | State::NoLeader)) {
             return None;
         }
-        let Some(work) = &self.status.work else {
-            // The API server drops `work` if the CRD is older than the operator. The stream must still alert.
-            let why = self.status.condition(WORKING).map(|working| &working.message);
-            return (self.object.state == Some(State::Failing)).then_some((0, why));
-        };
+        let work = self.status.work.as_ref()?;
         let cause = work.problem.as_ref().or(work.last_failure.as_ref());
         (work.failures > 0 || work.problem.is_some()).then_some((work.failures, cause))
     }

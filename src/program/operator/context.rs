@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use kube::{Client, Config, api::PostParams};
 
 use super::{
-    crd_probe::CrdProbe, events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer,
-    pod_lists::PodLists, requests::Requests,
+    events::Events, limiter::Limiter, metrics::Metrics, opt_in::Offer, pod_lists::PodLists,
+    requests::Requests,
 };
 use crate::program::{cli::operator::Args, observe::connection::Connection};
 
@@ -27,7 +27,6 @@ pub(crate) struct Context {
     /// `None` if the operator sends no Events.
     pub(crate) events: Option<Events>,
     pub(crate) limiter: Mutex<Limiter>,
-    pub(crate) crd_probe: CrdProbe,
     pub(crate) pod_lists: PodLists,
     /// `None` if namespaces cannot opt in.
     pub(crate) offer: Option<Offer>,

@@ -34,9 +34,9 @@ use super::{
     discovery::SUFFIX,
     error_policy::with_error_policy,
     opt_in::{self, OptIns},
+    overdue,
     pause::{self, Pauses},
     reconcile::{reconcile, reconcile_lease},
-    triggers,
     work_queue::{Key, WorkQueue},
 };
 use crate::{
@@ -134,8 +134,7 @@ impl Controller {
             () = pods => {}
             () = opt_ins => {}
             () = pauses => {}
-            () = triggers::enqueue_overdue(self) => {}
-            () = triggers::backfill_expires(self) => {}
+            () = overdue::enqueue_overdue(self) => {}
             () = drain_timeout => tracing::warn!(target: targets::OPERATOR_RECONCILE, "stopping without waiting any longer for the API server"),
         }
     }

@@ -43,10 +43,9 @@
 //! | `plan` | **decides what a status says, how urgent its write is, and which Events it causes** |
 //! | `limiter` | **decides which statuses may be written now**, and how many show an `expirationTime` |
 //! | `work_queue` | decides when each key is reconciled, and shares the slots among the namespaces |
-//! | `triggers` | enqueues objects after changes that no watch reports |
+//! | `overdue` | enqueues the objects whose leaders have become overdue |
 //! | `context` | holds the settings and the state that all controllers share |
 //! | `cached_object` | trims an object for the cache |
-//! | `crd_probe` | knows whether the installed CRD has `status.expires`, and limits the dry runs that find out |
 //! | `discovery` | creates an object for each Lease, and deletes unused Leases |
 //! | `adoption` | hands a discovered object over to the user who has applied or changed it |
 //! | `exits` | **decides whether a Pod's status proves a crash** |
@@ -70,7 +69,6 @@ mod collector;
 mod context;
 mod controller;
 mod crash_takeover;
-mod crd_probe;
 mod discovery;
 mod election;
 mod error_policy;
@@ -79,6 +77,7 @@ mod exits;
 mod limiter;
 mod metrics;
 mod opt_in;
+mod overdue;
 mod pause;
 mod plan;
 mod pod_lists;
@@ -86,7 +85,6 @@ mod reconcile;
 mod requests;
 mod selected_pods;
 mod start;
-mod triggers;
 mod work_queue;
 
 pub(super) use start::run;

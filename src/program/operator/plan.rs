@@ -18,7 +18,7 @@ use super::{
     change::{Change, changes},
 };
 use crate::{
-    crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WORKING, WorkStatus},
+    crd::{CRASH_TAKEOVER, ChangeStreamLeaderStatus, HELD, READY, StatusPolicy, WORKING},
     program::observe::{
         lease::ObservedLease,
         observation::{Holding, escaped_holder},
@@ -63,8 +63,6 @@ pub(crate) struct Facts {
     pub(crate) policy: StatusPolicy,
     /// Whether the budget has no room for an `expirationTime`.
     pub(crate) is_over_budget: bool,
-    /// Whether the CRD is known to have the field `expires`.
-    pub(crate) crd_has_expires: bool,
     pub(crate) crash_takeover: Option<Condition>,
     /// The condition `Ready`, if the Lease differs from `spec.paused`.
     pub(crate) unmet_pause: Option<Condition>,
@@ -119,9 +117,8 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
         time.map(|time| format!("{:.0}", time.0))
             .or_else(|| fallback.clone())
     };
-    // An older CRD prunes `expires`, so a missing value is worth a write only if the CRD is known to have the field.
-    let is_column_wrong =
-        (facts.crd_has_expires || shown.expires.is_some()) && shown.expires != column(shown);
+    // A status from before the format of commit 8414ff32 lacks `expires`, and gets it here.
+    let is_column_wrong = shown.expires != column(shown);
     let counts_skips = facts.policy == StatusPolicy::Full && stream.recent_skips(as_of).is_some();
     let priority = priority(shown, &status, facts.is_over_budget, counts_skips, now)
         .or(is_column_wrong.then_some(Priority::LateRefresh));
@@ -146,11 +143,6 @@ pub(crate) fn plan(object: &CachedObject, lease: Option<&Arc<ObservedLease>>, fa
     }
 }
 
-/// Whether an older operator or an older CRD has left the column EXPIRES empty.
-pub(crate) fn lacks_expiry(shown: &ChangeStreamLeaderStatus) -> bool {
-    shown.holder_identity.is_some() && shown.expires.is_none()
-}
-
 pub(crate) fn is_overdue(lease: &ObservedLease, now: Timestamp) -> bool {
     lease.lock.overdue_at().is_some_and(|at| at <= now) && !lease.lock.has_expired(now)
 }
@@ -172,17 +164,8 @@ fn priority(
         ..wanted.clone()
     };
     let [shown_lag, lag] = [before, wanted].map(|status| status.work.as_ref().map(|work| work.lag_seconds));
-    // An older CRD prunes `work`, `outcome` and `failure`. Ignore them where the stored status lacks them, or the operator would
-    // write forever. With a current CRD, they first appear together with another change, so nothing is lost.
-    unchanged.work = unchanged
-        .work
-        .zip(shown_lag)
-        .map(|(work, lag_seconds)| WorkStatus { lag_seconds, ..work });
-    for (past, shown) in unchanged.history.iter_mut().zip(&before.history) {
-        if shown.outcome.is_none() {
-            past.outcome = None;
-            past.failure = None;
-        }
+    if let Some(work) = &mut unchanged.work {
+        work.lag_seconds = shown_lag.flatten();
     }
     let mut is_count_off = false;
     if counts_skips

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use kube::{ResourceExt, api::PostParams};
+use kube::ResourceExt;
 use tokio::time::Instant;
 
 use super::{
@@ -52,7 +52,6 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
             now,
             policy,
             is_over_budget: lease.is_some_and(|lease| is_over_budget(controller, &key, lease)),
-            crd_has_expires: context.crd_probe.has_expires(),
             crash_takeover: lease.and_then(|lease| crash_takeover::condition(controller, object, lease, now)),
             unmet_pause: pause::condition(controller, object, lease.map(Arc::as_ref), now),
             defers_overdue,
@@ -75,7 +74,7 @@ pub(super) async fn reconcile(controller: &Controller, object: &CachedObject) ->
         Some(priority) if lock(&context.limiter).admit(priority, Instant::now()) => {
             // Reserve the budget before the write, so that concurrent reconciles do not spend it twice.
             lock(&context.limiter).record(&key, Some(&plan.status));
-            let written = write_status(controller, object, &plan.status, write_params()).await;
+            let written = write_status(controller, object, &plan.status).await;
             written.inspect_err(|_| controller.update_budget(&key))?;
             context.metrics.wrote(priority);
             change::report(context, object, &plan).await;
@@ -128,23 +127,17 @@ async fn read_live_lease(
     }))
 }
 
-/// Replaces the status subresource, and learns from the reply whether the CRD has `status.expires`.
-pub(super) async fn write_status(
+async fn write_status(
     controller: &Controller,
     object: &CachedObject,
     status: &ChangeStreamLeaderStatus,
-    params: PostParams,
 ) -> kube::Result<()> {
     // The request carries the cached resourceVersion, so it fails with a conflict if the object has changed since.
     let objects = controller.api::<ChangeStreamLeader>(object);
     let mut object = object.for_writing(&objects).await?;
     object.status = Some(status.clone());
-    let stored = objects
-        .replace_status(&object.name_any(), &params, &object)
+    objects
+        .replace_status(&object.name_any(), &write_params(), &object)
         .await?;
-    if status.expires.is_some() {
-        let is_kept = stored.status.is_some_and(|stored| stored.expires.is_some());
-        controller.context.crd_probe.record(is_kept, Instant::now());
-    }
     Ok(())
 }

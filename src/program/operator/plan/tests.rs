@@ -291,26 +291,23 @@ fn refreshes_of_the_same_second_are_spread_between_the_second_renewal_and_the_la
 }
 
 #[test]
-fn an_empty_expires_is_written_only_if_the_crd_is_known_to_keep_it() {
+fn a_stored_status_without_expires_gets_it_once() {
     let held = lease("a", 1, 100);
     let mut old = first(&held, 100);
     old.expiration_time = None;
     old.expires = None;
-    for crd_has_expires in [false, true] {
-        let facts = || Facts {
-            is_over_budget: true,
-            crd_has_expires,
-            ..Facts::default()
-        };
-        let plan = plan_with(old.clone(), Some(&held), 101, facts());
-        assert_eq!(plan.priority, crd_has_expires.then_some(Priority::LateRefresh));
-        assert_eq!(plan.status.expires.as_deref(), Some("within 15s"));
-        let renewed = lease("a", 1, 105);
-        assert_eq!(
-            plan_with(plan.status, Some(&renewed), 106, facts()).priority,
-            None
-        );
-    }
+    let facts = || Facts {
+        is_over_budget: true,
+        ..Facts::default()
+    };
+    let plan = plan_with(old, Some(&held), 101, facts());
+    assert_eq!(plan.priority, Some(Priority::LateRefresh));
+    assert_eq!(plan.status.expires.as_deref(), Some("within 15s"));
+    let renewed = lease("a", 1, 105);
+    assert_eq!(
+        plan_with(plan.status, Some(&renewed), 106, facts()).priority,
+        None
+    );
 }
 
 #[test]
@@ -343,19 +340,6 @@ fn a_lag_is_written_for_its_own_sake_only_when_it_is_far_off() {
             is_off.then_some(Priority::Lag)
         );
     }
-}
-
-#[test]
-fn fields_that_an_older_crd_drops_are_not_written_again_and_again() {
-    let failed = reporting(
-        lease("", 1, 100),
-        json!({"outcome": "failed", "failures": 1, "failure": "x"}),
-    );
-    let mut stored = first(&failed, 100);
-    stored.work = None;
-    stored.history[0].outcome = None;
-    stored.history[0].failure = None;
-    assert_eq!(planned(&stored, Some(&failed), 101).priority, None);
 }
 
 #[test]
