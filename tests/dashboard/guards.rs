@@ -71,7 +71,6 @@ async fn a_wrong_request_is_refused() {
         ("GET /view.json?page=-1", "page must be a number"),
         ("GET /view.json?colour=red", "the parameters are"),
         ("GET /view.json?filter=red", "expected one of `Failing`"),
-        ("GET /view.json?order=name", "order must be urgency"),
         ("GET /nothing", "there is no such page"),
     ] {
         let reply = dashboard.send(request, "Host: localhost").await;

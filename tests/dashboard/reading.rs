@@ -22,11 +22,15 @@ async fn follows_renewals_and_takeovers(streams: Streams) {
     dashboard.view("", |view| expiry(view) > expiry(&first)).await;
 
     streams.release("orders", "a_1").await;
-    let view = dashboard.view("", |view| view["counts"]["no-leader"] == 1).await;
-    assert!(term(&view, 0)["ended"].is_string(), "{view}");
+    let view = dashboard
+        .view("", |view| term(view, 0)["ended"].is_string())
+        .await;
+    assert!(view["filters"]["Leading"].is_null(), "{view}");
     let token = streams.lead("orders", "b_2").await;
     let view = dashboard.view("", |view| term(view, 0)["token"] == *token).await;
-    assert_eq!(view["counts"], json!({"moved": 1}));
+    assert_eq!(view["filters"]["Leading"], 1);
+    let tag = view["streams"][0]["work"]["tags"][0].as_str();
+    assert!(tag.is_some_and(|tag| tag.ends_with("Move")), "{view}");
     assert_eq!(term(&view, 1)["holder"], "a_1");
     assert_eq!(view["loads"][0]["name"], "b");
 }
@@ -178,7 +182,7 @@ async fn shows_standbys_and_offers_commands(streams: Streams) {
     };
     offered(&format!(" transfer orders --to={} ", standby.as_str().unwrap())).await;
     paste(&offered(" pause ").await).await;
-    dashboard.view("", |view| view["counts"]["paused"] == 1).await;
+    dashboard.view("", |view| view["filters"]["Paused"] == 1).await;
     paste(&offered(" resume ").await).await;
     dashboard
         .view("", |view| {

@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 
 use crate::support::Streams;
 
-const URGENT: &str = "order=urgency";
-
 fn first(view: &Value) -> &Value {
     &view["streams"][0]
 }
@@ -41,7 +39,7 @@ async fn failing_work_comes_first_with_its_code_and_count() {
         assert_eq!(run(&streams, &[], "exit 3").code().await, Some(3));
     }
     let view = dashboard
-        .view(URGENT, |view| first(view)["work"]["failures"] == 2)
+        .view("", |view| first(view)["work"]["failures"] == 2)
         .await;
     assert_eq!(states(&view), json!([["orders", "Failing"], ["calm", "Leading"]]));
     let why = first(&view)["work"]["why"].as_str().unwrap();
@@ -155,7 +153,7 @@ async fn a_leader_that_is_behind_comes_before_the_others() {
         streams.report(stream, json!({"lag_s": lag})).await;
     }
     let dashboard = streams.dashboard(&[]).await;
-    let view = dashboard.view(URGENT, |view| view["total"] == 2).await;
+    let view = dashboard.view("", |view| view["total"] == 2).await;
     assert_eq!(first(&view)["work"]["lagSeconds"], 600);
     assert_eq!(view["filters"], json!({"Leading": 2, "Behind": 1}));
 }
@@ -167,7 +165,7 @@ async fn a_stream_needs_a_leader_only_while_it_is_declared() {
     streams.lead("stopped", "a").await;
     streams.release("stopped", "a").await;
     let dashboard = streams.dashboard(&[]).await;
-    let shows = async |wanted: Value| dashboard.view(URGENT, |view| states(view) == wanted).await;
+    let shows = async |wanted: Value| dashboard.view("", |view| states(view) == wanted).await;
     shows(json!([["stopped", "Idle"]])).await;
 
     let objects = streams.namespace().api::<ChangeStreamLeader>();

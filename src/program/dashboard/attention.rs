@@ -9,7 +9,6 @@ use crate::{
     program::observe::{
         ObservedStream,
         observation::{End, Term},
-        timeline::Timeline,
         work::State,
     },
 };
@@ -84,10 +83,6 @@ fn is_new(term: &Term, now: Timestamp) -> bool {
     term.from.is_some_and(|from| now.duration_since(from) < RECENT)
 }
 
-fn has_moved(timeline: &Timeline, now: Timestamp) -> bool {
-    timeline.leader.as_ref().is_some_and(|leader| is_new(leader, now)) && !timeline.past.is_empty()
-}
-
 /// Whether `term` was the run of a job, so that `next` is not a move. Stores other than Kubernetes forget the outcome with the release.
 /// For those stores, a released term counts as a run if nobody was waiting for the lock, or if the same replica leads again and reports on
 /// its work. Without reports, that replica could just as well be failing again and again.
@@ -156,42 +151,21 @@ impl Ending {
     }
 }
 
-/// The state of the lock alone, in the default sort order of `/view.json`. The page does not use it, but users' scripts may rely on it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum LockState {
-    NoLeader,
-    Paused,
-    Flapping,
-    /// The stream has changed its leader recently.
-    Moved,
-    Steady,
-}
-
-impl LockState {
-    pub(super) fn of(stream: &ObservedStream, now: Timestamp) -> Self {
-        match stream.leader() {
-            None => Self::NoLeader,
-            Some(leader) if leader.pause().is_some() => Self::Paused,
-            Some(_) if is_flapping(stream, now) => Self::Flapping,
-            Some(_) if has_moved(&stream.timeline, now) => Self::Moved,
-            Some(_) => Self::Steady,
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::program::{
         dashboard::entry::Entry,
-        observe::{lease::tests::second, timeline::tests::led_by},
+        observe::{
+            lease::tests::second,
+            timeline::{Timeline, tests::led_by},
+        },
     };
 
     #[test]
     fn a_stream_flaps_from_its_sixth_leader_in_ten_minutes() {
         let mut entry = Entry::default();
-        let states = [1, 2, 3, 4, 5, 6].map(|now| {
+        let found = [1, 2, 3, 4, 5, 6].map(|now| {
             let row = ObservedStream {
                 timeline: led_by("a", now),
                 ..ObservedStream::default()
@@ -199,12 +173,14 @@ mod tests {
             entry.update(&row, second(now));
             // A renewal changes nothing.
             entry.update(&row, second(now));
-            LockState::of(&entry.stream, second(now))
+            tags(&entry.stream, State::Leading, second(now))
         });
-        assert_eq!(states[0], LockState::Steady);
-        assert_eq!(states[4..], [LockState::Moved, LockState::Flapping]);
-        let later = [601, 606].map(|now| LockState::of(&entry.stream, second(now)));
-        assert_eq!(later, [LockState::Moved, LockState::Steady]);
+        assert_eq!(found[0], []);
+        assert_eq!(found[4], [Filter::UnknownMove]);
+        assert_eq!(found[5], [Filter::Flapping, Filter::UnknownMove]);
+        let later = |now| tags(&entry.stream, State::Leading, second(now));
+        assert_eq!(later(601), [Filter::UnknownMove]);
+        assert_eq!(later(606), []);
     }
 
     /// A stream with a leader, after `count` leaderships that all ended alike.
@@ -300,7 +276,6 @@ mod tests {
                 flaps.then_some(Filter::Flapping),
                 "{replicas} {reports} {outcome:?}"
             );
-            assert_eq!(LockState::of(&job, second(10)) == LockState::Flapping, flaps);
         }
     }
 }

@@ -12,7 +12,7 @@ use serde::{
 use serde_json::{Value, json};
 
 use super::{
-    attention::{Ending, Filter, LockState, tags},
+    attention::{Ending, Filter, tags},
     board::Board,
     commands::Commands,
     entry::Entry,
@@ -37,8 +37,6 @@ pub(super) struct Query {
     search: String,
     namespace: String,
     filter: Option<Filter>,
-    /// Whether to sort by the most urgent [`Filter`] of each stream, instead of by [`LockState`].
-    is_by_urgency: bool,
     page: usize,
     /// The id of the stream whose details are open.
     open: String,
@@ -55,14 +53,10 @@ impl Query {
                     let filter = Filter::deserialize(StrDeserializer::<Error>::new(&value));
                     query.filter = Some(filter.map_err(|error| format!("filter: {error}"))?);
                 }
-                "order" if value == "urgency" => query.is_by_urgency = true,
-                "order" => return Err("order must be urgency, or be left out".to_owned()),
                 "page" => query.page = value.parse().map_err(|_| "page must be a number, from 0")?,
                 "open" => query.open = value.into(),
                 _ => {
-                    return Err(
-                        "the parameters are search, namespace, filter, order, page and open".to_owned(),
-                    );
+                    return Err("the parameters are search, namespace, filter, page and open".to_owned());
                 }
             }
         }
@@ -81,8 +75,7 @@ impl Query {
 
 pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Commands) -> Value {
     let now = board.read.map_or(Timestamp::UNIX_EPOCH, |(now, _)| now);
-    let (mut namespaces, mut counts) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
-    let mut filters = BTreeMap::<_, usize>::new();
+    let (mut namespaces, mut filters) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
     let (mut chosen, mut found) = (Vec::new(), Vec::new());
     for (id, entry) in board.shown() {
         let stream = &entry.stream;
@@ -93,30 +86,18 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
             continue;
         }
         chosen.push(stream);
-        let (lock, state) = (LockState::of(stream, now), stream.state(now).0);
-        *counts.entry(lock).or_default() += 1;
+        let state = stream.state(now).0;
         let mut matches = tags(stream, state, now);
         matches.push(state.into());
         for filter in &matches {
             *filters.entry(*filter).or_default() += 1;
         }
         if query.finds(stream) && query.filter.is_none_or(|filter| matches.contains(&filter)) {
-            found.push((matches.into_iter().min(), lock, id, entry));
+            found.push((matches.into_iter().min(), id, entry));
         }
     }
-    // Both sorts are stable, so ties stay in the order of their ids, and a stream that fails again and again stays in its row.
-    if query.is_by_urgency {
-        found.sort_by_key(|(urgency, ..)| *urgency);
-    } else {
-        found.sort_by_key(|(_, lock, _, entry)| {
-            let changed = entry
-                .stream
-                .timeline
-                .since()
-                .filter(|_| *lock != LockState::Steady);
-            (*lock, Reverse(changed))
-        });
-    }
+    // The sort is stable, so ties stay in the order of their ids, and a stream that fails again and again stays in its row.
+    found.sort_by_key(|(urgency, ..)| *urgency);
     let page = query.page.min(found.len().saturating_sub(1) / PAGE);
     let rows = found.iter().skip(page * PAGE).take(PAGE);
     let open = board.streams.get(&query.open).filter(|entry| entry.is_shown());
@@ -131,7 +112,6 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
         "whyEmpty": board.why_empty.as_deref().map(printable),
         "total": board.shown().count(),
         "namespaces": namespaces.into_iter().collect::<Vec<_>>(),
-        "counts": counts,
         "filters": filters,
         "replicas": loads.len(),
         "loads": loads.iter().take(REPLICAS).map(|((name, namespace), streams)| {
@@ -140,7 +120,7 @@ pub(super) fn view(board: &Board, query: &Query, title: &str, commands: &Command
         "found": found.len(),
         "page": page,
         "pageSize": PAGE,
-        "streams": rows.map(|(.., id, entry)| row(id, entry, now)).collect::<Vec<_>>(),
+        "streams": rows.map(|(_, id, entry)| row(id, entry, now)).collect::<Vec<_>>(),
         "open": open.map(|entry| json!({"stream": row(&query.open, entry, now), "commands": commands.of(&entry.stream)})),
         "firstStream": commands.first_stream(),
     })
@@ -187,7 +167,6 @@ fn row(id: &str, entry: &Entry, now: Timestamp) -> Value {
         "id": id,
         "name": printable(&stream.name),
         "namespace": stream.namespace(),
-        "state": LockState::of(stream, now),
         "work": work(stream, now),
         "since": stream.timeline.since().map(Timestamp::as_millisecond),
         "expiresAt": stream.expires_at.map(Timestamp::as_millisecond),

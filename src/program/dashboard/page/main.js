@@ -63,7 +63,7 @@ async function refresh() {
     request.abort();
     const own = (request = new AbortController());
     timer = setTimeout(refresh, REQUEST_LIMIT);
-    const received = await fetch(`view.json?order=urgency&${parameters({ ...query, span: "" })}`, { signal: own.signal })
+    const received = await fetch(`view.json?${parameters({ ...query, span: "" })}`, { signal: own.signal })
         .then((reply) => (reply.ok ? reply.json() : null))
         .catch(() => null);
     if (own.signal.aborted) return;

@@ -5,8 +5,6 @@ export type State = "Failing" | "Overdue" | "NoLeader" | "Paused" | "Leading" | 
 /** What else is worth a look at a stream that has a leader. */
 export type Tag = "Skipping" | "Flapping" | "Behind" | "UnplannedMove" | "UnknownMove" | "PlannedMove";
 export type Ending = "Finished" | "Released" | "Failed" | "Stalled" | "Crashed" | "Expired" | "Changed" | "Unknown";
-/** What the lock alone says. The page does not use it, but scripts may. */
-export type LockState = "no-leader" | "paused" | "flapping" | "moved" | "steady";
 
 /** A leadership, or a pause. */
 export interface Term {
@@ -40,7 +38,6 @@ export interface Stream {
     id: string;
     name: string;
     namespace: string | null;
-    state: LockState;
     work: Work;
     since: number | null;
     expiresAt: number | null;
@@ -69,8 +66,7 @@ export interface View {
     whyEmpty: string | null;
     total: number;
     namespaces: [name: string, streams: number][];
-    /** Counts and loads are those of the chosen namespace. The search and the filter do not change them. */
-    counts: Partial<Record<LockState, number>>;
+    /** The counts in `filters` and the loads are those of the chosen namespace. The search and the filter do not change them. */
     filters: Partial<Record<State | Tag, number>>;
     replicas: number;
     loads: { name: string; namespace: string | null; streams: number }[];
