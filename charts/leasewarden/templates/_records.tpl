@@ -23,22 +23,11 @@ if a Pod is scraped both through that Service and directly. */ -}}
 {{- $copyService := `"endpoint", "$1", "service", "(.+)"` -}}
 {{- $dropService := printf `"service", "", "service", "%s-metrics"` (include "leasewarden.fullname" .) -}}
 
-# Operators before 0.1.4 lack leasewarden_stream_alert_input. This rule stands in for it, for NoLeader and LeaderFlapping.
-- record: leasewarden:stream_input:fallback
-  expr: |-
-    (
-      label_replace(leasewarden_stream_held{job={{ $job }}}, "state", "Leader", "", "")
-      unless ignoring (state) leasewarden_stream_state{job={{ $job }},state="Idle"}
-      or label_replace(leasewarden_stream_transitions_total{job={{ $job }}}, "state", "Transitions", "", "")
-      or label_replace(leasewarden_stream_finished_runs_total{job={{ $job }}}, "state", "FinishedRuns", "", "")
-    ) unless on ({{ $pod }}) leasewarden_stream_alert_input{job={{ $job }}}
-
 # Only the Pod that writes has metrics of streams, but two may overlap during a takeover.
 - record: leasewarden:stream_input:max
   expr: |-
     max without ({{ $replica }}) (label_replace(label_replace(
-      leasewarden_stream_alert_input{job={{ $job }}}
-      or leasewarden:stream_input:fallback{job={{ $job }}},
+      leasewarden_stream_alert_input{job={{ $job }}},
     {{ $copyService }}), {{ $dropService }}))
 
 # The values of a Pod that no longer writes last for 4 minutes, so that no alert ends while another Pod takes over. That is less than any
@@ -46,10 +35,8 @@ if a Pod is scraped both through that Service and directly. */ -}}
 - record: leasewarden:stream_input:previous_pod
   expr: |-
     max without ({{ $replica }}) (label_replace(label_replace(
-      (
-        last_over_time(leasewarden_stream_alert_input{job={{ $job }}}[4m])
-        or last_over_time(leasewarden:stream_input:fallback{job={{ $job }}}[4m])
-      ) unless on ({{ $pod }}) leasewarden_operator_leader{job={{ $job }}} == 1,
+      last_over_time(leasewarden_stream_alert_input{job={{ $job }}}[4m])
+      unless on ({{ $pod }}) leasewarden_operator_leader{job={{ $job }}} == 1,
     {{ $copyService }}), {{ $dropService }}))
 
 # Both sides must be records, because Thanos Ruler and vmalert add labels to those that the scraped metrics lack.

@@ -101,6 +101,10 @@ spec:
             - {{ printf "--log=%s" . | quote }}
             {{- end }}
             {{- end }}
+            {{- with include "leasewarden.optInRole" . }}
+            - {{ printf "--opt-in-role=%s" . | quote }}
+            - {{ printf "--opt-in-service-account=%s:%s" $.Release.Namespace (include "leasewarden.serviceAccountName" $) | quote }}
+            {{- end }}
             - --health-probe-bind-address={{ .Values.bindAddress }}:{{ .Values.health.port }}
             {{- if .Values.metrics.enabled }}
             - --metrics-bind-address={{ .Values.bindAddress }}:{{ .Values.metrics.port }}
@@ -126,13 +130,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            {{- /* These are variables, because an older image would refuse an unknown option. */}}
-            {{- with include "leasewarden.optInRole" . }}
-            - name: LEASEWARDEN_OPT_IN_ROLE
-              value: {{ . | quote }}
-            - name: LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT
-              value: {{ printf "%s:%s" $.Release.Namespace (include "leasewarden.serviceAccountName" $) | quote }}
-            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

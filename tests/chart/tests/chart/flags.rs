@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::{
     cases::Case,
-    support::{args, container, name, output, render},
+    support::{args, name, output, render},
 };
 
 /// The options that the chart may pass to `leasewarden operator`.
-pub(crate) const AGREED: [&str; 21] = [
+pub(crate) const AGREED: [&str; 23] = [
     "--namespace",
     "--discovery",
     "--all-leases",
@@ -22,6 +22,8 @@ pub(crate) const AGREED: [&str; 21] = [
     "--crash-takeover-namespace",
     "--crash-takeover-pod-selector",
     "--pause-namespace",
+    "--opt-in-role",
+    "--opt-in-service-account",
     "--events",
     "--leader-election",
     "--leader-election-lease-name",
@@ -74,17 +76,12 @@ fn the_opt_in_is_offered_only_if_the_chart_manages_all_permissions() {
         ),
     ] {
         let objects = render(&values);
-        let variables = container(&objects)["env"].as_array().unwrap().iter();
-        let offer: Vec<_> = variables
-            .filter_map(|variable| variable["name"].as_str().zip(variable["value"].as_str()))
-            .collect();
+        let mut offer = args(&objects);
+        offer.retain(|argument| argument.starts_with("--opt-in-"));
         let role = "lw-leasewarden-opt-in.leasewarden-system";
         let expected = [
-            ("LEASEWARDEN_OPT_IN_ROLE", role),
-            (
-                "LEASEWARDEN_OPT_IN_SERVICE_ACCOUNT",
-                "leasewarden-system:lw-leasewarden",
-            ),
+            &format!("--opt-in-role={role}"),
+            "--opt-in-service-account=leasewarden-system:lw-leasewarden",
         ];
         assert_eq!(offer, if is_offered { &expected[..] } else { &[] }, "{values}");
         assert_eq!(
