@@ -26,7 +26,7 @@ enum Resume {
     ByToken,
     /// The event at the position no longer passes the pipeline, or the server fails on it.
     ByTime,
-    /// The position is inside a split event, as version 0.1.1 saved it.
+    /// The position is inside a split event, which the checkpoints of commit 4b267a7e allow.
     BeforeFragments,
 }
 

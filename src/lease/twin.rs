@@ -1,8 +1,7 @@
 //! A stream such as `80807133.example.com` has two possible Leases: one with `--exact-name`, and one without. The *twin* is the Lease that
 //! this replica does not use. The replica reads the twin before each acquisition, and stands by while the twin is held.
 //!
-//! This catches a forgotten option, but does not guarantee mutual exclusion: two replicas may both read before either writes, and releases
-//! up to 0.1.2 do not check.
+//! This catches a forgotten option, but does not guarantee mutual exclusion: two replicas may both read before either writes.
 
 use std::{sync::Mutex, time::Duration};
 

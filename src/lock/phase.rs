@@ -61,7 +61,7 @@ impl Phase {
             return Self::Paused { is_declared };
         }
         let Some(work) = work else {
-            // Older replicas do not flag a minimum hold, so detect it by its TTL: the remaining time, which is rarely whole seconds.
+            // In the format of commit 4f28e4cf, a minimum hold has no flag. Its TTL is the remaining time, which is rarely whole seconds.
             let renews = ttl.is_none_or(|ttl| ttl.subsec_nanos() == 0);
             return Self::Working { renews };
         };

@@ -21,8 +21,6 @@ use crate::lock::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How many polls it takes to declare a stream unknown. In a file that only older versions use, a stream has no record between leaders.
-const LOOKS: usize = 8;
 /// The maximum number of attempts for a request that gets no answer.
 const TRIES: usize = 3;
 /// The timeout of each clean-up request.
@@ -52,7 +50,7 @@ impl Command {
         stream: StreamName,
         user: &str,
     ) -> Result<Self, LockError> {
-        let mut command = Self::for_any_stream(locks, stream, user).await?;
+        let command = Self::for_any_stream(locks, stream, user).await?;
         if command.is_known().await? {
             Ok(command)
         } else {
@@ -89,15 +87,8 @@ impl Command {
     }
 
     /// Whether the store has a trace of the stream, or the note of a replica that spreads lists the stream.
-    pub(crate) async fn is_known(&mut self) -> Result<bool, LockError> {
-        for _ in 0..LOOKS {
-            if persist(|| self.store.has_stream(&self.stream)).await? || self.standbys().is_some() {
-                return Ok(true);
-            }
-            sleep(POLL_INTERVAL).await;
-            self.read_notes().await?;
-        }
-        Ok(false)
+    pub(crate) async fn is_known(&self) -> Result<bool, LockError> {
+        Ok(persist(|| self.store.has_stream(&self.stream)).await? || self.standbys().is_some())
     }
 
     pub(crate) fn unknown_stream(&self) -> LockError {
@@ -337,7 +328,7 @@ impl Command {
             (None, _) if self.answered.elapsed() > CLEAN_UP => "The store does not answer".to_owned(),
             (None, Some((leader, since))) if since.elapsed() > CLAIM_CHECK + NOTICE * 2 => format!(
                 "{leader} has not handed over. It may still be finishing its work. A job or a plain lock can need a longer timeout. \
-                 Or the leader does not listen, like earlier releases, other tools, programs that call `lead` without a coordinator, and \
+                 Or the leader does not listen, like other tools, programs that call `lead` without a coordinator, and \
                  those whose Role lists Leases by name or lacks `list` and `watch`"
             ),
             _ => {

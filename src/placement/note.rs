@@ -33,6 +33,7 @@ pub(crate) struct Note {
     /// Whether all processes with this name count as one replica. `leasewarden run` needs this, because it has one process per stream.
     pub(super) shares_load: bool,
     /// A replica in backoff claims nothing, and is last in line.
+    // Notes have had this name since the format of commit 4b267a7e.
     #[serde(rename = "reserve")]
     pub(super) in_backoff: bool,
     /// How many backoffs the replica has had recently. After a crash, the next process inherits the count.
@@ -42,7 +43,7 @@ pub(crate) struct Note {
     pub(super) leads: BTreeMap<Key, i64>,
     #[serde(serialize_with = "pack_keys", deserialize_with = "unpack_keys")]
     pub(super) stands_by: BTreeSet<Key>,
-    /// The streams that a transfer has brought here lately. No replica may claim them. Version 0.1.1 does not know this field.
+    /// The streams that a transfer has brought here lately. No replica may claim them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[serde(serialize_with = "pack_keys", deserialize_with = "unpack_keys")]
     pub(super) keeps: BTreeSet<Key>,

@@ -54,7 +54,7 @@ pub(super) struct Attempt {
 }
 
 impl State {
-    /// Our note, without claims. It omits jobs and plain locks, so that no replica, even of an older release, claims or counts them.
+    /// Our note, without claims. It omits jobs and plain locks, so that no replica claims or counts them.
     pub(super) fn note(&self) -> Note {
         self.note_of(self.attempts.values().filter(|attempt| !attempt.is_finite))
     }

@@ -25,7 +25,7 @@ pub(crate) const LABELS: [(&str, &str); 2] = [
 pub(crate) const LABEL_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=stream-lock";
 
-/// Selects the notes of replicas. Their `component` label differs from that of locks, so that older versions do not take them for locks.
+/// Selects the notes of replicas. Their `component` label differs from that of locks, so that a list of locks leaves them out.
 pub(crate) const NOTE_SELECTOR: &str =
     "app.kubernetes.io/managed-by=leasewarden,app.kubernetes.io/component=replica";
 
@@ -127,14 +127,13 @@ pub(crate) struct Term {
     pub(crate) transitions: i64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) released: bool,
-    /// Identifies the holder's container for crash takeover. This is part of `term`, because an older Leasewarden would keep an unknown
-    /// annotation when it takes over, and the hash would then seem to belong to the new holder.
+    /// Identifies the holder's container for crash takeover. This is part of `term`, so that it never seems to belong to the next holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) container: Option<MarkHash>,
     /// Why the holder's container ended, if the operator released the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) crash: Option<Box<str>>,
-    /// The record of the leader's work. A Leasewarden that does not know this field drops it when it takes over.
+    /// The record of the leader's work.
     #[serde(
         default,
         deserialize_with = "WorkRecord::or_none",

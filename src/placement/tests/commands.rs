@@ -108,7 +108,10 @@ async fn a_wrong_stream_or_target_changes_nothing() {
         "more than zero",
     );
     says(
-        world.elector("kim", Kind::Old).transfer("s0", None, MINUTE).await,
+        world
+            .elector("kim", Kind::Foreign)
+            .transfer("s0", None, MINUTE)
+            .await,
         "cannot pass messages",
     );
     assert_eq!(admin.resume("s0").await, Ok(false));
@@ -159,7 +162,7 @@ async fn nobody_leads_during_a_pause() {
         let (mut world, admin) = world(kind, 3).await;
         admin.pause("s0", "migration", None, MINUTE).await.unwrap();
         assert_eq!(world.leader("s0"), None);
-        world.join(Kind::Old);
+        world.join(Kind::Foreign);
         says(
             admin.pause("s0", "another", None, MINUTE).await,
             "is paused: migration (kim)",
@@ -200,7 +203,7 @@ async fn a_standby_of_the_first_release_may_win_against_a_pause_which_then_names
     for seed in 0..10 {
         seed_jitter(seed);
         let (mut world, admin) = world(Kind::Plain, 1).await;
-        world.join_as("old", Kind::Old, [0]);
+        world.join_as("old", Kind::Foreign, [0]);
         let paused = admin.pause("s0", "why", None, MINUTE).await;
         world.run(30.0).await;
         assert_eq!(world.leader("s0").is_none(), paused.is_ok());
@@ -214,7 +217,7 @@ async fn a_standby_of_the_first_release_may_win_against_a_pause_which_then_names
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_does_not_listen_is_named() {
-    let (world, admin) = world(Kind::Old, 1).await;
+    let (world, admin) = world(Kind::Foreign, 1).await;
     says(
         admin.pause("s0", "why", None, MINUTE).await,
         "is not paused. pod-1_",

@@ -30,8 +30,8 @@ pub(super) enum Kind {
     Spreads,
     /// Obeys claims, but writes no note.
     Plain,
-    /// Knows nothing of notes, like the first release.
-    Old,
+    /// Knows nothing of notes, like another tool.
+    Foreign,
     /// Spreads, but cannot acquire any lock.
     Deaf,
     /// Spreads, but its work ends at once.
@@ -124,7 +124,7 @@ impl LockService for Connection {
     }
 
     fn notes(&self) -> Option<Notes> {
-        (self.kind != Kind::Old).then(|| Notes(Arc::new(self.clone())))
+        (self.kind != Kind::Foreign).then(|| Notes(Arc::new(self.clone())))
     }
 }
 

@@ -31,7 +31,7 @@ impl Change {
     /// Moves the position past the event, the drop or the rename that blocks the stream.
     pub(crate) fn skip(checkpoint: &Checkpoint) -> Result<Self, &'static str> {
         let error = checkpoint.last_error().ok_or(
-            "nothing to skip: no follower has recorded an error. A handler that hangs or crashes its process records none, so give it a timeout. Followers of version 0.1.1 record none either, so upgrade those first",
+            "nothing to skip: no follower has recorded an error. A handler that hangs or crashes its process records none, so give it a timeout",
         )?;
         if !error.blocks {
             return Err("nothing to skip: the stream has gone on since its last error");

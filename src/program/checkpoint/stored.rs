@@ -1,4 +1,4 @@
-//! What a stored checkpoint means. Any field may be missing or have another type, because older followers and people write it too.
+//! What a stored checkpoint means. Any field may be missing, as in the format of commit 4b267a7e, or have another type, because people edit it too.
 
 use jiff::Timestamp;
 use mongodb::bson::{Bson, Document, doc};

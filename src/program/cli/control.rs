@@ -132,7 +132,7 @@ pub(crate) async fn transfer(args: Transfer) -> Result<(), Box<dyn Error>> {
 
 pub(crate) async fn pause(args: Pause) -> Result<(), Box<dyn Error>> {
     let (locks, leases) = args.store.connect_for(&args.stream, args.allow_unknown).await?;
-    let mut command = Command::for_any_stream(locks, args.stream.clone(), &user()).await?;
+    let command = Command::for_any_stream(locks, args.stream.clone(), &user()).await?;
     if !args.allow_unknown && !command.is_known().await? {
         let unknown = command.unknown_stream();
         return Err(

@@ -24,7 +24,7 @@ use crate::{
 ///   TakenOver   another replica took the lock before it had expired
 ///   Wiped       somebody removed the leader from the Lease
 ///   Deleted     somebody deleted the Lease
-///   Reacquired  the leader acquired the lock again (only from older operators)
+///   Reacquired  the leader acquired the lock again (only in old entries)
 ///   Unknown     the operator did not see the end, for example because it was down
 ///
 /// OUTCOME says how the work ended, if the leaders report that:

@@ -157,7 +157,7 @@ mod tests {
             (lasting(59_975, 60, &hold), 200, ["", "ok", "ok"]),
             (lasting(302_399_975, 302_400, &hold), 200, ["", "ok", "ok"]),
             (lasting(9_000_000_000, 9_000_000, &hold), 200, ["hint"; 3]),
-            // The minimum hold of an older replica is over.
+            // A minimum hold without a flag is over.
             (lasting(59_975, 60, &Value::Null), 200, ["", "hint", "hint"]),
         ] {
             let found = [(false, false), (true, false), (true, true)].map(|(is_named, is_declared)| {

@@ -27,7 +27,7 @@ use crate::{
 const RESYNC: Duration = Duration::from_secs(3);
 /// The least time between two rounds, because hundreds of leaderships may begin at once.
 const ROUND_MIN: Duration = Duration::from_millis(100);
-/// How often to ask again if the Role lacks `list`, as those of earlier releases do.
+/// How often to ask again if the Role lacks `list`.
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(60);
 
 /// Decides which label the next round lists.

@@ -288,7 +288,7 @@ pub(crate) mod tests {
             (302_399_975, 302_400, hold("finished"), false),
             (302_400_000, 302_400, hold("failed"), false),
             (302_399_975, 302_400, hold("stalled"), false),
-            // Versions 0.1.0 and 0.1.1 write a minimum hold like this.
+            // A minimum hold in the format of commit 4f28e4cf.
             (302_399_975, 302_400, Value::Null, false),
             (302_400_000, 302_400, Value::Null, true),
             (302_400_000, 302_400, json!({}), true),

@@ -35,7 +35,7 @@ pub(crate) struct Observation {
     pub(crate) written: Option<Timestamp>,
     /// Why the last leader's container ended, if the operator released the lock for it.
     pub(crate) crash_reason: Option<String>,
-    /// The report of the holder of [`term`](Self::term). `None` for older replicas and other tools.
+    /// The report of the holder of [`term`](Self::term). `None` if it reports nothing, as with other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
     /// The leadership before [`term`](Self::term), if an earlier version has shown how it ended.
     pub(crate) previous: Option<Box<Term>>,
@@ -123,7 +123,7 @@ impl Observation {
         }
     }
 
-    /// Whether the last holder left the lock to expire on purpose. Older replicas do not flag that, so for them it is guessed from the TTL.
+    /// Whether the last holder left the lock to expire on purpose. The format of commit 4f28e4cf has no flag, so there the TTL decides.
     pub(crate) fn may_be_minimum_hold(&self) -> bool {
         match self.last_phase() {
             Phase::Working { renews } => !renews && self.work.is_none(),
@@ -179,7 +179,7 @@ impl Term {
             // Some releases of fabric8 count each renewal as a transition.
             (Some(_), Some(_), None, None) if self.from.is_some() && self.from == other.from => true,
             (Some(own), Some(others), ..) => own == others && self.token == other.token,
-            // Other stores than Kubernetes count no transitions, and older operators wrote none into the history.
+            // Other stores than Kubernetes count no transitions, and a history in the format of commit bb5ed98e has none.
             (.., Some(own), Some(others)) => own == others,
             // Without tokens, compare the start times. Other tools write no token, and MongoDB stores it in a later write than the holder.
             _ => self.from == other.from,

@@ -140,7 +140,7 @@ pub(crate) fn reason(status: &ChangeStreamLeaderStatus, type_: &str) -> Option<R
     Reason::deserialize(StrDeserializer::<Error>::new(&status.condition(type_)?.reason)).ok()
 }
 
-/// The state that a status shows. `None` if an older operator has written it.
+/// The state that a status shows. `None` without the condition `Working`, as in the format of commit bb5ed98e.
 pub(crate) fn state(status: &ChangeStreamLeaderStatus) -> Option<State> {
     State::deserialize(StrDeserializer::<Error>::new(&status.condition(WORKING)?.reason)).ok()
 }

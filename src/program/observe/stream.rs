@@ -50,7 +50,7 @@ pub(crate) struct ObservedStream {
     pub(crate) expires_at: Option<Timestamp>,
     /// The time at which the present leader becomes overdue. `None` if no renewal is expected.
     pub(crate) overdue_at: Option<Timestamp>,
-    /// The report of the present or the last holder. `None` for older replicas and other tools.
+    /// The report of the present or the last holder. `None` if it reports nothing, as with other tools.
     pub(crate) work: Option<Box<WorkRecord>>,
     /// The phase of the present leader, or the reason why there is none.
     pub(crate) phase: Phase,

@@ -1,4 +1,4 @@
-//! Keeps the report on the work in a lock's field `leasewarden`, which older versions replace as a whole. Nothing here sends a request.
+//! Keeps the report on the work in a lock's field `leasewarden`. Nothing here sends a request.
 //!
 //! | field | what it has |
 //! |---|---|

@@ -37,7 +37,7 @@ if action ~= 'read' and own.caller == caller and tonumber(sent) < tonumber(own.s
 end
 
 -- Expires our fields a day after `moment` or the last token, when the clock alone gives a higher token. The key itself gets no expiry, so
--- Redis never evicts it, and an HSET from an older version cancels the expiry. This fails before Redis 7.4.
+-- Redis never evicts it. This fails before Redis 7.4.
 local function forget_a_day_after(moment)
     redis.pcall('HPEXPIREAT', own_key, text(math.max(moment, own.token or 0) + 86400000),
         'FIELDS', 8, 'instanceId', 'acquiredAt', 'expiresAt', 'caller', 'sent', 'validUntil', 'token', 'work')
@@ -50,7 +50,7 @@ local function keep_work(last_token, last_holder)
         return
     end
     local is_readable, last = pcall(cjson.decode, own.work)
-    -- Ignore the field if it is about another token. An older version creates a new token without updating the field.
+    -- Ignore the field if it is about another token. A holder that sends no reports gets a new token without updating the field.
     last = is_readable and type(last) == 'table' and last.token == last_token and last
     local is_same = last and last.token == own.token
     local work = is_same and last

@@ -1,6 +1,6 @@
 //! A Lua script, and the two commands that run it.
 //!
-//! We avoid the driver's `Script`, which needs `EVALSHA` and `SCRIPT LOAD`. ACLs written for earlier releases allow only `EVAL`.
+//! We avoid the driver's `Script`, because it needs `SCRIPT LOAD`, which would be one more permission in users' ACLs.
 
 use std::sync::OnceLock;
 

@@ -133,8 +133,8 @@ impl Url {
         Ok(url)
     }
 
-    /// Refuses an option that asks for another database or transport. Version 0.1.0 ignores such an option, so obeying it would move the
-    /// locks during an upgrade.
+    /// Refuses an option that asks for another database or transport. Drivers differ in which of them they obey, so the same URL
+    /// could name two places for the locks.
     fn read_options(&mut self, options: &str) -> Result<(), String> {
         let is_socket = matches!(self.addresses[..], [Address::Unix(_)]);
         let is_sentinel = matches!(self.kind, Kind::Sentinel(_));
@@ -155,9 +155,8 @@ impl Url {
                 }
                 ("db" | "database", _) => {
                     return refuse(&format!(
-                        "End the path with the number, as in redis://HOST/{}. Replicas that already run with this URL use database {}",
-                        value.parse().unwrap_or(1_u32),
-                        self.login.db()
+                        "End the path with the number, as in redis://HOST/{}",
+                        value.parse().unwrap_or(1_u32)
                     ));
                 }
                 ("user" | "username" | "pass" | "password", _) => {

@@ -33,15 +33,15 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS locks (
     expires_at INTEGER NOT NULL
 ) STRICT";
 
-/// Adds the column for the [`WorkRecord`] as JSON. It never describes another leadership, because older versions replace the whole row.
+/// Adds the column for the [`WorkRecord`] as JSON.
 const ADD_WORK: &str = "ALTER TABLE locks ADD COLUMN work TEXT";
 
 const READ: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at, work FROM locks WHERE stream = ?1";
 
-/// The query for a file that only older versions have written to. The reader may lack the permission to add the column `work`.
+/// The query for a file in the format of commit 4f28e4cf, which lacks the column `work`. The reader may lack the permission to add it.
 const READ_WITHOUT_WORK: &str = "SELECT token, holder, process, written, valid_until, expires, acquired_at, expires_at, NULL FROM locks WHERE stream = ?1";
 
-/// Keeps the row of a released lock, to preserve its failures. The row has no process, and older versions see it as an expired lock.
+/// Keeps the row of a released lock, to preserve its failures. The row has no process, and has expired.
 const KEEP_RELEASED: &str = "UPDATE locks SET process = '', written = ?2, valid_until = ?2, expires = ?2, expires_at = ?3, work = ?4 WHERE stream = ?1";
 
 /// If the token is null, SQLite assigns the next one.
@@ -178,7 +178,7 @@ impl<'a> Table<'a> {
         locks.exists((process, micros(SystemClock.now())))
     }
 
-    /// Adds the column `work`. A file lacks it if only older versions have written to it, or if it was created again after a deletion.
+    /// Adds the column `work`. A new table lacks it, and so does one in the format of commit 4f28e4cf.
     fn add_work_column(&mut self) -> Result<()> {
         if !self.has_work_column {
             self.connection.execute_batch(ADD_WORK)?;
@@ -219,8 +219,7 @@ impl<'a> Table<'a> {
                 request.stream.as_str(),
                 request.instance.as_str(),
                 process,
-                // A pause is written with the time 0, so that older versions also keep it after a restart of the machine.
-                pause_reason(request.instance.as_str()).map_or(micros(now), |_| 0),
+                micros(now),
                 micros(grant.valid_until),
                 micros(now + ttl),
                 earlier.map_or_else(|| millis(wall), |record| record.acquired_at),

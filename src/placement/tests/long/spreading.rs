@@ -143,7 +143,7 @@ async fn a_rolling_update_moves_each_stream_about_once() {
 #[tokio::test(start_paused = true)]
 async fn an_update_from_a_version_without_notes_ends_even() {
     in_each_world(400, 1.1, async |world, replicas| {
-        world.running(replicas, Kind::Old).await;
+        world.running(replicas, Kind::Foreign).await;
         roll(world, replicas).await
     })
     .await;
@@ -276,7 +276,7 @@ async fn after_random_events_with_false_and_late_notes_all_is_led_even_and_still
             match (fastrand::u8(0..8), other) {
                 (0, Some(other)) => world.pods.remove(other).leave().await,
                 (1, Some(other)) => world.pods.remove(other).crash(),
-                (2, _) => world.join([Kind::Old, Kind::Plain, Kind::Deaf][fastrand::usize(0..3)]),
+                (2, _) => world.join([Kind::Foreign, Kind::Plain, Kind::Deaf][fastrand::usize(0..3)]),
                 (3, _) => world.join(Kind::Spreads),
                 _ => lie(&world).await,
             }
