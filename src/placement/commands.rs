@@ -21,6 +21,8 @@ use crate::lock::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// For how many polls a transfer waits for a holder's token, and for a standby before it warns.
+const LOOKS: usize = 8;
 /// The maximum number of attempts for a request that gets no answer.
 const TRIES: usize = 3;
 /// The timeout of each clean-up request.

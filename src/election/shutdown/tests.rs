@@ -94,10 +94,10 @@ async fn sixteen_streams_wait_for_nothing_but_the_store() {
 async fn slow_releases_overlap_to_meet_the_limit_and_leave_the_drain_timeout_whole() {
     for (chosen, drain) in [(None, 14.9), (Some(18.0), 17.9)] {
         let store = Store::new();
-        let mut coordinator = coordinator(&store, 15);
-        if let Some(chosen) = chosen {
-            coordinator = coordinator.drain_timeout(secs(chosen));
-        }
+        seed_jitter(1);
+        let mut elector = store.elector(15);
+        elector.settings.drain_timeout = chosen.map(secs);
+        let coordinator = LeaderElectionCoordinator::new(elector);
         // This stream is the first to stop, and the others wait for its release.
         let quick = |leadership: Leadership| async move { leadership.stop_requested().await };
         coordinator.register_and_start("-", quick);

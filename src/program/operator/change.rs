@@ -8,7 +8,7 @@ use kube::{
 
 use super::{cached_object::CachedObject, context::Context, exits::Exit, plan::Plan};
 use crate::{
-    crd::{ChangeStreamLeaderStatus, Ended, WORKING},
+    crd::{ChangeStreamLeaderStatus, Ended},
     lock::Outcome,
     program::{
         observe::{ObservedStream, state::Reason, work},

@@ -11,7 +11,7 @@ use prometheus_client::{
 
 use super::{cached_object::CachedObject, context::Context, controller::Controller};
 use crate::{
-    crd::{ChangeStreamLeaderStatus, READY, WORKING},
+    crd::{ChangeStreamLeaderStatus, READY},
     lock::Skips,
     program::{
         http::STANDBYS_HELP,
