@@ -172,8 +172,7 @@ else
     "${RUSTC:-rustc}" src/main.rs --edition 2024 -C target-feature=+crt-static -C strip=symbols "@$work/libraries" -o "$work/bin/leasewarden"
 fi
 cc -Os -static -o "$work/bin/pause" tests/e2e/src/pause.c
-# This release knows nothing of crash takeover.
-cp "$(hack/released.sh program 0.1.0)" "$work/bin/released"
+cp "$(hack/released.sh program leasewarden)" "$work/bin/released"
 export LEASEWARDEN_E2E_PROGRAMS=$work/bin
 mkdir "$work/images"
 hack/image.sh "$work/images/leasewarden.tar" "ghcr.io/leasewarden/leasewarden:$version" "$work/bin/leasewarden"

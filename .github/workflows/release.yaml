@@ -1,4 +1,4 @@
-# Builds and publishes a release when a tag such as v0.1.0 is pushed. It needs no secrets or settings: see docs/dev/releasing.md.
+# Builds and publishes a release when a tag such as v1.2.3 is pushed. It needs no secrets or settings: see docs/dev/releasing.md.
 name: Release
 
 on:

@@ -351,18 +351,12 @@ async fn an_open_transaction_does_not_block_a_change(shop: Shop) {
 }
 
 #[tokio::test]
-async fn on_leases_a_follower_of_an_earlier_release_is_fenced_too_in_mongodb() {
+async fn on_leases_a_follower_of_the_previous_release_is_fenced_too_in_mongodb() {
     let mongo = replica_set(&[]).await;
-    for release in Release::since("0.1.1") {
-        let name = format!("released_{}", release.version.replace('.', "_"));
-        is_fenced(&release, Shop::new(&mongo, &name).await).await;
-    }
-}
-
-async fn is_fenced(release: &Release, shop: Shop) {
+    let shop = Shop::new(&mongo, "released").await;
     let mut ns = Namespace::new("fenced").await;
     ns.put_into_kubeconfig();
-    let mut follower = command(release.follower());
+    let mut follower = command(Release::previous().follower());
     let follower = Process::start(ns.configure(&mut follower).env("MONGODB_URL", &shop.url));
     shop.checkpoint(doc! {}).await;
     shop.insert([0]).await;

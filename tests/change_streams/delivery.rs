@@ -84,7 +84,7 @@ async fn a_crash_before_the_first_event_loses_nothing(shop: Shop) {
 async fn a_handover_within_a_batch_repeats_nothing(shop: Shop) {
     shop.backlog(0..10).await;
     let (follower, leadership) = (shop.orders(), &shop.lead().await);
-    let first = follower.run_each(leadership, |event| async move {
+    let first = follower.run_each(leadership, async move |event| {
         if event.document_key == Some(doc! { "_id": 3 }) {
             leadership.clone().release().await;
             tokio::task::yield_now().await;
@@ -164,7 +164,7 @@ async fn a_former_leader_cannot_move_the_checkpoint(shop: Shop) {
 async fn a_failed_event_comes_again(shop: Shop) {
     shop.backlog(0..6).await;
     let (follower, leadership) = (shop.orders(), shop.lead().await);
-    let failing = follower.run_each(&leadership, |event| async move {
+    let failing = follower.run_each(&leadership, async move |event| {
         if event.document_key == Some(doc! { "_id": 2 }) {
             return Err("out of stock".into());
         }
@@ -200,7 +200,7 @@ async fn an_event_that_does_not_fit_the_type_is_not_skipped(shop: Shop) {
     }
     shop.backlog([255, 256, 0]).await;
     let typed = Follower::collection(&shop.database.collection::<Order>("orders"));
-    let result = typed.run(&shop.lead().await, |_| ready(Ok(()))).await;
+    let result = typed.run_each(&shop.lead().await, |_| ready(Ok(()))).await;
     assert!(matches!(result, Err(FollowError::Mongo(_))));
     shop.follow(shop.orders()).await.handles([256, 0]).await;
 }

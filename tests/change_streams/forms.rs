@@ -2,7 +2,6 @@
 
 use std::{future::ready, io::Write, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt, future::BoxFuture};
 use leasewarden::{
     Leadership,
     change_stream::{DeadLetters, Decision, Failure, FollowError, Follower, HandlerError},
@@ -98,9 +97,6 @@ pub(crate) async fn each_form_of_a_closure_works(shop: Shop) {
                 .run_each(leadership, |event| async move { refuse(event).await })
                 .await,
         );
-        let boxed: Box<dyn FnMut(Event) -> BoxFuture<'static, Handled> + Send> =
-            Box::new(|event| refuse(event).boxed());
-        ends.push(follower.run_each(leadership, boxed).await);
         ends.push(forward(&orders, leadership, |_| ready(Err("no".into()))).await);
 
         let decision = Arc::new(Decision::Stop);

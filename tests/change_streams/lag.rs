@@ -221,7 +221,7 @@ async fn skipped_events_show_while_the_state_stays(shop: Shop) {
     let mut watch = Process::start(&mut stage.ns.command(&["status", "--watch", "-owide"]));
     watch.prints(STREAM).await;
     let follower = shop.orders().on_failure(async |_| Ok(Decision::Skip));
-    let following = follower.run_each(&leadership, |event| async move {
+    let following = follower.run_each(&leadership, async move |event| {
         match event.document_key.unwrap().get_i32("_id")? % 4 {
             0 => Ok(()),
             _ => Err("a bad order".into()),

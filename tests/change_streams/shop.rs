@@ -1,10 +1,6 @@
 //! A database to follow, and followers inside the test's process.
 
-use std::{
-    future::{pending, ready},
-    pin::pin,
-    time::Duration,
-};
+use std::{future::pending, pin::pin, time::Duration};
 
 use futures_util::{FutureExt, TryStreamExt};
 use leasewarden::{

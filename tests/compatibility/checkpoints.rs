@@ -1,4 +1,4 @@
-//! Followers of a release and of this version continue at each other's checkpoint. Both are the example `follow`.
+//! Followers of the previous release and of this version continue at each other's checkpoint. Both are the example `follow`.
 //! With the example `mirror`, they replay each other's dead letters.
 
 use std::path::Path;
@@ -15,23 +15,14 @@ use leasewarden_harness::{Mongo, Namespace, Process, Release, Signal, built, com
 
 use crate::facts::{self, assert_kept};
 
-with_each_release! {
-    since "0.1.1":
-    each_version_continues_at_the_checkpoint_in_mongodb,
-}
-
-with_each_release! {
-    since "0.1.2":
-    each_version_replays_the_dead_letters_of_the_other_in_mongodb,
-}
-
-async fn each_version_continues_at_the_checkpoint_in_mongodb(release: &Release) {
+#[tokio::test]
+async fn each_version_continues_at_the_checkpoint_in_mongodb() {
     let (mongo, mut namespace) = (
         Mongo::replica_set_of(1).await,
         Namespace::new("checkpoints").await,
     );
     namespace.put_into_kubeconfig();
-    let programs = [release.follower(), built("examples/follow")];
+    let programs = [Release::previous().follower(), built("examples/follow")];
     let start = |turn: i32| {
         let mut follower = command(&programs[turn as usize % 2]);
         Process::start(namespace.configure(&mut follower).env("MONGODB_URL", &mongo.url))
@@ -65,13 +56,6 @@ async fn each_version_continues_at_the_checkpoint_in_mongodb(release: &Release) 
     let mut before = Document::new();
     for turn in 1..=2 {
         assert!(follower.ends_after(Signal::TERM).await.success());
-        // Version 0.1.1 must keep the fields that it does not know. Later versions act on them.
-        if turn == 2 && release.version == "0.1.1" {
-            // This version has written `origin`. A failure and `leasewarden checkpoint --rebuild` add the others.
-            let error = doc! { "time": "$$NOW", "message": "failed", "after": "$resumeToken", "skipTo": "$resumeToken" };
-            let add = doc! { "$set": { "lastError": error, "rebuild": { "$literal": {} } } };
-            checkpoints.update_one(doc! {}, vec![add]).await.unwrap();
-        }
         if turn == 2 {
             before = new_fields().await;
             assert!(before.contains_key("origin"), "{before}");
@@ -138,10 +122,11 @@ async fn dead_letters_of_format_1_are_replayed_from_mongodb() {
     assert_eq!(letters.count_documents(doc! {}).await.unwrap(), 1);
 }
 
-async fn each_version_replays_the_dead_letters_of_the_other_in_mongodb(release: &Release) {
+#[tokio::test]
+async fn each_version_replays_the_dead_letters_of_the_other_in_mongodb() {
     let (mongo, mut namespace) = (Mongo::replica_set_of(1).await, Namespace::new("letters").await);
     namespace.put_into_kubeconfig();
-    let programs = [release.mirror(), built("examples/mirror")];
+    let programs = [Release::previous().mirror(), built("examples/mirror")];
     let on_mongo = |program: &Path| {
         let mut command = command(program);
         namespace.configure(&mut command).env("MONGODB_URL", &mongo.url);
@@ -173,7 +158,7 @@ async fn each_version_replays_the_dead_letters_of_the_other_in_mongodb(release: 
         assert!(follower.ends_after(Signal::TERM).await.success());
 
         let mut shown = Vec::new();
-        for reader in [release.program(), built("leasewarden")] {
+        for reader in [Release::previous().program(), built("leasewarden")] {
             let json = output(on_mongo(&reader).args(["checkpoint", "totals", "-ojson"]))
                 .await
                 .json();

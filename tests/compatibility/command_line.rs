@@ -7,14 +7,6 @@ use crate::{
     support::{Stage, compare},
 };
 
-with_each_release! {
-    commands_keep_their_flags_variables_and_defaults,
-    questions_keep_their_exit_codes_and_answers,
-    the_status_of_another_store_keeps_its_json,
-    run_keeps_its_exit_codes_metrics_log_and_variables,
-    the_crd_keeps_its_names_fields_and_selectors,
-}
-
 /// Each flag in the output of `-h`, with its short form, variable, default and possible values.
 fn flags(command: &str, help: &str) -> Facts {
     let mut facts = Facts::new();
@@ -35,8 +27,9 @@ fn flags(command: &str, help: &str) -> Facts {
     facts
 }
 
-async fn commands_keep_their_flags_variables_and_defaults(release: &Release) {
-    let [released, today] = [release.program(), built("leasewarden")];
+#[tokio::test]
+async fn commands_keep_their_flags_variables_and_defaults() {
+    let [released, today] = [Release::previous().program(), built("leasewarden")];
     let help = output(command(&released).arg("-h")).await.success();
     let commands = help.split_once("Usage: ").unwrap().1.lines();
     let commands = commands.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
@@ -63,8 +56,9 @@ async fn exits_with(stage: &Stage, line: &str, code: i32) {
     stage.output(line).await.assert(code, "");
 }
 
-async fn questions_keep_their_exit_codes_and_answers(release: &Release) {
-    compare(release, async |stage| {
+#[tokio::test]
+async fn questions_keep_their_exit_codes_and_answers() {
+    compare(async |stage| {
         let server = stage.start("serve").await;
         let token = server.acquire("a").await;
         for (line, code) in [
@@ -96,8 +90,9 @@ async fn questions_keep_their_exit_codes_and_answers(release: &Release) {
     .await;
 }
 
-async fn the_status_of_another_store_keeps_its_json(release: &Release) {
-    compare(release, async |stage| {
+#[tokio::test]
+async fn the_status_of_another_store_keeps_its_json() {
+    compare(async |stage| {
         let server = stage.start("serve --store=local").await;
         server.acquire("a").await;
         let mut found = Facts::new();
@@ -112,8 +107,9 @@ async fn the_status_of_another_store_keeps_its_json(release: &Release) {
     .await;
 }
 
-async fn run_keeps_its_exit_codes_metrics_log_and_variables(release: &Release) {
-    compare(release, async |stage| {
+#[tokio::test]
+async fn run_keeps_its_exit_codes_metrics_log_and_variables() {
+    compare(async |stage| {
         let mut leader = stage.start("run orders --ttl=1m -- sleep 600").await;
         let mut found = facts::metrics(&leader.metrics_with("stream_leader{stream=\"orders\"} 1").await);
         leader.gets_ready().await;
@@ -145,13 +141,10 @@ async fn run_keeps_its_exit_codes_metrics_log_and_variables(release: &Release) {
     .await;
 }
 
-async fn the_crd_keeps_its_names_fields_and_selectors(release: &Release) {
-    compare(release, async |stage| {
-        let mut crd = stage.output("crd").await.success();
-        if !release.is_at_least("0.1.4") {
-            // The column shows the same time as before. Its new field has a limit when there is none.
-            crd = crd.replace(".status.expires", ".status.expirationTime");
-        }
+#[tokio::test]
+async fn the_crd_keeps_its_names_fields_and_selectors() {
+    compare(async |stage| {
+        let crd = stage.output("crd").await.success();
         let crd: serde_json::Value = serde_saphyr::from_str(&crd).unwrap();
         let mut found = facts::values(&crd);
         found.retain(|fact| !fact.contains("/schema/") && !fact.contains("/description = "));

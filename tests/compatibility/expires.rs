@@ -1,13 +1,7 @@
-//! The field `status.expires` of a ChangeStreamLeader, which 0.1.4 adds for the column EXPIRES.
+//! The field `status.expires` of a ChangeStreamLeader, for the column EXPIRES.
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::{
-    Api,
-    api::{ApiResource, DynamicObject, Patch, PatchParams},
-};
-use leasewarden::crd::ChangeStreamLeader;
-use leasewarden_controlplane::ControlPlane;
-use leasewarden_harness::{LIMIT, Namespace, Release, Store, eventually, eventually_within};
+use kube::{Api, api::DynamicObject};
+use leasewarden_harness::{Store, eventually};
 use serde_json::Value;
 
 use crate::{
@@ -15,10 +9,6 @@ use crate::{
     reading::answer_alike,
     support::Stage,
 };
-
-with_each_release!(operators_that_take_turns_leave_no_outdated_expiry);
-with_each_release!(since "0.1.4": both_versions_store_the_same_words);
-with_each_release!(before "0.1.4": with_an_older_crd_the_operator_works_and_fills_the_field_after_an_update);
 
 /// The TTL with which `pause` writes a pause that has no end.
 const ENDLESS: u64 = i32::MAX as u64;
@@ -47,9 +37,10 @@ async fn shows_time(objects: &Api<DynamicObject>, stream: &str, holder: &str) {
     .await;
 }
 
-/// An upgrade, a rollback and another upgrade. The CRD stays, so it keeps the field if an older operator does not remove it.
-async fn operators_that_take_turns_leave_no_outdated_expiry(release: &Release) {
-    let stages = Stage::both(release, Store::kubernetes().await);
+/// An upgrade, a rollback and another upgrade.
+#[tokio::test]
+async fn operators_that_take_turns_leave_no_outdated_expiry() {
+    let stages = Stage::both(Store::kubernetes().await);
     let [released, today] = &stages;
     let objects = today.install_crd().await;
     write(today.namespace(), "orders", Term("a", 1).held(HOUR)).await;
@@ -61,21 +52,18 @@ async fn operators_that_take_turns_leave_no_outdated_expiry(release: &Release) {
 
     write(today.namespace(), "orders", Term("b", 2).held(2 * HOUR)).await;
     let operator = released.operator().await;
-    if release.is_at_least("0.1.4") {
-        shows_time(&objects, "orders", "b").await;
-        answer_alike(&stages, "status orders -o json").await;
-    } else {
-        assert_eq!(status(&objects, "orders", "b").await["expires"], Value::Null);
-    }
+    shows_time(&objects, "orders", "b").await;
+    answer_alike(&stages, "status orders -o json").await;
     drop(operator);
 
     let _operator = today.operator().await;
     shows_time(&objects, "orders", "b").await;
 }
 
-async fn both_versions_store_the_same_words(release: &Release) {
+#[tokio::test]
+async fn both_versions_store_the_same_words() {
     for version in 0..2 {
-        let stage = &Stage::both(release, Store::kubernetes().await)[version];
+        let stage = &Stage::both(Store::kubernetes().await)[version];
         let objects = stage.install_crd().await;
         let operator =
             "operator --status-policy=TransitionsOnly --leader-election=false --health-probe-bind-address=";
@@ -88,46 +76,4 @@ async fn both_versions_store_the_same_words(release: &Release) {
             assert_eq!(status(&objects, stream, holder).await["expires"], words);
         }
     }
-}
-
-async fn with_an_older_crd_the_operator_works_and_fills_the_field_after_an_update(release: &Release) {
-    // All other tests need today's CRD.
-    let plane = ControlPlane::builder().without_controller_manager();
-    let plane = plane.start().await.unwrap();
-    let [released, today] = Stage::both(release, Namespace::on(&plane, "crd").await.into());
-    let namespace = today.namespace();
-    let crd: Value = serde_saphyr::from_str(&released.output("crd").await.success()).unwrap();
-    let (name, params) = (
-        crd["metadata"]["name"].as_str().unwrap(),
-        PatchParams::apply("leasewarden-tests"),
-    );
-    let crds = Api::<CustomResourceDefinition>::all(namespace.client.clone());
-    crds.patch(name, &params, &Patch::Apply(&crd)).await.unwrap();
-    let resource = ApiResource::erase::<ChangeStreamLeader>(&());
-    let objects = Api::namespaced_with(namespace.client.clone(), namespace.name(), &resource);
-    eventually("the CRD is served", async || {
-        objects.list(&Default::default()).await
-    })
-    .await;
-
-    let _operator = today.operator().await;
-    write(namespace, "quiet", Term("a", 1).held(HOUR)).await;
-    let status = status(&objects, "quiet", "a").await;
-    // The older CRD's column reads this field.
-    assert!(status["expirationTime"].is_string(), "{status}");
-    assert_eq!(status["expires"], Value::Null);
-
-    today.install_crd().await;
-    let attempts = std::cell::Cell::new(0);
-    eventually_within(3 * LIMIT, "an unchanged stream gets the field", async || {
-        // The operator learns of the new CRD from a write, or else from a dry run. That takes 30 s, so only one release waits for it.
-        if !release.is_at_least("0.1.3") {
-            attempts.set(attempts.get() + 1);
-            let stream = format!("new-{}", attempts.get());
-            write(namespace, &stream, Term("b", 1).held(HOUR)).await;
-        }
-        objects.get("quiet").await.unwrap().data["status"]["expires"].is_string()
-    })
-    .await;
-    shows_time(&objects, "quiet", "a").await;
 }

@@ -11,7 +11,19 @@ pub(crate) type Facts = BTreeSet<String>;
 pub(crate) fn assert_kept(released: &Facts, today: &Facts) {
     assert!(!released.is_empty(), "there is nothing to compare");
     let missing: Vec<_> = released.difference(today).collect();
-    assert!(missing.is_empty(), "only the older version has {missing:#?}");
+    assert!(missing.is_empty(), "only the release has {missing:#?}");
+}
+
+/// Call this wherever a test allows a difference. `entry` is the beginning of an entry under *When you upgrade* of this version.
+#[track_caller]
+pub(crate) fn assert_announced(entry: &str) {
+    let mut versions = include_str!("../../CHANGELOG.md").split("\n## ").skip(1);
+    let mut sections = versions.next().unwrap().split("\n### ");
+    let steps = sections.find(|section| section.starts_with("When you upgrade"));
+    assert!(
+        steps.is_some_and(|steps| steps.contains(&format!("\n- {entry}"))),
+        "the changelog has no upgrade step that begins with {entry:?}. After a release, delete this allowance"
+    );
 }
 
 /// All plain values with their paths. A path omits what an addition may change: positions in lists, references and alternatives.
@@ -109,63 +121,6 @@ pub(crate) fn table(text: &str) -> Vec<Vec<&str>> {
     let cells =
         |line| str::split_whitespace(line).map(|cell| if is_duration(cell) { "DURATION" } else { cell });
     text.lines().map(|line| cells(line).collect()).collect()
-}
-
-/// The cells below each heading of a table. `None` if the text is no table.
-fn columns(text: &str) -> Option<Vec<Vec<String>>> {
-    let header = text.lines().next().filter(|line| line.contains("  TOKEN"))?;
-    let is_start =
-        |at: &usize| *at == 0 || (header[..*at].ends_with("  ") && !header[*at..].starts_with(' '));
-    let starts: Vec<_> = (0..header.len()).filter(is_start).chain([usize::MAX]).collect();
-    let cell = |line: &str, from: usize, to: usize| {
-        String::from_iter(line.chars().take(to).skip(from))
-            .trim()
-            .to_owned()
-    };
-    let column = |at: &[usize]| text.lines().map(|line| cell(line, at[0], at[1])).collect();
-    Some(starts.windows(2).map(column).collect())
-}
-
-/// Whether `today` is the table `released` with new columns at its end. The release also shortens texts in a pipe.
-pub(crate) fn extends_table(released: &str, today: &str) -> bool {
-    let Some((released, today)) = columns(released).zip(columns(today)) else {
-        return false;
-    };
-    let is_kept = |(released, today): (&String, &String)| match released.split_once('…') {
-        Some((begin, end)) => today.starts_with(begin) && today.ends_with(end),
-        None => table(released) == table(today),
-    };
-    let is_same = |(released, today): (&Vec<String>, &Vec<String>)| {
-        // Up to 0.1.4, REASON had the cells that the wide table has as PREVIOUS, and so could contradict STATE.
-        let is_corrected = |cell: &str| match (&*released[0], &*today[0]) {
-            ("REASON", "REASON") => ["<none>", "Failed", "Stalled"].contains(&cell),
-            ("REASON", "PREVIOUS") => cell == "PREVIOUS",
-            _ => false,
-        };
-        released.len() == today.len()
-            && released
-                .iter()
-                .zip(today)
-                .all(|cells| is_kept(cells) || is_corrected(cells.1))
-    };
-    released.len() <= today.len() && released.iter().zip(&today).all(is_same)
-}
-
-/// Removes the condition `Working` from all statuses.
-pub(crate) fn without_working(mut json: Value) -> Value {
-    match &mut json {
-        Value::Array(items) => {
-            items.retain(|item| item["type"] != "Working");
-            items
-                .iter_mut()
-                .for_each(|item| *item = without_working(item.take()));
-        }
-        Value::Object(fields) => fields
-            .values_mut()
-            .for_each(|field| *field = without_working(field.take())),
-        _ => {}
-    }
-    json
 }
 
 /// Checks that `today` has all values of `released`, in the same order. A `varying` field only has to be there.

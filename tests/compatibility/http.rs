@@ -1,17 +1,13 @@
 //! The routes of `leasewarden serve`, and metrics.
 
-use leasewarden_harness::{Release, eventually};
+use leasewarden_harness::eventually;
 
 use crate::{facts, support::compare};
 
-with_each_release! {
-    serve_keeps_its_routes_answers_metrics_and_log,
-    the_operator_keeps_its_metrics_and_the_fields_of_a_status,
-}
-
-async fn serve_keeps_its_routes_answers_metrics_and_log(release: &Release) {
+#[tokio::test]
+async fn serve_keeps_its_routes_answers_metrics_and_log() {
     const A: &str = r#"{"instance": "a", "ttl_ms": 600000}"#;
-    compare(release, async |stage| {
+    compare(async |stage| {
         let server = stage.start("serve").await;
         server.gets_ready().await;
         let openapi = server.request("/openapi.json", "").await.json();
@@ -53,8 +49,9 @@ async fn serve_keeps_its_routes_answers_metrics_and_log(release: &Release) {
     .await;
 }
 
-async fn the_operator_keeps_its_metrics_and_the_fields_of_a_status(release: &Release) {
-    compare(release, async |stage| {
+#[tokio::test]
+async fn the_operator_keeps_its_metrics_and_the_fields_of_a_status() {
+    compare(async |stage| {
         let objects = stage.install_crd().await;
         let server = stage.start("serve").await;
         server.acquire("a").await;

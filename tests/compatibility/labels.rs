@@ -1,19 +1,18 @@
-//! The annotation beside the label of a leader's Pod, which 0.1.5 adds. A successor needs it to remove the label of a frozen leader.
+//! The annotation beside the label of a leader's Pod. A successor needs it to remove the label of a frozen leader.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::{
     ResourceExt,
     api::{ListParams, PostParams},
 };
-use leasewarden_harness::{Process, Release, Signal, Store, eventually};
+use leasewarden_harness::{Process, Signal, Store, eventually};
 use serde_json::json;
 
 use crate::support::Stage;
 
-with_each_release!(since "0.1.5": each_version_removes_the_label_of_a_frozen_leader_of_the_other);
-
-async fn each_version_removes_the_label_of_a_frozen_leader_of_the_other(release: &Release) {
-    let [old, new] = Stage::both(release, Store::kubernetes().await);
+#[tokio::test]
+async fn each_version_removes_the_label_of_a_frozen_leader_of_the_other() {
+    let [old, new] = Stage::both(Store::kubernetes().await);
     let (namespace, pods) = (old.namespace().name(), old.namespace().api::<Pod>());
     let mut frozen = Vec::new();
     for (name, stage) in [("first", &old), ("second", &new), ("third", &old)] {

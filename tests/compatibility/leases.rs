@@ -1,4 +1,4 @@
-//! Leases in each state, in the format of version 0.1.1. They are written by hand, so that their tokens are the same in each run.
+//! Leases in each state. They are written by hand, so that their tokens are the same in each run.
 
 use k8s_openapi::jiff::Timestamp;
 use leasewarden_harness::Namespace;
@@ -18,11 +18,12 @@ impl Term<'_> {
         lease
     }
 
+    /// Released in the format of commit bb5ed98e, without a holder.
     pub(crate) fn released(self) -> Value {
         self.lease(json!({"released": true}), HOUR)
     }
 
-    /// Released as since version 0.1.3, with an empty holder and a duration of one second.
+    /// Released as today, with an empty holder and a duration of one second.
     pub(crate) fn released_with_empty_holder(self) -> Value {
         let mut lease = self.released();
         lease["spec"]["holderIdentity"] = "".into();
@@ -64,7 +65,7 @@ impl Term<'_> {
     }
 }
 
-/// Adds a record of the work, as version 0.1.2 does.
+/// Adds a record of the work.
 pub(crate) fn with_work(mut lease: Value, work: Value) -> Value {
     let annotation = &mut lease["metadata"]["annotations"]["leasewarden.dev/term"];
     let mut term: Value = serde_json::from_str(annotation.as_str().unwrap()).unwrap();

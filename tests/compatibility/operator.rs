@@ -1,11 +1,11 @@
-//! The operators of a release and of this version see the same changes of a Lease, and report the same.
+//! The operators of the previous release and of this version see the same changes of a Lease, and report the same.
 
 use k8s_openapi::api::events::v1::Event;
 use kube::{
     Api,
     api::{DynamicObject, Patch, PatchParams},
 };
-use leasewarden_harness::{Release, Store, eventually};
+use leasewarden_harness::{Store, eventually};
 use serde_json::{Value, json};
 
 use crate::{
@@ -14,11 +14,6 @@ use crate::{
     reading::{answer_alike, show_alike},
     support::{Server, Stage},
 };
-
-with_each_release! {
-    since "0.1.1":
-    each_change_gives_the_same_status_metrics_events_and_history,
-}
 
 /// The fields of a status that differ between two Leases with the same content.
 const VARYING: [&str; 6] = [
@@ -30,8 +25,8 @@ const VARYING: [&str; 6] = [
     "to",
 ];
 
-/// The metrics of streams that 0.1.1 has. A series of these that a release leaves out must still be left out.
-const METRICS: [&str; 7] = [
+/// The metrics of streams that the release has. A series of these that it leaves out must still be left out.
+const METRICS: [&str; 15] = [
     "held",
     "expiration_timestamp_seconds",
     "ttl_too_long",
@@ -39,20 +34,15 @@ const METRICS: [&str; 7] = [
     "standbys",
     "holder_info",
     "transitions_total",
-];
-
-/// Those that 0.1.2 adds.
-const METRICS_OF_WORK: [&str; 6] = [
     "state",
     "failures",
     "failure_info",
     "finished_runs_total",
     "lag_seconds",
     "alert_labels",
+    "alert_input",
+    "skipped_events_total",
 ];
-
-/// Those that 0.1.4 adds.
-const METRICS_OF_ALERTS: [&str; 1] = ["alert_input"];
 
 /// An operator in a namespace of its own.
 struct Operated {
@@ -63,8 +53,8 @@ struct Operated {
 }
 
 impl Operated {
-    async fn start(release: &Release, version: usize) -> Self {
-        let readers = Stage::both(release, Store::kubernetes().await);
+    async fn start(version: usize) -> Self {
+        let readers = Stage::both(Store::kubernetes().await);
         let objects = readers[version].install_crd().await;
         // Unlike a discovered object, this one outlasts its Lease.
         let object = json!({
@@ -94,18 +84,16 @@ impl Operated {
     }
 
     /// The samples of the stream, without the namespace and the time.
-    async fn metrics(&self, release: &Release) -> Facts {
+    async fn metrics(&self) -> Facts {
         let page = self.operator.request("/metrics", "").await.body;
         let page = page.replace(self.readers[0].namespace().name(), "");
-        let is_released = |name| {
-            METRICS.contains(&name)
-                || (release.has_reports() && METRICS_OF_WORK.contains(&name))
-                || (release.is_at_least("0.1.4") && METRICS_OF_ALERTS.contains(&name))
-        };
         let samples = page
             .lines()
             .filter_map(|line| line.strip_prefix("leasewarden_stream_"))
-            .filter(|line| line.split_once('{').is_some_and(|(name, _)| is_released(name)));
+            .filter(|line| {
+                line.split_once('{')
+                    .is_some_and(|(name, _)| METRICS.contains(&name))
+            });
         let samples = samples.map(|line| match line.rsplit_once(' ') {
             Some((series, _)) if series.contains("timestamp") => series,
             _ => line,
@@ -121,11 +109,9 @@ impl Operated {
     }
 }
 
-async fn each_change_gives_the_same_status_metrics_events_and_history(release: &Release) {
-    let both = [
-        Operated::start(release, 0).await,
-        Operated::start(release, 1).await,
-    ];
+#[tokio::test]
+async fn each_change_gives_the_same_status_metrics_events_and_history() {
+    let both = [Operated::start(0).await, Operated::start(1).await];
     let [released, today] = &both;
     // The statuses of the old operator must look the same to both versions.
     let readers = &released.readers;
@@ -147,26 +133,21 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         (Some(Term("x", 7).released_with_empty_holder()), "LeaseReleased"),
         (Some(Term("f", 9).held(HOUR)), "LeaseHeld"),
     ];
-    if release.has_reports() {
-        let (failing, job) = (Term("g", 10), Term("h", 11));
-        let running = json!({"problem": "cannot follow", "lag_s": 120, "watchdog_ms": 60_000, "finished": 2});
-        let failed = json!({"outcome": "failed", "failures": 1, "failure": "refused", "finished": 2});
-        // After only one failure, the releases up to 0.1.3 wrongly show work that runs as Failing.
-        let again = json!({"failures": 2, "failure": "refused", "finished": 2, "never_renews": true});
-        let finished = json!({"outcome": "finished", "finished": 3});
-        steps.extend([
-            (Some(with_work(failing.held(HOUR), running)), "LeaseHeld"),
-            (Some(with_work(failing.released(), failed)), "LeaseReleased"),
-            (Some(with_work(job.held(HOUR), again)), "LeaseHeld"),
-            (Some(with_work(job.released(), finished)), "LeaseReleased"),
-            (Some(Term("i", 12).held(HOUR)), "LeaseHeld"),
-        ]);
-    }
-    if release.is_at_least("0.1.4") {
-        let recovering = json!({"failures": 1, "failure": "refused", "finished": 3});
-        steps.push((Some(with_work(Term("j", 13).held(HOUR), recovering)), "LeaseHeld"));
-    }
-    steps.push((None, "LeaseNotFound"));
+    let (failing, job) = (Term("g", 10), Term("h", 11));
+    let running = json!({"problem": "cannot follow", "lag_s": 120, "watchdog_ms": 60_000, "finished": 2});
+    let failed = json!({"outcome": "failed", "failures": 1, "failure": "refused", "finished": 2});
+    let again = json!({"failures": 2, "failure": "refused", "finished": 2, "never_renews": true});
+    let finished = json!({"outcome": "finished", "finished": 3});
+    let recovering = json!({"failures": 1, "failure": "refused", "finished": 3});
+    steps.extend([
+        (Some(with_work(failing.held(HOUR), running)), "LeaseHeld"),
+        (Some(with_work(failing.released(), failed)), "LeaseReleased"),
+        (Some(with_work(job.held(HOUR), again)), "LeaseHeld"),
+        (Some(with_work(job.released(), finished)), "LeaseReleased"),
+        (Some(Term("i", 12).held(HOUR)), "LeaseHeld"),
+        (Some(with_work(Term("j", 13).held(HOUR), recovering)), "LeaseHeld"),
+        (None, "LeaseNotFound"),
+    ]);
     for side in &both {
         side.status("LeaseNotFound", None).await;
     }
@@ -184,11 +165,11 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         let holder = holder.filter(|holder| !holder.is_empty() && reason != "LeaseExpired");
         let statuses = [
             released.status(reason, holder).await,
-            readers[0].known(today.status(reason, holder).await),
+            today.status(reason, holder).await,
         ];
         same(&statuses[0], &statuses[1], &VARYING).expect(reason);
         eventually(("the metrics are the same", reason), async || {
-            let metrics = [released.metrics(release).await, today.metrics(release).await];
+            let metrics = [released.metrics().await, today.metrics().await];
             (!metrics[0].is_empty() && metrics[0] == metrics[1])
                 .then_some(())
                 .ok_or(metrics)
@@ -197,10 +178,15 @@ async fn each_change_gives_the_same_status_metrics_events_and_history(release: &
         for line in ["history orders", "status orders -o json"] {
             answer_alike(readers, line).await;
         }
-        let shown = holder.map_or(r#""state":"no-leader""#.to_owned(), |holder| {
-            format!(r#""holder":"{holder}""#)
-        });
-        show_alike(&dashboards, "", &shown, &["to", "since"]).await;
+        let shown = |view: &Value| {
+            let terms = &view["streams"][0]["terms"];
+            terms.is_array()
+                && terms[0]["holder"]
+                    .as_str()
+                    .filter(|_| terms[0]["ended"].is_null())
+                    == holder
+        };
+        show_alike(&dashboards, "", shown, &["to", "since"]).await;
     }
 
     eventually("the Events are the same", async || {

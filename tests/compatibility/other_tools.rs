@@ -1,43 +1,36 @@
 //! Leases that are shared with other tools: those with an exact name or an empty holder, and the elections of `--all-leases`.
 
 use k8s_openapi::jiff::Timestamp;
-use leasewarden_harness::{Release, Signal, Store, eventually};
+use leasewarden_harness::{Signal, Store, eventually};
 use serde_json::json;
 
 use crate::{
     facts::{self, assert_kept},
     leases::HOUR,
-    reading::{answer_alike, answer_alike_with, show_alike},
+    reading::{answer_alike, has, show_alike},
     support::{Stage, compare},
 };
-
-with_each_release!(each_version_acquires_at_once_what_the_other_has_released);
-with_each_release! {
-    since "0.1.3":
-    two_versions_take_turns_on_a_lease_with_an_exact_name,
-    the_election_of_another_tool_looks_the_same,
-    the_operator_keeps_the_status_of_another_tools_election,
-}
 
 /// Without `--exact-name`, a stream with this name gets a Lease with another one.
 const NAME: &str = "80807133.example.com";
 
-/// Since 0.1.3, a free Lease has an empty holder. A version that took this for a wipe would wait for the TTL.
-async fn each_version_acquires_at_once_what_the_other_has_released(release: &Release) {
-    let [released, today] = &Stage::both(release, Store::kubernetes().await);
-    let old_holder = release.is_at_least("0.1.3").then_some("");
+/// A free Lease has an empty holder. A version that took this for a wipe would wait for the TTL.
+#[tokio::test]
+async fn each_version_acquires_at_once_what_the_other_has_released() {
+    let [released, today] = &Stage::both(Store::kubernetes().await);
     let mut tokens = Vec::<i64>::new();
-    for (stage, holder) in [(released, old_holder), (today, Some("")), (released, old_holder)] {
+    for stage in [released, today, released] {
         let job = "run orders --no-wait --ttl=1h -- printenv LEASEWARDEN_TOKEN";
         tokens.push(stage.output(job).await.success().trim().parse().unwrap());
         let lease = stage.namespace().lease("orders").await;
-        assert_eq!(lease["spec"]["holderIdentity"].as_str(), holder, "{lease:#}");
+        assert_eq!(lease["spec"]["holderIdentity"], "", "{lease:#}");
     }
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
-async fn two_versions_take_turns_on_a_lease_with_an_exact_name(release: &Release) {
-    let stages = Stage::both(release, Store::kubernetes().await);
+#[tokio::test]
+async fn two_versions_take_turns_on_a_lease_with_an_exact_name() {
+    let stages = Stage::both(Store::kubernetes().await);
     let [released, today] = &stages;
     let run = format!("run {NAME} --exact-name --no-wait --ttl=1h");
     // Readers need no option, because the Lease says how it is named.
@@ -71,29 +64,24 @@ async fn elect_with_client_go(stage: &Stage) {
     stage.namespace().create(NAME, json!({}), spec).await;
 }
 
-async fn the_election_of_another_tool_looks_the_same(release: &Release) {
-    let stages = Stage::both(release, Store::kubernetes().await);
+#[tokio::test]
+async fn the_election_of_another_tool_looks_the_same() {
+    let stages = Stage::both(Store::kubernetes().await);
     elect_with_client_go(&stages[0]).await;
-    // Up to 0.1.5, this message claimed renewals that nobody had seen.
-    let correct = |text: &str| {
-        text.replace(
-            "An instance leads, and renews the lock in time.",
-            "An instance holds the lock, which has not expired.",
-        )
-    };
     for line in ["status --all-leases", "status --all-leases -o json"] {
         stages[0].output(line).await.assert(0, "manager");
-        answer_alike_with(&stages, line, correct).await;
+        answer_alike(&stages, line).await;
     }
     let dashboards = [
         stages[0].dashboard_with(&["--all-leases"]).await,
         stages[1].dashboard_with(&["--all-leases"]).await,
     ];
-    show_alike(&dashboards, "", r#""holder":"manager""#, &[]).await;
+    show_alike(&dashboards, "", has(r#""holder":"manager""#), &[]).await;
 }
 
-async fn the_operator_keeps_the_status_of_another_tools_election(release: &Release) {
-    compare(release, async |stage| {
+#[tokio::test]
+async fn the_operator_keeps_the_status_of_another_tools_election() {
+    compare(async |stage| {
         let objects = stage.install_crd().await;
         elect_with_client_go(&stage).await;
         let operator = "operator --all-leases --leader-election=false --health-probe-bind-address=";

@@ -1,23 +1,17 @@
 //! Pauses and notes during a rolling update: each version obeys those of the other.
 
-use leasewarden_harness::{Process, Release, Signal, Store, eventually, output};
+use leasewarden_harness::{Process, Signal, Store, eventually, output};
 use serde_json::json;
 
 use crate::support::Stage;
 
-on_each_store!(since "0.1.0": a_pause_holds_back);
-on_each_store!(since "0.1.1": each_version_moves_and_pauses_the_other);
-with_each_release! {
-    since "0.1.1":
-    on_redis_each_version_stops_the_other_without_spreading,
-    on_mongodb_each_version_stops_the_other_without_spreading,
-}
-
+on_each_store!(a_pause_holds_back);
+on_each_store!(each_version_moves_and_pauses_the_other);
 /// `flock` fails while another command works.
 const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors; echo working; exec sleep 600";
 
-async fn each_version_moves_and_pauses_the_other(release: &Release, store: Store) {
-    let stages = Stage::both(release, store);
+async fn each_version_moves_and_pauses_the_other(store: Store) {
+    let stages = Stage::both(store);
     let names = ["old", "new"];
     let start = |version: usize| {
         let mut run = stages[version].command("run orders --spread --restart --ttl=10m -- sh -c");
@@ -70,8 +64,8 @@ async fn each_version_moves_and_pauses_the_other(release: &Release, store: Store
 }
 
 /// Such replicas read the notes on a server only if one claims their stream.
-async fn each_version_stops_the_other_without_spreading(release: &Release, store: Store) {
-    let stages = Stage::both(release, store);
+async fn each_version_stops_the_other_without_spreading(store: Store) {
+    let stages = Stage::both(store);
     let round = async |first: &Stage, second: &Stage, stream: &str| {
         let start = |stage: &Stage| {
             let mut run = stage.command(&format!("run {stream} --ttl=1h -- sh -c"));
@@ -93,17 +87,19 @@ async fn each_version_stops_the_other_without_spreading(release: &Release, store
     tokio::join!(round(old, new, "a"), round(new, old, "b"));
 }
 
-async fn on_redis_each_version_stops_the_other_without_spreading(release: &Release) {
-    each_version_stops_the_other_without_spreading(release, Store::redis().await).await;
+#[tokio::test]
+async fn on_redis_each_version_stops_the_other_without_spreading() {
+    each_version_stops_the_other_without_spreading(Store::redis().await).await;
 }
 
-async fn on_mongodb_each_version_stops_the_other_without_spreading(release: &Release) {
-    each_version_stops_the_other_without_spreading(release, Store::mongodb().await).await;
+#[tokio::test]
+async fn on_mongodb_each_version_stops_the_other_without_spreading() {
+    each_version_stops_the_other_without_spreading(Store::mongodb().await).await;
 }
 
-async fn a_pause_holds_back(release: &Release, store: Store) {
+async fn a_pause_holds_back(store: Store) {
     let prefix = store.namespace().map(|_| ("LEASEWARDEN_NAME_PREFIX", "shop"));
-    let [released, today] = Stage::both(release, store);
+    let [released, today] = Stage::both(store);
     let ends = async |stage: &Stage, line| output(stage.command(line).envs(prefix)).await;
     let mut run = today.command("run orders --ttl=10m -- sh -c");
     let mut leader = Process::start(run.arg(WORK).envs(prefix));

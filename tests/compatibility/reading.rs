@@ -1,42 +1,22 @@
-//! A release and this version read the same locks, and show the same: in tables, as JSON, and on the dashboard.
+//! The previous release and this version read the same locks, and show the same: in tables, as JSON, and on the dashboard.
 
 use leasewarden::{InstanceId, StreamName, Ttl};
-use leasewarden_harness::{Release, Store, eventually};
+use leasewarden_harness::{Store, eventually};
 use serde_json::{Value, json};
 
 use crate::{
-    facts::{extends_table, same, table},
+    facts::{assert_announced, same, table},
     leases::{HOUR, PAUSE, Term, labels, write},
     support::{Server, Stage},
 };
 
-with_each_release! {
-    since "0.1.1":
-    leases_in_each_state_look_the_same,
-    no_release_of_this_version_looks_like_a_wipe,
-    locks_in_a_file_look_the_same,
-    locks_in_redis_look_the_same,
-    locks_in_mongodb_look_the_same,
-}
-
-with_each_release!(since "0.1.3": a_minimum_hold_looks_the_same);
-
 /// Both versions give the same exit code and output, apart from additions and the time that has passed.
 pub(crate) async fn answer_alike(stages: &[Stage; 2], line: &str) {
-    answer_alike_with(stages, line, str::to_owned).await;
-}
-
-/// Like [`answer_alike`], for an answer in which the release is wrong. `correct` returns what it should have printed.
-pub(crate) async fn answer_alike_with(stages: &[Stage; 2], line: &str, correct: impl Fn(&str) -> String) {
     // Each process knows the API server's time only to a second. So they may disagree about a lock that has just expired.
     eventually(line, async || {
-        let (mut released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
-        released.stdout = correct(&released.stdout);
-        if released.code() == today.code() && extends_table(&released.stdout, &today.stdout) {
-            return Ok(());
-        }
+        let (released, today) = tokio::join!(stages[0].output(line), stages[1].output(line));
         let [first, second] = [&released, &today].map(|output| {
-            let answer = serde_json::from_str::<Value>(&output.stdout).map(|json| stages[0].known(json));
+            let answer = serde_json::from_str::<Value>(&output.stdout);
             json!({"code": output.code(), "answer": answer.unwrap_or_else(|_| json!(table(&output.stdout)))})
         });
         same(&first, &second, &["lastTransitionTime"])
@@ -45,22 +25,44 @@ pub(crate) async fn answer_alike_with(stages: &[Stage; 2], line: &str, correct: 
     .await;
 }
 
-/// Waits until the dashboard of the release has `text`, and then until that of this version shows the same.
-pub(crate) async fn show_alike(dashboards: &[Server; 2], query: &str, text: &str, varying: &[&str]) {
-    let path = format!("/view.json?{query}");
-    eventually(("both dashboards show", text), async || {
-        let released = dashboards[0].request(&path, "").await;
-        if !released.body.contains(text) {
-            return Err(released.body);
+/// Waits until the view of the release's dashboard `fits`, and then until this version's is the same.
+pub(crate) async fn show_alike(
+    dashboards: &[Server; 2],
+    query: &str,
+    fits: impl Fn(&Value) -> bool,
+    varying: &[&str],
+) {
+    eventually("both dashboards show the same", async || {
+        let released = released_view(&dashboards[0], query).await;
+        if !fits(&released) {
+            return Err(released.to_string());
         }
-        let today = dashboards[1].request(&path, "").await;
+        let today = dashboards[1].request(&format!("/view.json?{query}"), "").await;
         same(
-            &released.json(),
+            &released,
             &today.json(),
             &[&["now", "age", "firstRead"], varying].concat(),
         )
     })
     .await;
+}
+
+async fn released_view(dashboard: &Server, query: &str) -> Value {
+    assert_announced("**The dashboard's `/view.json`**");
+    let path = format!("/view.json?order=urgency&{query}");
+    let mut view = dashboard.request(&path, "").await.json();
+    view.as_object_mut().unwrap().remove("counts");
+    let forget_state = |stream: &mut Value| stream.as_object_mut().unwrap().remove("state");
+    for stream in view["streams"].as_array_mut().unwrap() {
+        forget_state(stream);
+    }
+    view.pointer_mut("/open/stream").map(forget_state);
+    view
+}
+
+/// Whether a view has this text in its JSON.
+pub(crate) fn has(text: &str) -> impl Fn(&Value) -> bool {
+    move |view| view.to_string().contains(text)
 }
 
 async fn lists_alike(stages: &[Stage; 2]) {
@@ -82,8 +84,9 @@ async fn describes_alike(stages: &[Stage; 2], stream: &str) {
     }
 }
 
-async fn leases_in_each_state_look_the_same(release: &Release) {
-    let stages = Stage::both(release, Store::kubernetes().await);
+#[tokio::test]
+async fn leases_in_each_state_look_the_same() {
+    let stages = Stage::both(Store::kubernetes().await);
     let (namespace, term) = (stages[0].namespace(), Term("shop-7d4f_0123456789ab", 1));
     stages[0].install_crd().await;
     let mut unusable = term.released();
@@ -126,13 +129,14 @@ async fn leases_in_each_state_look_the_same(release: &Release) {
     let dashboards = [stages[0].dashboard().await, stages[1].dashboard().await];
     let open = format!("open={}/held", namespace.name());
     for (query, text) in [(&*open, "Crashed(OOMKilled)"), ("search=shop", r#""found":2"#)] {
-        show_alike(&dashboards, query, text, &[]).await;
+        show_alike(&dashboards, query, has(text), &[]).await;
     }
 }
 
 /// The spec of a released Lease is the same as after a wipe by client-go. Only our annotation differs.
-async fn no_release_of_this_version_looks_like_a_wipe(release: &Release) {
-    let stages = Stage::both(release, Store::kubernetes().await);
+#[tokio::test]
+async fn no_release_of_this_version_looks_like_a_wipe() {
+    let stages = Stage::both(Store::kubernetes().await);
     let [released, today] = &stages;
     write(today.namespace(), "abandoned", Term("gone", 1).held(HOUR)).await;
     for line in [
@@ -153,8 +157,9 @@ async fn no_release_of_this_version_looks_like_a_wipe(release: &Release) {
     }
 }
 
-async fn a_minimum_hold_looks_the_same(release: &Release) {
-    let stages = Stage::both(release, Store::kubernetes().await);
+#[tokio::test]
+async fn a_minimum_hold_looks_the_same() {
+    let stages = Stage::both(Store::kubernetes().await);
     for (stage, stream) in stages.iter().zip(["old", "new"]) {
         let job = format!("run {stream} --ttl=1h --min-hold=1h -- true");
         stage.output(&job).await.success();
@@ -162,47 +167,49 @@ async fn a_minimum_hold_looks_the_same(release: &Release) {
     }
     let dashboards = [stages[0].dashboard().await, stages[1].dashboard().await];
     // The digit begins a time, and rules out `null`.
-    show_alike(&dashboards, "", r#""holdFrom":1"#, &[]).await;
+    show_alike(&dashboards, "", has(r#""holdFrom":1"#), &[]).await;
+}
+
+#[tokio::test]
+async fn locks_in_a_file_look_the_same() {
+    records_look_the_same(Store::file()).await;
+}
+
+#[tokio::test]
+async fn locks_in_redis_look_the_same() {
+    records_look_the_same(Store::redis().await).await;
+}
+
+#[tokio::test]
+async fn locks_in_mongodb_look_the_same() {
+    records_look_the_same(Store::mongodb().await).await;
 }
 
 /// These stores keep no history, so a dashboard concludes it from what it reads.
-async fn records_look_the_same(release: &Release, store: Store) {
+async fn records_look_the_same(store: Store) {
     let locks = store.locks();
-    // MongoDB gets the token with a second write. The dashboard of 0.1.1 that reads before it sees one more leader, so it must start later.
-    let acquires_in_one_write = !store.url().starts_with("mongodb");
-    let stages = Stage::both(release, store);
+    let stages = Stage::both(store);
     let (orders, hour) = (StreamName::new("orders").unwrap(), Ttl::from_secs(HOUR).unwrap());
-    for (holder, state) in [("shop_0123456789ab", "steady"), (PAUSE, "paused")] {
+    for holder in ["shop_0123456789ab", PAUSE] {
         let holder = InstanceId::new(holder).unwrap();
         locks.try_acquire(&orders, &holder, hour).await.unwrap();
         let dashboards = [stages[0].dashboard().await, stages[1].dashboard().await];
-        let show = async |state: &str| {
-            let text = format!(r#""state":"{state}""#);
-            show_alike(&dashboards, "open=orders", &text, &["to", "since"]).await;
+        let show = async |holder: &InstanceId, has_ended: bool| {
+            let fits = |view: &Value| {
+                let term = &view["streams"][0]["terms"][0];
+                term["holder"] == holder.as_str() && term["ended"].is_string() == has_ended
+            };
+            show_alike(&dashboards, "open=orders", fits, &["to", "since"]).await;
         };
-        show(state).await;
+        show(&holder, false).await;
         lists_alike(&stages).await;
         describes_alike(&stages, "orders").await;
         locks.release(&orders, &holder).await.unwrap();
-        show("no-leader").await;
-        if acquires_in_one_write {
-            let next = InstanceId::new("next").unwrap();
-            locks.try_acquire(&orders, &next, hour).await.unwrap();
-            show("moved").await;
-            locks.release(&orders, &next).await.unwrap();
-        }
+        show(&holder, true).await;
+        let next = InstanceId::new("next").unwrap();
+        locks.try_acquire(&orders, &next, hour).await.unwrap();
+        show(&next, false).await;
+        locks.release(&orders, &next).await.unwrap();
     }
     describes_alike(&stages, "orders").await;
-}
-
-async fn locks_in_a_file_look_the_same(release: &Release) {
-    records_look_the_same(release, Store::file()).await;
-}
-
-async fn locks_in_redis_look_the_same(release: &Release) {
-    records_look_the_same(release, Store::redis().await).await;
-}
-
-async fn locks_in_mongodb_look_the_same(release: &Release) {
-    records_look_the_same(release, Store::mongodb().await).await;
 }

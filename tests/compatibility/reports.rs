@@ -1,7 +1,7 @@
-//! Reports of the work, in format 1. A release and this version write them side by side, and each reads and continues the other's.
+//! Reports of the work. The previous release and this version write them side by side, and each reads and continues the other's.
 
 use leasewarden_harness::{
-    Release, Store, eventually,
+    Store, eventually,
     http::{Request, Streaming},
     within,
 };
@@ -13,9 +13,8 @@ use crate::{
     support::{Server, Stage, compare},
 };
 
-on_each_store!(since "0.1.2": each_version_understands_the_reports_of_the_other);
-on_each_store!(since "0.1.5": each_version_reads_the_count_of_skipped_events_of_the_other);
-with_each_release!(since "0.1.2": serve_keeps_its_routes_for_reports_and_the_records_that_they_write);
+on_each_store!(each_version_understands_the_reports_of_the_other);
+on_each_store!(each_version_reads_the_count_of_skipped_events_of_the_other);
 
 /// The `work` that `status` shows, with the state of the stream as a further field.
 async fn shown(stage: &Stage, stream: &str) -> Value {
@@ -57,7 +56,6 @@ async fn lead(server: &Server, stream: &str, options: Value, mut progress: Value
     })
     .await;
     progress["instance"] = leading["instance"].clone();
-    // Releases before 0.1.5 must ignore this header, and the count that this version then stores.
     let reply = request(server, stream, "progress", progress)
         .header("Leasewarden-Skipped", "3")
         .send()
@@ -66,8 +64,8 @@ async fn lead(server: &Server, stream: &str, options: Value, mut progress: Value
     (lines, leading)
 }
 
-async fn each_version_understands_the_reports_of_the_other(release: &Release, store: Store) {
-    let stages = Stage::both(release, store);
+async fn each_version_understands_the_reports_of_the_other(store: Store) {
+    let stages = Stage::both(store);
     let [old, new] = &stages;
     // The release writes first, so the store has its format.
     ended_work(&stages, [old, new], "old").await;
@@ -132,10 +130,10 @@ async fn running_work(writer: &Stage, reader: &Stage, name: &str) {
     );
 }
 
-async fn each_version_reads_the_count_of_skipped_events_of_the_other(release: &Release, store: Store) {
+async fn each_version_reads_the_count_of_skipped_events_of_the_other(store: Store) {
     // Redis and MongoDB keep only the count of the last leadership.
     let adds_up = store.namespace().is_some() || store.url().starts_with("local:");
-    let [old, new] = Stage::both(release, store);
+    let [old, new] = Stage::both(store);
     for (leaderships, writer, reader) in [(1, &old, &new), (2, &new, &old), (3, &old, &new)] {
         let server = writer.start("serve").await;
         let options = json!({"ttl_ms": 600_000, "watchdog_ms": 600_000});
@@ -157,8 +155,9 @@ async fn each_version_reads_the_count_of_skipped_events_of_the_other(release: &R
     }
 }
 
-async fn serve_keeps_its_routes_for_reports_and_the_records_that_they_write(release: &Release) {
-    compare(release, async |stage| {
+#[tokio::test]
+async fn serve_keeps_its_routes_for_reports_and_the_records_that_they_write() {
+    compare(async |stage| {
         let server = stage.start("serve").await;
         let record = async || {
             let lease = stage.namespace().lease_if_any("job").await.unwrap();

@@ -16,20 +16,19 @@ use leasewarden_harness::{
     http::{self, Reply},
     install_crd, output,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::facts::{Facts, assert_kept, without_working};
+use crate::facts::{Facts, assert_kept};
 
 /// Observes both versions, each in a namespace of its own. Checks that this one has kept the facts of the release.
-pub(crate) async fn compare(release: &Release, observe: impl AsyncFn(Stage) -> Facts) {
-    let [released, _] = Stage::both(release, Store::kubernetes().await);
+pub(crate) async fn compare(observe: impl AsyncFn(Stage) -> Facts) {
+    let [released, _] = Stage::both(Store::kubernetes().await);
     let released = observe(released).await;
     assert_kept(&released, &observe(Stage::today().await).await);
 }
 
 pub(crate) struct Stage {
     program: PathBuf,
-    pub(crate) has_reports: bool,
     pub(crate) store: Rc<Store>,
 }
 
@@ -37,32 +36,17 @@ impl Stage {
     pub(crate) async fn today() -> Self {
         Self {
             program: built("leasewarden"),
-            has_reports: true,
             store: Rc::new(Store::kubernetes().await),
         }
     }
 
     /// The release and this version, on the same store.
-    pub(crate) fn both(release: &Release, store: Store) -> [Self; 2] {
+    pub(crate) fn both(store: Store) -> [Self; 2] {
         let store = Rc::new(store);
-        let versions = [
-            (release.program(), release.has_reports()),
-            (built("leasewarden"), true),
-        ];
-        versions.map(|(program, has_reports)| Self {
+        [Release::previous().program(), built("leasewarden")].map(|program| Self {
             program,
-            has_reports,
             store: store.clone(),
         })
-    }
-
-    /// Removes from `json` the conditions that this version does not have.
-    pub(crate) fn known(&self, json: Value) -> Value {
-        if self.has_reports {
-            json
-        } else {
-            without_working(json)
-        }
     }
 
     pub(crate) fn namespace(&self) -> &Namespace {

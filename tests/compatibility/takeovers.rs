@@ -1,13 +1,8 @@
-//! A rolling upgrade: replicas of a release and of this version compete for one stream.
+//! A rolling upgrade: replicas of the previous release and of this version compete for one stream.
 
 use leasewarden_harness::{Process, Release, Signal, Standstill, Store, built, command, eventually, output};
 
-with_each_release! {
-    two_versions_take_turns_in_kubernetes,
-    two_versions_take_turns_in_redis,
-    two_versions_take_turns_in_mongodb,
-    two_versions_take_turns_in_a_file,
-}
+on_each_store!(two_versions_lead_in_turn_and_never_at_once);
 
 /// `flock` fails while another command has the lock on the file. The kernel frees it when that command has ended.
 const WORK: &str = "exec 9> work; flock --nonblock 9 || echo two >> errors
@@ -26,9 +21,9 @@ const ENDS: [(Signal, &str); 7] = [
     (Signal::TERM, "1h"),
 ];
 
-async fn lead_in_turn_and_never_at_once(release: &Release, store: Store) {
+async fn two_versions_lead_in_turn_and_never_at_once(store: Store) {
     let folder = store.folder();
-    let programs = [release.program(), built("leasewarden")];
+    let programs = [Release::previous().program(), built("leasewarden")];
     // The name is no valid name of a Lease, so both versions must also encode it alike.
     let run = |turn: usize| {
         let mut command = command(&programs[turn % 2]);
@@ -70,20 +65,4 @@ async fn lead_in_turn_and_never_at_once(release: &Release, store: Store) {
     let tokens = std::fs::read_to_string(folder.join("tokens")).unwrap();
     let tokens: Vec<i64> = tokens.lines().map(|token| token.parse().unwrap()).collect();
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
-}
-
-async fn two_versions_take_turns_in_kubernetes(release: &Release) {
-    lead_in_turn_and_never_at_once(release, Store::kubernetes().await).await;
-}
-
-async fn two_versions_take_turns_in_redis(release: &Release) {
-    lead_in_turn_and_never_at_once(release, Store::redis().await).await;
-}
-
-async fn two_versions_take_turns_in_mongodb(release: &Release) {
-    lead_in_turn_and_never_at_once(release, Store::mongodb().await).await;
-}
-
-async fn two_versions_take_turns_in_a_file(release: &Release) {
-    lead_in_turn_and_never_at_once(release, Store::file()).await;
 }

@@ -1,5 +1,7 @@
 //! Work that ends itself, and streams that come and go, on paused time.
 
+use std::time::Duration;
+
 use futures_util::FutureExt;
 use tokio::{
     sync::mpsc::unbounded_channel,

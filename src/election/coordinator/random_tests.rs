@@ -5,6 +5,7 @@ use std::{
     collections::HashSet,
     future::pending,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
 };
 
 use futures_util::{FutureExt, future::BoxFuture};

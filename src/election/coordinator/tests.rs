@@ -1,6 +1,7 @@
 use std::{
     future::pending,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
 };
 
 use async_trait::async_trait;

@@ -121,14 +121,11 @@ async fn follow(shop: Database, leadership: Leadership, name: &'static str, in_t
         });
         following.await
     } else {
-        let following = follower.run_each(&leadership, |event| {
+        let following = follower.run_each(&leadership, async move |event| {
             entry.insert("inserted", event.full_document);
-            let (audit, entry) = (audit.clone(), entry.clone());
-            async move {
-                audit.insert_one(entry).await?;
-                sleep(INTERVAL).await;
-                Ok(())
-            }
+            audit.insert_one(entry.clone()).await?;
+            sleep(INTERVAL).await;
+            Ok(())
         });
         following.await
     };

@@ -41,7 +41,7 @@ async fn audit_without_transactions() {
             let audit = shop.collection::<Document>("audit");
             let result = Follower::database(&shop)
                 .pipeline([doc! { "$match": { "operationType": "insert", "ns.coll": { "$ne": "audit" } } }])
-                .run_each(&leadership, async |event| {
+                .run_each(&leadership, async move |event| {
                     audit.insert_one(doc! { "inserted": event.full_document }).await?;
                     Ok(())
                 })

@@ -57,7 +57,7 @@ pub(super) async fn the_copy_of_a_busy_database_is_refused(scene: Scene<'_>) {
     copy(&old, &scene).await;
     scene.start(&json!({})).await.fails("--from-now").await;
 
-    // The first releases did not note where a checkpoint is from.
+    // The format of commit 4b267a7e does not say where a checkpoint is from.
     scene
         .shop
         .edit_checkpoint(doc! { "$unset": { "origin": 1 } })

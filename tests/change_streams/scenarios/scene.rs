@@ -169,7 +169,7 @@ impl<'a> Scene<'a> {
         self.shop.collection("_leasewarden_checkpoints")
     }
 
-    /// Writes a checkpoint as the first releases did.
+    /// Writes a checkpoint in the format of commit 4b267a7e.
     pub(super) async fn save(&self, position: Document) {
         let checkpoint = doc! { "_id": STREAM, "token": 0, "resumeToken": position };
         self.checkpoints().insert_one(checkpoint).await.unwrap();

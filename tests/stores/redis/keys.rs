@@ -77,14 +77,6 @@ async fn forgets_a_stream_after_a_day(server: Redis) {
     send(&server, &format!("HINCRBY {key} token {}", 1000 * DAY)).await;
     release(&locks, "orders", "b").await;
     expires_in(2 * DAY).await;
-    // An older replica writes like this, and its lock must not expire with our fields.
-    send(&server, &format!("HSET {key} token 1")).await;
-    assert_eq!(
-        server
-            .ask::<Vec<i64>>(&["HTTL", key, "FIELDS", "1", "token"])
-            .await,
-        [-1]
-    );
 }
 
 #[tokio::test]

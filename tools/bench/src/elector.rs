@@ -7,7 +7,7 @@
 //! This is a separate binary because its resident memory is compared with that of the small programs in `tools/rivals`. As a
 //! subcommand of `leasewarden-bench`, it would also load parts of the database drivers and of all benchmarks.
 //!
-//! `hack/released.sh elector` also compiles this file with the library of a release. So it uses no other package of the workspace.
+//! `hack/released.sh elector` also compiles this file with the library of the previous release. So it uses no other package of the workspace.
 
 use std::{
     error::Error,

@@ -38,7 +38,7 @@ enum Command {
     Controller(election::controller::Options),
     /// Stable leaders on an API server with too little capacity, beside client-go
     Capacity(election::capacity::Options),
-    /// How soon streams are led again after a stall of the API server, beside releases and client-go
+    /// How soon streams are led again after a stall of the API server, beside the previous release and client-go
     Stall(election::stall::Options),
     /// Replicas that spread their streams
     Spread {

@@ -40,15 +40,12 @@ pub(crate) fn build_rivals(arguments: &[&str]) -> Result<(), Error> {
         .args(arguments))
 }
 
-/// Builds `leasewarden-elector` with the library of a release, without optimizations. Returns its path.
-pub(crate) fn build_released_elector(version: &str) -> Result<PathBuf, Error> {
+/// Builds `leasewarden-elector` with the library of the previous release, without optimizations. Returns its path.
+pub(crate) fn build_released_elector() -> Result<PathBuf, Error> {
     let mut script = Command::new(format!("{REPOSITORY}/hack/released.sh"));
-    let output = script
-        .args(["elector", version])
-        .stderr(Stdio::inherit())
-        .output()?;
+    let output = script.arg("elector").stderr(Stdio::inherit()).output()?;
     if !output.status.success() {
-        return Err(format!("cannot build an elector with release {version}").into());
+        return Err("cannot build an elector with the previous release".into());
     }
     Ok(Path::new(REPOSITORY).join(String::from_utf8(output.stdout)?.trim_end()))
 }

@@ -32,7 +32,7 @@ use crate::{
 pub(crate) type Happened = BTreeMap<&'static str, u64>;
 
 const MOVED_BY_SPREADING: &str = "stream moved by spreading";
-const LED_BY_THE_RELEASE: &str = "spread stream led by version 0.1.0";
+const LED_BY_THE_RELEASE: &str = "spread stream led by the previous release";
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
@@ -224,7 +224,7 @@ async fn end(nodes: &mut [tokio::sync::Mutex<Node>], output: &Output, streams: S
     Ok(())
 }
 
-/// The program of each process: `None` for the library. Version 0.1.0 comes last.
+/// The program of each process: `None` for the library. The previous release comes last.
 async fn programs(nodes: usize, streams: Streams) -> Result<Vec<Option<Server>>, Error> {
     let mut programs = vec![None; nodes];
     if streams.spread > 0 {

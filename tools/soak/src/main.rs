@@ -30,7 +30,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 /// over. Processes are paused and killed, connections are cut, requests and replies are lost, delayed or refused, the API server is
 /// killed, and Leases are edited and deleted. Work stalls until the watchdog ends it, and a blocked thread then writes too late.
 /// Every leader writes to a store that checks fencing tokens, and to one that does not.
-/// Further streams are spread, transferred and paused, beside one more process that runs version 0.1.0.
+/// Further streams are spread, transferred and paused, beside one more process that runs the previous release.
 /// Two processes of `serve --spread` have services, and jobs and plain locks that ignore stop requests.
 ///
 /// It fails if two processes led a stream at once, if a token did not rise, if a paused stream was led, if a stream stayed without
@@ -79,7 +79,7 @@ pub(crate) struct Run {
     /// The number of streams whose leaders hand over by themselves
     #[arg(long, default_value_t = 24)]
     streams: usize,
-    /// Spread 5 × N more streams. 2 × N of them are also transferred and paused, and version 0.1.0 competes for half of those.
+    /// Spread 5 × N more streams. 2 × N of them are also transferred and paused, and the previous release competes for half of those.
     /// Another 2 × N have jobs and plain locks. 0 leaves all this out
     #[arg(long, default_value_t = 2, value_name = "N")]
     spread: usize,

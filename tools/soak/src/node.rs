@@ -135,8 +135,8 @@ pub(crate) async fn run(options: Options) -> Result<(), Error> {
             stopping.clone(),
         ));
     }
-    // Each coordinator is a replica with a load of its own. In a single one, transfers would even out the loads, and claims that the
-    // old version wins would keep it in backoff. So hardly any stream would move by spreading.
+    // Each coordinator is a replica with a load of its own. In a single one, transfers would even out the loads, so hardly any
+    // stream would move by spreading.
     let mut coordinators = Vec::new();
     for groups in [&[Group::Spread][..], &[Group::Commanded, Group::Mixed]] {
         let coordinator = LeaderElectionCoordinator::new(elector.clone()).spread();

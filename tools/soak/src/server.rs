@@ -16,21 +16,21 @@ use crate::{
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Server {
-    /// This version, with `--spread`. The soak's own binary contains it, so it cannot be out of date.
+    /// This version. The soak's own binary contains it, so it cannot be out of date.
     Current,
-    /// The program of version 0.1.0. It knows nothing of notes: it races for each free lock, and no claim stops it.
+    /// The program of the previous release, as in a rolling update.
     Released(PathBuf),
 }
 
-/// Finds the program of version 0.1.0, and builds it if necessary.
+/// Finds the program of the previous release, and builds it if necessary.
 pub(crate) async fn released() -> Result<PathBuf, Error> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hack/released.sh");
     let mut script = tokio::process::Command::new(script);
-    script.args(["program", "0.1.0"]);
+    script.args(["program", "leasewarden"]);
     let found = script.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     let found = found.wait_with_output().await?;
     if !found.status.success() {
-        return Err("hack/released.sh cannot provide version 0.1.0".into());
+        return Err("hack/released.sh cannot provide the previous release".into());
     }
     Ok(String::from_utf8(found.stdout)?.trim_end().into())
 }
@@ -47,11 +47,11 @@ pub(crate) async fn is_serving(options: &Options) -> bool {
 
 /// Replaces this process with `server`, which then ends with the driver too. Returns only if that fails.
 pub(crate) fn serve(server: &Server, options: &Options) -> Error {
-    let (mut serve, spread) = match server {
-        Server::Current => (Command::new("/proc/self/exe"), Some("--spread")),
-        Server::Released(program) => (Command::new(program), None),
+    let mut serve = match server {
+        Server::Current => Command::new("/proc/self/exe"),
+        Server::Released(program) => Command::new(program),
     };
-    serve.args(["serve", "--log=off"]).args(spread);
+    serve.args(["serve", "--log=off", "--spread"]);
     serve.arg(format!("--listen=unix:{}", socket(options).display()));
     match &options.locks {
         Locks::Leases {

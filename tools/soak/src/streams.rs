@@ -11,7 +11,7 @@ pub(crate) enum Group {
     Spread,
     /// They are spread, transferred and paused.
     Commanded,
-    /// The same, and version 0.1.0 competes for them. It would hide that no other process wants to lead, so it gets no more than these.
+    /// The same, and the previous release competes for them. It would hide that no other process wants to lead, so it gets no more than these.
     Mixed,
     /// Jobs and plain locks. No command names these streams, so nothing may ask their work to stop.
     Finite,

@@ -1,6 +1,5 @@
 # Unit tests of the alerts, for `promtool test rules`. The rules are what the chart renders for release lw in namespace
 # leasewarden-system, and are evaluated each minute. Series have the labels that Prometheus gives them by the chart's monitors.
-# Streams without leasewarden_stream_alert_input are those of an older operator.
 tests:
   - name: work that fails for 20 minutes, and has no standby meanwhile
     interval: 1m
@@ -88,17 +87,17 @@ tests:
     interval: 1m
     input_series:
       # The replica that led has stopped; its series end, and the other's go on.
-      - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Leader"}'
         values: '1 1 1 stale'
-      - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="orders",stream="orders",state="Leader"}'
         values: '_ _ _ 0x30'
-      - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="returns",stream="Returns"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="returns",stream="Returns",state="Leader"}'
         values: '1x40'
       # Free for less than five minutes, again and again: a rollout.
-      - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="rolling",stream="rolling"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="rolling",stream="rolling",state="Leader"}'
         values: '0 0 0 1 0 0 0 1 0 0 0 1 0 0 0 1'
       # Another installation's, which has alerts of its own.
-      - series: 'leasewarden_stream_held{job="elsewhere/lw",instance="c",namespace="shop",name="other",stream="other"}'
+      - series: 'leasewarden_stream_alert_input{job="elsewhere/lw",instance="c",namespace="shop",name="other",stream="other",state="Leader"}'
         values: '0x40'
     alert_rule_test:
       - eval_time: 7m
@@ -119,9 +118,9 @@ tests:
   - name: one old series of a replica that does not lead any more raises nothing
     interval: 1m
     input_series:
-      - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Leader"}'
         values: '0x30'
-      - series: 'leasewarden_stream_held{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="b",namespace="shop",name="orders",stream="orders",state="Leader"}'
         values: '1x30'
     alert_rule_test:
       - eval_time: 20m
@@ -132,10 +131,10 @@ tests:
     interval: 1m
     input_series:
       # One change a minute.
-      - series: 'leasewarden_stream_transitions_total{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="orders",stream="orders",state="Transitions"}'
         values: '0+1x30'
       # Three in all: a rollout of three Pods.
-      - series: 'leasewarden_stream_transitions_total{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="Returns"}'
+      - series: 'leasewarden_stream_alert_input{job="leasewarden-system/lw-leasewarden",instance="a",namespace="shop",name="returns",stream="Returns",state="Transitions"}'
         values: '0 1 2 3 3x30'
     alert_rule_test:
       - eval_time: 3m

@@ -20,7 +20,7 @@ fn promtool_accepts_the_rules() {
             .arg(&file),
     )
     .unwrap();
-    assert!(said.contains(" 20 rules found"), "{said}");
+    assert!(said.contains(" 19 rules found"), "{said}");
 }
 
 #[test]

@@ -25,7 +25,7 @@ async fn skipped(operator: &Operator, stream: &str, minutes_ago: i64) -> Scrape 
         .await
 }
 
-/// Reports only a lag, as a follower up to 0.1.4 does.
+/// Reports only a lag, as a leader without a follower may.
 async fn drop_count(operator: &Operator, stream: &str) -> Scrape {
     operator
         .apply(&lease(stream, Held, r#"{"lag_s": 0}"#))

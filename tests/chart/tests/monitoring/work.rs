@@ -363,44 +363,32 @@ async fn add_alerts_of_the_lock(stories: &mut Stories, leading: Lock, expired: L
 #[tokio::test]
 async fn leaders_that_report_nothing_alert_only_by_their_lock() {
     let mut stories = Stories::new().await;
-    let (old, expired) = (Lock(Held, "null", "Leading"), Lock(Expired, "null", "NoLeader"));
-    let turns = [Lead(old, 200), Then(expired, 30), Lead(LEADING, 200)];
-    stories.add("takes turns with a new one", &turns, None).await;
-    add_alerts_of_the_lock(&mut stories, old, expired).await;
+    let (silent, expired) = (Lock(Held, "null", "Leading"), Lock(Expired, "null", "NoLeader"));
+    let turns = [Lead(silent, 200), Then(expired, 30), Lead(LEADING, 200)];
+    stories
+        .add("takes turns with one that reports", &turns, None)
+        .await;
+    add_alerts_of_the_lock(&mut stories, silent, expired).await;
     stories.replay.check();
 }
 
 #[tokio::test]
-async fn the_rules_work_with_the_operator_of_an_earlier_release() {
-    for release in Release::all() {
-        let mut stories = Stories::of(Operator::of(command(release.program())).await);
-        let (leading, expired) = (Lock(Held, "{}", ""), Lock(Expired, "{}", ""));
-        stories.add("leads", &[Lead(leading, FOREVER)], None).await;
-        add_alerts_of_the_lock(&mut stories, leading, expired).await;
-        if release.has_reports() {
-            let after_hold = Lock(Expired, FINISHED, "Idle");
-            for rests in [40, 600] {
-                let job = [Lead(RUNNING_JOB, 20), Finish(after_hold, rests)];
-                let name = format!("a job rests for {rests} s");
-                stories.add(&name, &job, None).await;
-                if release.is_at_least("0.1.4") {
-                    // CI leaves out 0.1.2 and 0.1.3, and only their jobs need the rules that stand in for this metric.
-                    let mut scrapes = stories.scrapes(&job, 0).await;
-                    for scrape in &mut scrapes {
-                        scrape.0.retain(|line| !line.contains("stream_alert_input"));
-                    }
-                    stories
-                        .replay
-                        .case(&format!("{name}, without alert inputs"), &scrapes, None);
-                }
-            }
-        }
-        if release.is_at_least("0.1.4") {
-            let alert = Alert::failing(10, "Failures in a row: 4. Cause: panicked");
-            stories.add("fails", &[Then(FAILED, FOREVER)], Some(&alert)).await;
-        }
-        stories.replay.check();
+async fn the_rules_work_with_the_operator_of_the_previous_release() {
+    let mut stories = Stories::of(Operator::of(command(Release::previous().program())).await);
+    stories.add("leads", &[Lead(LEADING, FOREVER)], None).await;
+    add_alerts_of_the_lock(&mut stories, LEADING, EXPIRED).await;
+    for rests in [40, 600] {
+        let job = [
+            Lead(RUNNING_JOB, 20),
+            Finish(Lock(Expired, FINISHED, "Idle"), rests),
+        ];
+        stories
+            .add(&format!("a job rests for {rests} s"), &job, None)
+            .await;
     }
+    let alert = Alert::failing(10, "Failures in a row: 4. Cause: panicked");
+    stories.add("fails", &[Then(FAILED, FOREVER)], Some(&alert)).await;
+    stories.replay.check();
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Crash takeover on a real kubelet. No lock expires during the test, and the standbys are those of version 0.1.0.
+//! Crash takeover on a real kubelet. No lock expires during the test, and the standbys are those of the previous release.
 
 use std::{fs, io::Write, net::TcpStream, path::Path, process::Command};
 
@@ -123,7 +123,7 @@ fn each_end_of_a_container_is_released(namespace: &Namespace) {
     shared.crash();
     host.crash();
     deleted.is_taken_over_after_its_end();
-    // The released program must not pass on the hash of its predecessor.
+    // A standby without crash takeover must not pass on the hash of its predecessor.
     assert_eq!(term(namespace, host.name)["container"], Value::Null);
 }
 

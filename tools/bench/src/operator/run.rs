@@ -19,7 +19,7 @@ pub(crate) struct Options {
     /// Print JSON rather than tables
     #[arg(long)]
     pub(crate) json: bool,
-    /// Measure this `leasewarden` binary instead, such as that of an earlier release. Before 0.1.6, add --namespaces 0
+    /// Measure this `leasewarden` binary instead, such as that of the previous release
     #[arg(long)]
     pub(crate) program: Option<PathBuf>,
     /// Leases that are held and renewed while changes of leadership are timed
@@ -34,7 +34,7 @@ pub(crate) struct Options {
     /// Leases that are held and renewed while memory and CPU are measured. 0 skips that
     #[arg(long, default_value_t = 10_000)]
     pub(crate) leases: usize,
-    /// Let those Leases have no reports of their work, as with 0.1.1
+    /// Let those Leases have no reports of their work, as with other tools
     #[arg(long)]
     pub(crate) without_reports: bool,
     /// The TTL of all Leases, in seconds

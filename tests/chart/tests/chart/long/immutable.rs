@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// For each object, its immutable fields, and the rendering that had it first.
-#[derive(Default, Clone)]
+#[derive(Default)]
 pub(crate) struct Immutable(HashMap<String, (Vec<Option<Value>>, String)>);
 
 impl Immutable {
@@ -72,22 +72,16 @@ fn immutable_fields(kind: &str) -> &'static [&'static str] {
 }
 
 #[test]
-fn no_upgrade_from_this_or_an_earlier_release_changes_an_immutable_field() {
-    let sets: Vec<_> = documented_values().into_iter().map(with_worker).collect();
-    let mut today = Immutable::default();
-    for values in &sets {
-        today.agrees_with(&values.to_string(), &render(values));
-    }
-    for release in Release::all() {
-        let chart = release.source().join("charts/leasewarden");
-        for values in &sets {
-            let source = format!("{} with {values}", release.version);
-            match template_of(&chart, NAMESPACE, values) {
-                // A copy, because the released charts do not agree with themselves.
-                Ok(yaml) => today.clone().agrees_with(&source, &objects(&yaml)),
-                // The release does not have this value yet.
-                Err(said) => assert!(said.contains("additional properties"), "{source}: {said}"),
-            }
+fn no_upgrade_from_this_or_the_previous_release_changes_an_immutable_field() {
+    let released = Release::previous().source().join("charts/leasewarden");
+    let mut all = Immutable::default();
+    for values in documented_values().into_iter().map(with_worker) {
+        all.agrees_with(&values.to_string(), &render(&values));
+        let source = format!("the previous release with {values}");
+        match template_of(&released, NAMESPACE, &values) {
+            Ok(yaml) => all.agrees_with(&source, &objects(&yaml)),
+            // The release does not have this value yet.
+            Err(said) => assert!(said.contains("additional properties"), "{source}: {said}"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Upgrades between the documented values, and from the released charts, while a leader has only the chart's permissions.
+//! Upgrades between the documented values, and from the previous release, while a leader has only the chart's permissions.
 
 use std::path::Path;
 
@@ -138,11 +138,11 @@ impl Stage {
     }
 }
 
-/// Installs `release` with the widest role, and upgrades to today's chart with the narrowest one. Then it walks through `sets`.
-async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, sets: &[Value], rolls_back: bool) {
-    let wide = with_worker(json!({}));
+/// Installs the previous release with the widest role, and upgrades to today's chart with the narrowest one. Then it walks through all [`sets`].
+async fn a_leader_keeps_its_lock(stage: &Stage, rolls_back: bool) {
+    let (wide, sets) = (with_worker(json!({})), sets());
     stage
-        .upgrade(&release.source().join("charts/leasewarden"), &wide)
+        .upgrade(&Release::previous().source().join("charts/leasewarden"), &wide)
         .await;
     let locks = LeaseLockService::builder(config_of(&stage.plane, WORKER, SHOP)).namespace(SHOP);
     let leader = Replica::of(WORKER, locks.build().unwrap(), "a", 90);
@@ -161,20 +161,11 @@ async fn a_leader_keeps_its_lock(stage: &Stage, release: &Release, sets: &[Value
 
 /// Helm 3 cannot roll back to a role that it has kept. `docs/upgrading.md` says so.
 #[tokio::test]
-async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades_from_an_earlier_release() {
-    for release in Release::without_reports() {
-        a_leader_keeps_its_lock(&Stage::new("helm3").await, &release, &sets(), false).await;
-    }
+async fn with_helm3_a_leader_keeps_its_lock_through_all_upgrades_from_the_previous_release() {
+    a_leader_keeps_its_lock(&Stage::new("helm3").await, false).await;
 }
 
 #[tokio::test]
-async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_from_an_earlier_release_and_a_rollback() {
-    a_leader_keeps_its_lock(&Stage::new("helm").await, &Release::new("0.1.0"), &sets(), true).await;
-}
-
-#[tokio::test]
-async fn a_leader_keeps_its_lock_through_an_upgrade_from_each_other_earlier_release_and_a_rollback() {
-    for release in Release::since("0.1.2") {
-        a_leader_keeps_its_lock(&Stage::new("helm").await, &release, &sets()[..1], true).await;
-    }
+async fn with_helm4_a_leader_keeps_its_lock_through_all_upgrades_from_the_previous_release_and_a_rollback() {
+    a_leader_keeps_its_lock(&Stage::new("helm").await, true).await;
 }

@@ -38,9 +38,6 @@ const HEADER: &str = "\
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The releases to compare with, separated by commas
-    #[arg(long, value_delimiter = ',', value_name = "VERSION", default_value = "0.1.3")]
-    releases: Vec<String>,
     /// The number of stalls. Each takes about 100 s
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -69,7 +66,7 @@ struct Recovery {
 
 pub(crate) fn run(options: &Options) -> Result<(), Error> {
     setup::raise_open_file_limit()?;
-    let libraries = libraries(&options.releases)?;
+    let libraries = libraries()?;
     let stage = Stage::new()?;
     let mut recoveries: Vec<Vec<Recovery>> = libraries.iter().map(|_| Vec::new()).collect();
     for round in 0..options.rounds {
@@ -91,7 +88,7 @@ pub(crate) fn run(options: &Options) -> Result<(), Error> {
 }
 
 /// Builds all programs first, because a build must not slow down a measurement.
-fn libraries(releases: &[String]) -> Result<Vec<Library>, Error> {
+fn libraries() -> Result<Vec<Library>, Error> {
     let plain = |side: Side| {
         side.program().map(|program| Library {
             name: side.name().to_owned(),
@@ -99,16 +96,12 @@ fn libraries(releases: &[String]) -> Result<Vec<Library>, Error> {
             program,
         })
     };
-    let mut libraries = vec![plain(Side::Ours)?];
-    for version in releases {
-        libraries.push(Library {
-            name: format!("{} {version}", Side::Ours.name()),
-            side: Side::Ours,
-            program: setup::build_released_elector(version)?,
-        });
-    }
-    libraries.push(plain(Side::ClientGo)?);
-    Ok(libraries)
+    let released = Library {
+        name: format!("{}, previous release", Side::Ours.name()),
+        side: Side::Ours,
+        program: setup::build_released_elector()?,
+    };
+    Ok(vec![plain(Side::Ours)?, released, plain(Side::ClientGo)?])
 }
 
 fn measure(
