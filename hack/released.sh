@@ -11,7 +11,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source hack/machine.sh
 
-# Version 0.1.6.
 readonly COMMIT=677edcfa58b4e45d86acbf5ddf3bd4377204fedb
 
 fail() {

@@ -30,7 +30,7 @@ spec:
   {{- end }}
   groups:
     {{- /* One group, so that the rules run in order. With a longer interval, the records would miss short failures.
-    Mimir allows 20 rules in a group. To make room, move the operator's alerts with their records, which restarts those alerts once. */}}
+    Mimir allows 20 rules in a group. For more, move the operator's alerts with their records, which restarts those alerts once. */}}
     - name: leasewarden
       interval: 30s
       rules:
