@@ -27,7 +27,7 @@ RUN --mount=type=cache,id=leasewarden-registry,target=/usr/local/cargo/registry,
 FROM scratch
 # Keep this step first. Otherwise, buildah 1.28 reuses a cached step of another platform, and the image names the wrong processor.
 COPY --from=build /out/leasewarden /usr/local/bin/leasewarden
-ARG VERSION=0.1.6
+ARG VERSION=0.1.7
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="leasewarden" \
       org.opencontainers.image.description="Leader election and locks for services on Kubernetes" \

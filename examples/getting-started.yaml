@@ -15,7 +15,7 @@ spec:
       nodeSelector: {kubernetes.io/os: linux}
       containers:
         - name: worker
-          image: ghcr.io/leasewarden/leasewarden:0.1.6
+          image: ghcr.io/leasewarden/leasewarden:0.1.7
           # Everything after `--` runs only while this replica leads the stream `orders`. Put your own program there. This image contains
           # only leasewarden, so the example runs a command that prints who leads.
           args: [run, orders, --crash-takeover, --ttl=2m, --, /usr/local/bin/leasewarden, status, orders, --watch]

@@ -11,7 +11,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source hack/machine.sh
 
-readonly COMMIT=677edcfa58b4e45d86acbf5ddf3bd4377204fedb
+readonly COMMIT=677edcfa58b4e45d86acbf5ddf3bd4377204fedb # version 0.1.6
 
 fail() {
   echo "hack/released.sh: $*" >&2

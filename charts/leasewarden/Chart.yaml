@@ -2,8 +2,8 @@ apiVersion: v2
 name: leasewarden
 description: "Shows who leads each stream: the operator of Leasewarden, for leader election and locks on Kubernetes Leases"
 type: application
-version: 0.1.6
-appVersion: "0.1.6"
+version: 0.1.7
+appVersion: "0.1.7"
 # The CRD uses validation rules in CEL and selectable fields. Both are stable since this version.
 kubeVersion: ">=1.32.0-0"
 home: https://github.com/leasewarden/leasewarden
@@ -27,7 +27,7 @@ annotations:
   artifacthub.io/prerelease: "false"
   artifacthub.io/images: |
     - name: leasewarden
-      image: ghcr.io/leasewarden/leasewarden:0.1.6
+      image: ghcr.io/leasewarden/leasewarden:0.1.7
       platforms:
         - linux/amd64
         - linux/arm64

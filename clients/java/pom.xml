@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.leasewarden</groupId>
   <artifactId>leasewarden</artifactId>
-  <version>0.1.6</version>
+  <version>0.1.7</version>
   <description>Leader election and locks with fencing tokens: the client of `leasewarden serve`</description>
   <url>https://github.com/leasewarden/leasewarden/blob/main/docs/java.md</url>
   <licenses>

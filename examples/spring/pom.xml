@@ -23,7 +23,7 @@
     <dependency>
       <groupId>dev.leasewarden</groupId>
       <artifactId>leasewarden</artifactId>
-      <version>0.1.6</version>
+      <version>0.1.7</version>
     </dependency>
   </dependencies>
 

@@ -350,8 +350,8 @@ spec:
                 type: integer
               work:
                 description: >-
-                  The report of the present or the last leader about its work. Absent for older
-                  versions and other tools, which report nothing.
+                  The report of the present or the last leader about its work. Absent if it
+                  reports nothing, as with other tools.
                 nullable: true
                 properties:
                   failures:
