@@ -133,7 +133,6 @@ leasewarden_once() {
         [ -z "$lw_curl" ] || kill -KILL "$lw_curl" 2>/dev/null
         exec {lw_lines}<&-
         [ -z "$lw_result" ] || return "$lw_result"
-        [[ $lw_reason != *"unknown field \`watchdog_ms\`"* ]] || lw_reason="it is too old for a watchdog. Update \`leasewarden serve\`"
         case $lw_code in
             # A lock that was lost before we read of it, or a server that is away, perhaps behind a gateway.
             '' | 000 | 200 | 409 | 502 | 503 | 504) ;;
@@ -230,15 +229,14 @@ leasewarden_relay_progress() {
     lw_progress_at='' lw_sent_at=$lw_now
 }
 
-# Tells the server about the work, within 2 s. An older server has sent no instance, and gets nothing.
+# Tells the server about the work, within 2 s.
 leasewarden_report() ( # action fields limit
-    [ -n "$lw_instance" ] || exit 0
     trap '' TERM INT HUP
     lw_limit=$((${3:-2000} < 2000 ? ${3:-2000} + 1 : 2000))
     printf -v lw_limit %d.%03d $((lw_limit / 1000)) $((lw_limit % 1000))
     lw_reply=$(leasewarden_request "$1" "$lw_stream" "{\"instance\":$lw_instance$2}" --max-time "$lw_limit" 2>&1) ||
-        # The server is older, or the leadership is over.
-        [[ $lw_reply =~ \"status\":40[49] ]] || leasewarden_fail "cannot report the $1 of ${lw_stream@Q}: $lw_reply"
+        # With 409, the leadership is over.
+        [[ $lw_reply =~ \"status\":409 ]] || leasewarden_fail "cannot report the $1 of ${lw_stream@Q}: $lw_reply"
 )
 
 leasewarden_signal() {

@@ -87,6 +87,7 @@ withLock("g", () => [1].map(async () => {}), { ttlMs: 600000 })      => warning:
 leadOnce("h", () => Promise.all([1].map(async () => {})), { ttlMs: 600000 }) =>
 withLock("i", (held) => held.fail("no"), { ttlMs: 600000 })          => throws: the lock "i" was released after a failure
 leadOnce("d", () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 16000)) => warning: no longer leading "d"
+lead("a", 15000)                                                     => throws: the options of lead must be an object
 lead("a", async () => {})                                            => Did you mean leadOnce?
 "#;
 

@@ -68,10 +68,10 @@ export class LockError extends Error {
 }
 
 /**
- * Waits until this process leads the stream, or throws the reason of `signal`. A number as `options` is `ttlMs`. `release` cannot know
- * whether your work has thrown, so call `fail` then, or use `leadOnce`.
+ * Waits until this process leads the stream, or throws the reason of `signal`. `release` cannot know whether your work has thrown,
+ * so call `fail` then, or use `leadOnce`.
  */
-export function lead(stream: string, options?: number | LeadOnceOptions): Promise<Leadership>;
+export function lead(stream: string, options?: LeadOnceOptions): Promise<Leadership>;
 
 /** Waits until this process leads, awaits `work`, and releases the lock. An error of `work` is reported as a failure, with its type only. */
 export function leadOnce<T>(stream: string, work: (leadership: Leadership) => Promise<T> | T, options?: LeadOnceOptions): Promise<T>;
@@ -107,10 +107,10 @@ export function leadUntilShutdown(
 ): Promise<void>;
 
 /** Takes the lock. Throws a `LockError` if another instance holds it. */
-export function acquire(stream: string, instance: string, options?: number | LockOptions): Promise<Grant>;
+export function acquire(stream: string, instance: string, options?: LockOptions): Promise<Grant>;
 
 /** Extends the lock. Call this every third of the TTL. */
-export function renew(stream: string, instance: string, options?: number | LockOptions): Promise<Grant>;
+export function renew(stream: string, instance: string, options?: LockOptions): Promise<Grant>;
 
 /** Frees the lock, if `instance` holds it. */
 export function release(stream: string, instance: string, options?: ServerOptions): Promise<void>;

@@ -10,7 +10,7 @@ const { attempt } = require("./errors.js");
 const { LONGEST_TIMER_MS } = require("./reports.js");
 const { onAbort } = require("./signals.js");
 
-/** @typedef {api.Grant & {stopping: boolean, instance?: string, progressMs?: number}} Term */
+/** @typedef {api.Grant & {stopping: boolean, instance: string, progressMs?: number}} Term */
 
 /** @implements {api.Leadership} */
 class Leadership {

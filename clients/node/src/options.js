@@ -33,19 +33,18 @@ function warnOnce(text) {
 
 /**
  * @param {keyof typeof NAMES} call
- * @param {number | Partial<Options> | undefined} given a number is `ttlMs`
+ * @param {Partial<Options> | undefined} given
  * @returns {Options}
  */
 function checkOptions(call, given) {
   if (typeof given === "function") throw new TypeError(`the options of ${call} must be an object, but are a function. Did you mean leadOnce?`);
-  /** @type {Partial<Options>} */
-  const options = typeof given === "object" ? (given ?? {}) : { ttlMs: given };
+  const options = given ?? {};
+  if (typeof options !== "object") throw new TypeError(`the options of ${call} must be an object, such as { ttlMs: 15000 }, but are ${inspect(given)}`);
   if ("aborted" in options) warnOnce(`${call} ignores this argument. Pass { signal: controller.signal }`);
   const known = NAMES[call];
   for (const [name, value] of Object.entries(options)) {
     if (known.includes(name) || value === undefined) continue;
     const text = `${call} has no option ${JSON.stringify(name)}. Its options are ${known.join(", ")}`;
-    // Programs may pass an object with more properties to the older functions.
     if (call === "runJob" || call === "withLock") throw new TypeError(text);
     warnOnce(text);
   }
@@ -69,8 +68,7 @@ function checkOptions(call, given) {
     ttlMs: milliseconds("ttlMs", ttlMs, 1000),
     watchdogMs: watchdogMs === undefined ? undefined : milliseconds("watchdogMs", watchdogMs, 1000),
     waitMs: waitMs === undefined ? undefined : milliseconds("waitMs", waitMs, 100),
-    // An older server refuses the field.
-    minHoldMs: (minHoldMs !== undefined && milliseconds("minHoldMs", minHoldMs, 500)) || undefined,
+    minHoldMs: minHoldMs === undefined ? undefined : milliseconds("minHoldMs", minHoldMs, 500),
   };
 }
 

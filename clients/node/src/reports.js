@@ -22,7 +22,7 @@ const SENDER = `
   const [url, options, body] = JSON.parse(require("fs").readFileSync(0, "utf8"));
   require(url.split(":")[0]).request(url, { ...options, signal: AbortSignal.timeout(${DEADLINE_MS}) }, (reply) => reply.resume()).end(body);`;
 
-/** The reports of one leadership. Without `instance`, it sends nothing, because the server is older. */
+/** The reports of one leadership. */
 class Reports {
   /** Those whose outcome the server does not have yet. @type {Set<Reports>} */
   static #open = new Set();
@@ -42,7 +42,7 @@ class Reports {
   /**
    * @param {string | undefined} url
    * @param {string} stream
-   * @param {{instance?: string, progressMs?: number}} first
+   * @param {{instance: string, progressMs?: number}} first
    */
   constructor(url, stream, { instance, progressMs }) {
     this.#url = url;
@@ -56,7 +56,6 @@ class Reports {
    * @param {number} remainingMs
    */
   async begin(remainingMs) {
-    if (this.#instance === undefined) return;
     if (!Reports.#open.size) process.on("exit", Reports.#onExit);
     Reports.#open.add(this);
     await this.#send("progress", {}, Math.min(DEADLINE_MS, Math.ceil(remainingMs / 4)));
@@ -140,8 +139,8 @@ class Reports {
       const server = new Server(this.#url, this.#stream);
       await text(await server.post(action, { instance: this.#instance, ...body }, AbortSignal.timeout(limitMs)));
     } catch (error) {
-      // The server is older, or the leadership is over.
-      if (error instanceof LockError && [404, 409].includes(error.status)) return true;
+      // The leadership is over.
+      if (error instanceof LockError && error.status === 409) return true;
       process.emitWarning(`cannot report the ${action} of ${JSON.stringify(this.#stream)}: ${error}`, "Leasewarden");
       return false;
     }

@@ -9,7 +9,6 @@ const { consumers, fs, http, https } = require("./builtins.js");
 /** A service has none. The server may give its lock to another replica after a request to stop. @typedef {"job" | "lock" | "nested"} Kind */
 
 const ADDRESS = /^(https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?)(\/[\w.~%/-]*)?$/i;
-const NEWER_FIELDS = { watchdog_ms: "a watchdog", wait_ms: "a job or a limited wait", min_hold_ms: "a minimum hold" };
 
 /** @implements {api.LockError} */
 class LockError extends Error {
@@ -49,7 +48,6 @@ class Server {
    */
   constructor(url, stream, kind) {
     [this.url, this.#path] = checkTarget(url, stream);
-    // An older server ignores a header, but would refuse a field.
     if (kind) this.#headers["leasewarden-kind"] = kind;
     const file = process.env.LEASEWARDEN_TOKEN_FILE;
     if (file) {
@@ -81,13 +79,7 @@ class Server {
     });
     const status = Number(reply.statusCode);
     if (status < 300) return reply;
-    const problem = this.parse(await consumers.text(reply), ["status", "code", "detail"], status);
-    for (const [field, ability] of Object.entries(NEWER_FIELDS)) {
-      if (String(problem.detail).includes(`unknown field \`${field}\``)) {
-        problem.detail = `${this.url} is too old for ${ability}. Update \`leasewarden serve\``;
-      }
-    }
-    throw new LockError(problem);
+    throw new LockError(this.parse(await consumers.text(reply), ["status", "code", "detail"], status));
   }
 
   /**

@@ -1,4 +1,4 @@
-//! The kind of a client's work. It is sent as a header, because older servers reject unknown fields in a body.
+//! The kind of a client's work, which it names in a header.
 
 use axum::{extract::OptionalFromRequestParts, http::request::Parts};
 

@@ -44,7 +44,6 @@ pub(super) enum Line {
     /// Another instance leads, or the API server does not respond.
     Waiting {
         /// Why the server cannot compete for you, while its store fails. It keeps trying.
-        // This line must have no `code` field, because the bash client treats any line with one as the last.
         #[serde(skip_serializing_if = "Option::is_none")]
         detail: Option<String>,
     },

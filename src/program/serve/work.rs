@@ -1,7 +1,4 @@
 //! Handles the reports of clients about their work: `/progress`, `/outcome`, and the header that announces an outcome.
-//!
-//! A client must also work with older servers, which reject unknown fields in a body. So the announcement and the count of
-//! skipped events are headers, and the reports have routes of their own.
 
 use std::{sync::Arc, time::Duration};
 

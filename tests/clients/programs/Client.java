@@ -12,6 +12,7 @@ final class Client {
     public static void main(String[] args) throws Exception {
         var stream = args[1];
         var ttl = Duration.ofMillis(Long.parseLong(args[2]));
+        var options = LeadOptions.defaults().ttl(ttl);
         var client = new Leasewarden();
         var ended = new CompletableFuture<Void>();
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
@@ -21,22 +22,21 @@ final class Client {
         try {
             switch (args[0]) {
                 case "once" -> {
-                    try (var leadership = client.lead(stream, ttl)) {
+                    try (var leadership = client.lead(stream, options)) {
                         assert leadership.isValid();
                         work(leadership);
                     }
                 }
-                case "again" -> client.leadUntilShutdown(stream, ttl, Client::work);
-                case "job" -> client.leadOnce(stream, ttl, leadership -> {});
-                case "raises" -> client.leadOnce(stream, ttl, leadership -> {
+                case "again" -> client.leadUntilShutdown(stream, options, Client::work);
+                case "job" -> client.leadOnce(stream, options, leadership -> {});
+                case "raises" -> client.leadOnce(stream, options, leadership -> {
                     throw new IllegalStateException("a secret");
                 });
-                case "complains" -> client.leadOnce(stream, ttl, leadership -> leadership.fail("\"disk\"\tis full \udc80" + "€".repeat(350_000)));
-                case "watched" ->
-                    client.leadUntilShutdown(stream, ttl, millis("WATCHDOG_MS"), Client::watched);
-                case "limited" -> limited(client, stream, LeadOptions.defaults().ttl(ttl).waitAtMost(millis("WAIT_MS")));
-                case "scheduled" -> scheduled(client, stream, LeadOptions.defaults().ttl(ttl).minHold(millis("MIN_HOLD_MS")));
-                case "returns" -> client.leadUntilShutdown(stream, ttl, leadership -> System.out.println("leads " + leadership.token()));
+                case "complains" -> client.leadOnce(stream, options, leadership -> leadership.fail("\"disk\"\tis full \udc80" + "€".repeat(350_000)));
+                case "watched" -> client.leadUntilShutdown(stream, options.watchdog(millis("WATCHDOG_MS")), Client::watched);
+                case "limited" -> limited(client, stream, options.waitAtMost(millis("WAIT_MS")));
+                case "scheduled" -> scheduled(client, stream, options.minHold(millis("MIN_HOLD_MS")));
+                case "returns" -> client.leadUntilShutdown(stream, options, leadership -> System.out.println("leads " + leadership.token()));
                 default -> lock(client, stream, ttl);
             }
             System.out.println("done");

@@ -31,7 +31,7 @@ public final class Contract {
 
     public static void main(String[] args) throws Exception {
         flowWarden(new FlowWardenLocks(new Leasewarden()));
-        flamingock(new FlamingockLocks(new Leasewarden()));
+        flamingock(new FlamingockLocks(new Leasewarden(), "app"));
         shedLock(new ShedLockProvider(new Leasewarden()));
         passingFaults();
         System.exit(broken);
@@ -150,7 +150,7 @@ public final class Contract {
             locks.upsert(key, theirs, 60_000);
             return locks.getLock(key).getOwner().equals(theirs);
         });
-        rule("m4 each app has its own lock, and one without a name uses the plain key", () -> {
+        rule("m4 each app has its own lock", () -> {
             var key = LockKey.fromString("DEFAULT_KEY");
             var shop = new FlamingockLocks(new Leasewarden(), "shop");
             var streams = new FlowWardenLocks(new Leasewarden());
@@ -160,7 +160,7 @@ public final class Contract {
             shop.extendLock(key, ours, 60_000);
             var isHeld = streams.getLockState("shop/DEFAULT_KEY").isPresent() && !succeeds(() -> shop.upsert(key, theirs, 60_000));
             shop.releaseLock(key, ours);
-            return isHeld && shop.getLockInfo(key) == null && streams.getLockState("DEFAULT_KEY").isPresent();
+            return isHeld && shop.getLockInfo(key) == null && streams.getLockState("app/DEFAULT_KEY").isPresent();
         });
         rule("wrap replaces only the locks of an audit store, and passes on its exceptions", () -> {
             var store = locks.wrap(new CommunityAuditStore() {

@@ -40,7 +40,7 @@ final class Mistakes {
             case "short ttl" -> defaults().ttl(ofMillis(15));
             case "short hold" -> defaults().minHold(ofMillis(30));
             case "negative wait" -> defaults().waitAtMost(ofSeconds(-1));
-            case "no ttl" -> client.lead("b", (Duration) null);
+            case "no ttl" -> defaults().ttl(null);
             case "no work" -> client.leadUntilShutdown("b", job, null);
             case "no hold" -> client.runJob("b", defaults(), leadership -> {});
             case "a job that restarts" -> client.runJob("b", job.restart(), leadership -> {});

@@ -78,15 +78,15 @@ if (["job", "raises", "complains"].includes(mode)) {
 } else if (mode === "returns") {
   await leadUntilShutdown(stream, returns, { ttlMs, signal: shutdown.signal });
 } else if (mode === "once") {
-  const leadership = await lead(stream, ttlMs);
+  const leadership = await lead(stream, { ttlMs });
   assert(leadership.isValid());
   await work(leadership);
   leadership.release();
 } else if (mode === "again") {
   await leadUntilShutdown(stream, work, { ttlMs, signal: shutdown.signal });
 } else {
-  const { token, until } = await acquire(stream, stream, ttlMs);
-  assert((await renew(stream, stream, ttlMs)).token === token && until > performance.now());
+  const { token, until } = await acquire(stream, stream, { ttlMs });
+  assert((await renew(stream, stream, { ttlMs })).token === token && until > performance.now());
   await acquire(stream, "other").catch((error) => console.log(error instanceof LockError && error.code));
   await release(stream, stream);
   assert((await acquire(stream, `${stream}2`, { ttlMs })).token > token);

@@ -214,7 +214,7 @@ class Campaign:
             if self.time_left():
                 return
             raise LockError({"status": 503, "code": "stopping", "detail": "asked to stop before the work began"})
-        self._until, self.reports.instance = until, line.get("instance")
+        self._until, self.reports.instance = until, line["instance"]
         # If the wait has just ended, `close` may have missed the instance, and sends no outcome.
         if not self.lost.is_set():
             self.reports.begin(line.get("progress_ms"), self.remaining())

@@ -131,7 +131,7 @@ class AsyncLock(_Reusable[AbstractAsyncContextManager[_Held]]):
         if inspect.isfunction(function) and not is_async:
             if self._call == "lock":
                 raise TypeError(_USE_ASYNC_WITH.format(self._call))
-            # Released programs may decorate a plain function that returns a coroutine.
+            # A plain function may return a coroutine, so this is only a warning.
             warn_once(
                 f"`@aio.lead` is on {function.__name__}, which is not an async function. "
                 "Unless it returns a coroutine, use `@leasewarden.lead`"

@@ -79,7 +79,6 @@ class Options:
         self.kind = kind
         self.is_entered = False
         self.wait = None if wait is None else milliseconds("wait", wait) / 1000
-        # An older server refuses fields that it does not know, so this has only those that are needed.
         self.body: Json = {}
         if watchdog is not None:
             self.body["watchdog_ms"] = milliseconds("watchdog", watchdog)

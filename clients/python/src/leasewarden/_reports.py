@@ -19,7 +19,7 @@ _log = logging.getLogger("leasewarden")
 
 
 class Reports:
-    """The reports of one leadership. Without `instance`, it sends nothing: the wait goes on, or the server is older."""
+    """The reports of one leadership. It has no `instance` during the wait and in a forked child, and sends nothing."""
 
     def __init__(self, stream: str, url: str | None) -> None:
         self._stream, self._url = stream, url
@@ -31,7 +31,6 @@ class Reports:
         self._pause: float | None = None
         self._behind_since: float | None = None
         self._problem: tuple[str, float] | None = None
-        self._takes_lag = True
         self._skipped = 0
 
     def begin(self, progress_ms: int | None, remaining: float) -> None:
@@ -104,10 +103,10 @@ class Reports:
                 return
             now, behind_since, problem = monotonic(), self._behind_since, self._problem
             body: Json = {"age_ms": round((now - self._progress_at) * 1000)}
-            if self._takes_lag and behind_since is not None:
+            if behind_since is not None:
                 body["lag_ms"] = max(0, round((now - behind_since) * 1000))
             # A new problem waits for the next report. Otherwise many short ones would look like one that lasts.
-            if self._takes_lag and problem and now - problem[1] >= _LAG_PAUSE:
+            if problem and now - problem[1] >= _LAG_PAUSE:
                 body["problem"] = problem[0]
             if not self._send("progress", body, DEADLINE) or problem:
                 self._has_news.set()
@@ -122,12 +121,8 @@ class Reports:
             with closing(server.connect(max(timeout, 0.001))) as connection:
                 server.post(connection, self._stream, action, {"instance": self.instance, **body}, headers)
         except (OSError, HTTPException, LockError, ValueError) as error:
-            if isinstance(error, LockError) and error.status == 400 and body.keys() & {"lag_ms", "problem"}:
-                # An older server refuses these fields, but its watchdog needs the progress.
-                self._takes_lag = False
-                return self._send(action, {"age_ms": body["age_ms"]}, timeout)
-            # The server is older, or the leadership is over.
-            if not (isinstance(error, LockError) and error.status in (404, 409)):
+            # With 409, the leadership is over.
+            if not (isinstance(error, LockError) and error.status == 409):
                 _log.warning("cannot report the %s of %r: %r", action, self._stream, error)
                 return False
         return True

@@ -12,7 +12,6 @@ from urllib.parse import quote
 Json = dict[str, Any]
 
 _URL = re.compile(r"(?:(https?)://)?([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?(/[\w.~%/-]*)?", re.ASCII | re.IGNORECASE)
-_NEWER_FIELDS = {"watchdog_ms": "a watchdog", "wait_ms": "a job or a limited wait", "min_hold_ms": "a minimum hold"}
 
 
 class LockError(Exception):
@@ -71,16 +70,11 @@ class Server:
     def post(
         self, connection: HTTPConnection, stream: str, action: str, body: Json, headers: dict[str, str] | None = None
     ) -> HTTPResponse:
-        """Newer facts belong in `headers`, because an older server ignores a header, but would refuse a field."""
         path = f"{self._path}/v1/streams/{quote(stream, safe='')}/{action}"
         connection.request("POST", path, json.dumps(body), self._headers | (headers or {}))
         reply = connection.getresponse()
         if reply.status >= 300:
-            problem = self.parse(reply.read(), "status", "code", "detail", status=reply.status)
-            for field, ability in _NEWER_FIELDS.items():
-                if f"unknown field `{field}`" in str(problem["detail"]):
-                    problem["detail"] = f"{self.url} is too old for {ability}. Update `leasewarden serve`"
-            raise LockError(problem)
+            raise LockError(self.parse(reply.read(), "status", "code", "detail", status=reply.status))
         return reply
 
     def parse(self, text: bytes, *fields: str, status: int = 200) -> Json:

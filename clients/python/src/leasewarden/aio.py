@@ -312,7 +312,7 @@ async def _take_turns(options: Options, work: Work, turns: Turns, shutdown: asyn
 
 
 def _check_async(work: Work, *, only_warns: bool = False) -> None:
-    """Programs that work today may give `lead_until_shutdown` a plain function that returns a coroutine."""
+    """With `only_warns`, this admits a plain function, because that may return a coroutine."""
     check_work(work)
     # A lambda or a wrapper may well return a coroutine, so only a call can tell for sure.
     plain = inspect.unwrap(getattr(work, "__func__", work))

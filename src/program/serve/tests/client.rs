@@ -9,14 +9,14 @@ pub(super) enum Work {
     Job,
     Lock,
     Nested,
-    /// Older clients send no kind.
-    ReleasedJob,
+    /// The header is optional, so the server must infer the kind.
+    JobWithoutKind,
     ServiceWithHold,
 }
 
 impl Work {
     pub(super) fn is_job(self) -> bool {
-        matches!(self, Self::Job | Self::ReleasedJob)
+        matches!(self, Self::Job | Self::JobWithoutKind)
     }
 }
 
@@ -49,7 +49,7 @@ impl Server {
         let mut request =
             Request::post(format!("/v1/streams/{stream}/lead")).header(Reports::HEADER, "outcome");
         match work {
-            Work::Service | Work::ReleasedJob => {}
+            Work::Service | Work::JobWithoutKind => {}
             Work::Job => request = request.header(Kind::HEADER, "job"),
             Work::Lock => request = request.header(Kind::HEADER, "lock"),
             Work::Nested => request = request.header(Kind::HEADER, "nested"),

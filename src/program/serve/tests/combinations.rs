@@ -67,7 +67,7 @@ async fn each_kind_of_work_keeps_its_lock_as_the_table_says() {
         (Work::Job, JOB_OR_LOCK),
         (Work::Lock, JOB_OR_LOCK),
         (Work::Nested, JOB_OR_LOCK),
-        (Work::ReleasedJob, JOB_OR_LOCK),
+        (Work::JobWithoutKind, JOB_OR_LOCK),
     ] {
         for row in rows {
             check(work, true, row).await;

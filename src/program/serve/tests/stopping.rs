@@ -113,7 +113,7 @@ async fn a_stopping_server_leaves_jobs_with_a_hold_to_a_healthy_server() {
 async fn a_stopping_server_delays_only_jobs_with_a_hold_and_keeps_their_time_limit() {
     for (work, hold, is_down, took) in [
         (Work::Job, 5000, false, 1.1),
-        (Work::ReleasedJob, 5000, false, 1.1),
+        (Work::JobWithoutKind, 5000, false, 1.1),
         (Work::Job, 4999, false, 0.0),
         (Work::Nested, 5000, false, 0.0),
         (Work::Lock, 5000, false, 0.0),

@@ -26,7 +26,7 @@ class _BadEvent(Exception):
 
 
 class _HalfEvent(Exception):
-    """The position is inside a split event, where a follower of an older version may have saved it."""
+    """The position is inside a split event, as it can be in checkpoints of commit 4b267a7e."""
 
 
 class _Standstill(Exception):

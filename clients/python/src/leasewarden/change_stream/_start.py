@@ -31,7 +31,7 @@ def start(settings: Settings, leadership: Leadership, requests: Requests, checkp
         rebuild = None
     known = {} if origin is None else {"origin": origin}
 
-    if "origin" not in stored:
+    if "origin" not in stored:  # a new checkpoint, or one of commit 4b267a7e
         if known:
             checkpoint.update(known)
     elif stored["origin"] is None:  # the position is foreign until a rebuild has ended

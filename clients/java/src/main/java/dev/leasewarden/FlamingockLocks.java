@@ -27,13 +27,7 @@ public final class FlamingockLocks implements CommunityLockService {
     private final Leasewarden locks;
     private final String prefix;
 
-    /** Uses the lock {@code DEFAULT_KEY}, so unrelated apps on one store block each other. Prefer to pass your app's name. */
-    public FlamingockLocks(Leasewarden locks) {
-        this.locks = locks;
-        prefix = "";
-    }
-
-    /** Uses the lock {@code APP/DEFAULT_KEY}. A new name is a new lock, so add or change it in a rollout with no pending migration. */
+    /** Uses the lock {@code APP/DEFAULT_KEY}. A new name is a new lock, so change it in a rollout with no pending migration. */
     public FlamingockLocks(Leasewarden locks, String app) {
         if (Objects.requireNonNull(app, "app").isBlank()) {
             throw new IllegalArgumentException("the app's name is empty. Pass a name that all its replicas share");

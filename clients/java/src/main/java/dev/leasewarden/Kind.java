@@ -24,7 +24,6 @@ enum Kind {
         }
     }
 
-    /** An older server ignores a header, but would refuse a field. */
     HttpRequest.Builder announce(HttpRequest.Builder request) {
         var outer = OUTER.get();
         var isNested = outer != null && !outer.remaining().isZero();

@@ -72,7 +72,7 @@ public final class LeadOptions {
         return minHold != null && minHold.toMillis() > 0;
     }
 
-    /** The body of a request. An older server refuses fields that it does not know, so this has only those that are needed. */
+    /** The body of a request. */
     String json(long waitMillis) {
         return "{" + (wait == null ? "" : "\"wait_ms\":" + waitMillis + ",")
                 + (watchdog == null ? "" : "\"watchdog_ms\":" + watchdog.toMillis() + ",")

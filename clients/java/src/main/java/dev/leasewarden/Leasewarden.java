@@ -316,16 +316,6 @@ public final class Leasewarden implements AutoCloseable {
         return lead(stream, LeadOptions.defaults());
     }
 
-    /** The same, with this TTL. */
-    public Leadership lead(String stream, Duration ttl) throws IOException, InterruptedException {
-        return lead(stream, ttl, null);
-    }
-
-    /** The same, with a {@link LeadOptions#watchdog}. */
-    public Leadership lead(String stream, Duration ttl, Duration watchdog) throws IOException, InterruptedException {
-        return lead(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog));
-    }
-
     /** Waits until this process leads the stream. An interrupt ends the wait, and so does {@link #shutdown}, with a CancellationException. */
     public Leadership lead(String stream, LeadOptions options) throws IOException, InterruptedException {
         return leadAs(Kind.SERVICE, stream, options);
@@ -389,17 +379,6 @@ public final class Leasewarden implements AutoCloseable {
             throws E, IOException, InterruptedException {
         Objects.requireNonNull(work, "work");
         lead(stream, options).perform(work);
-    }
-
-    /** The same, with only a TTL. */
-    public <E extends Exception> void leadOnce(String stream, Duration ttl, Work<E> work) throws E, IOException, InterruptedException {
-        leadOnce(stream, ttl, null, work);
-    }
-
-    /** The same, with a {@link LeadOptions#watchdog}. */
-    public <E extends Exception> void leadOnce(String stream, Duration ttl, Duration watchdog, Work<E> work)
-            throws E, IOException, InterruptedException {
-        leadOnce(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog), work);
     }
 
     /**
@@ -489,18 +468,6 @@ public final class Leasewarden implements AutoCloseable {
         }
     }
 
-    /** The same, with only a TTL. */
-    public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Work<E> work)
-            throws E, IOException, InterruptedException {
-        leadUntilShutdown(stream, ttl, null, work);
-    }
-
-    /** The same, with a {@link LeadOptions#watchdog}. */
-    public <E extends Exception> void leadUntilShutdown(String stream, Duration ttl, Duration watchdog, Work<E> work)
-            throws E, IOException, InterruptedException {
-        leadUntilShutdown(stream, LeadOptions.defaults().ttl(ttl).watchdog(watchdog), work);
-    }
-
     /** Ends all waits for a leadership, and asks all leaders to stop. Returns at once. */
     public void shutdown() {
         shutdown.countDown();
@@ -556,19 +523,7 @@ public final class Leasewarden implements AutoCloseable {
 
     /** Reports the job as finished, and frees its lock after {@code holdMillis}. */
     void endJob(String stream, String instance, long holdMillis, Duration limit) throws IOException, InterruptedException {
-        try {
-            server.send(stream, "/end", "{\"instance\":" + Json.quote(instance) + ",\"outcome\":\"finished\",\"hold_ms\":" + holdMillis + "}", limit);
-        } catch (LockException e) {
-            if (e.status != 404) {
-                throw e;
-            }
-            // The server is older.
-            if (holdMillis > 0) {
-                renew(stream, instance, Duration.ofMillis(holdMillis), limit);
-            } else {
-                release(stream, instance, limit);
-            }
-        }
+        server.send(stream, "/end", "{\"instance\":" + Json.quote(instance) + ",\"outcome\":\"finished\",\"hold_ms\":" + holdMillis + "}", limit);
     }
 
     private Grant hold(String stream, String action, String instance, Duration ttl, Duration limit, String... header)

@@ -21,7 +21,7 @@ final class Reports {
     private final String stream;
     private final Semaphore newProgress = new Semaphore(0);
     private final CountDownLatch ended = new CountDownLatch(1);
-    /** Null during the wait, and with an older server. Then nothing is sent. */
+    /** Null during the wait. Then nothing is sent. */
     private volatile String instance;
     private volatile long progressAt;
     private String outcome;
@@ -35,9 +35,6 @@ final class Reports {
     /** From now on, the server takes a close without an outcome for a crash. {@code line} is the first one that grants the lock. */
     void begin(String line, Duration remaining) {
         instance = Json.text(line, "instance");
-        if (instance == null) {
-            return;
-        }
         send("progress", "", Math.min(DEADLINE_MS, remaining.toMillis() / 4));
         if (line.contains("\"progress_ms\":")) {
             Leasewarden.startDaemon(() -> relay(Json.number(line, "progress_ms")));
@@ -111,8 +108,8 @@ final class Reports {
             var reply = server.http.sendAsync(request.timeout(Duration.ofMillis(DEADLINE_MS)).build(), BodyHandlers.ofString())
                     .orTimeout(limitMillis, TimeUnit.MILLISECONDS)
                     .join();
-            // With 404, the server is older. With 409, the leadership is over.
-            if (reply.statusCode() < 300 || reply.statusCode() == 404 || reply.statusCode() == 409) {
+            // With 409, the leadership is over.
+            if (reply.statusCode() < 300 || reply.statusCode() == 409) {
                 return true;
             }
             problem = "status " + reply.statusCode();

@@ -11,15 +11,12 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.Map;
 import java.util.regex.Pattern;
 
 /** Requests to the server. They use no proxy and follow no redirect, so only the server sees the bearer token. */
 final class Server {
     private static final Pattern ADDRESS =
             Pattern.compile("(?i)(https?://)?(?:[\\w.-]+|\\[[\\da-f:.]+])(?::(\\d{1,5}))?(?:/[\\w.~%/-]*)?");
-    private static final Map<String, String> NEWER_FIELDS =
-            Map.of("watchdog_ms", "a watchdog", "wait_ms", "a job or a limited wait", "min_hold_ms", "a minimum hold");
 
     final String url;
     final HttpClient http;
@@ -69,11 +66,6 @@ final class Server {
         if (code == null || detail == null) {
             return new LockException(status, "unknown",
                     url + " does not answer like `leasewarden serve` (status " + status + "). Check LEASEWARDEN_URL");
-        }
-        for (var field : NEWER_FIELDS.entrySet()) {
-            if (detail.contains("unknown field `" + field.getKey() + "`")) {
-                detail = url + " is too old for " + field.getValue() + ". Update `leasewarden serve`";
-            }
         }
         return new LockException((int) Json.number(body, "status"), code, detail);
     }
